@@ -20,9 +20,10 @@ class Stats:
             messages.
         duplicates: The number of received messages that this member had already processed.
             Duplicates are normal, because gossip delivers each message many times.
-        events: User events delivered. `event_names` counts them by name.
+        events: User events delivered. `event_names` counts them by name, for at most
+            `Config.counted_names_max` names.
         queries: Queries received for the first time, and this member's own queries. `query_names`
-            counts them by name.
+            counts them by name, for at most `Config.counted_names_max` names.
         query_acks: Acknowledgements of this member's queries; `query_duplicate_acks` counts
             repeated acknowledgements from the same member.
         query_responses: Responses to this member's queries; `query_duplicate_responses` counts

@@ -9,9 +9,9 @@ A driver must follow these steps:
 1. At startup, use `SnapshotReader` to read the snapshot file and any replacement file that an
    interrupted compaction left behind. Call `starting_steps` and perform the returned steps. Create
    the `Snapshot` and the state machine from the `Restored` object that `starting_steps` returns.
-2. For each `Remember(record)` that the state machine emits, append `Snapshot.append(record)` to the
-   file. Buffer lines for at most `FLUSH_INTERVAL` seconds before they are written. After a `Leave`,
-   and at shutdown, write immediately and sync the file.
+2. For each `Remember(record)` that the state machine emits, call `Snapshot.append(record)` and
+   append the returned line to the file. Buffer lines for at most `FLUSH_INTERVAL` seconds before
+   they are written. After a `Leave`, and at shutdown, write immediately and sync the file.
 3. When `Snapshot.is_large` is true, write the buffered lines. Then perform the `replacing_steps`
    for `Snapshot.compacted()` in order, without appending a line in between. When all steps are
    done, call `Snapshot.replaced()` and append to the new file from then on.
@@ -19,8 +19,8 @@ A driver must follow these steps:
    snapshot's path, and try again after `RETRY_INTERVAL` seconds; `is_large` stays true until the
    file has been replaced.
 5. If an append fails, call `Snapshot.append_failed()`. The file is now missing records and may end
-   in a partial line, so append nothing while `is_incomplete` is true. Steps 3 and 4 then repair the
-   file by rewriting it.
+   in a partial line. While `is_incomplete` is true, keep calling `Snapshot.append`, but do not
+   write the returned lines. Steps 3 and 4 then repair the file by rewriting it.
 6. Call `Snapshot.resume()` before you call the state machine's `rejoin` after a `leave`.
 
 Source: serf/snapshot.go.
@@ -63,7 +63,8 @@ class Snapshot:
         size_min: The size in bytes up to which the file is not compacted, unless an append has
             failed; must not be negative.
         rejoin_after_leave: Whether the file keeps its list of alive members after this member
-            leaves gracefully, so that this member rejoins them after a restart.
+            leaves gracefully, so that this member rejoins them after a restart. Pass the same value
+            to `SnapshotReader`.
 
     >>> snapshot = Snapshot()
     >>> snapshot.append(Alive("n1", ("127.0.0.1", 7946)))
@@ -111,7 +112,7 @@ class Snapshot:
 
         Source: serf/snapshot.go snapshotMaxSize. Unlike in Serf, this size is at least twice the
         size that the file had after the last compaction. Otherwise, if member names were hundreds
-        of bytes long, every appended line would trigger a compaction.
+        of bytes long, every appended line could trigger a compaction.
         """
         estimate = len(self._alive) * BYTES_PER_MEMBER
         return max(self._size_min, GROWTH * estimate, GROWTH * self._compacted_size)
@@ -123,7 +124,7 @@ class Snapshot:
 
     @property
     def is_incomplete(self) -> bool:
-        """Whether a failed append lost lines. If so, append nothing until the file is replaced."""
+        """Whether a failed append lost lines. If so, write no lines until the file is replaced."""
         return self._is_incomplete
 
     @property
@@ -137,10 +138,11 @@ class Snapshot:
     def append(self, record: Record) -> bytes:
         """Return the line to append to the file for `record`, or `b""` if no line is needed.
 
-        As in Serf, only `Clock` records are written after a `Leave`. This prevents a rejoin after a
-        restart, unless `rejoin_after_leave` is set. An `Alive` or `NotAlive` record that cannot be
-        encoded as a line is omitted, and counted in `unwritable`. No exception is raised in that
-        case, because the name and address came from a peer.
+        As in Serf, only `Clock` records are written after a `Leave`. Unless `rejoin_after_leave` is
+        set, a `Leave` also clears the list of alive members, so that this member does not rejoin
+        after a restart. An `Alive` or `NotAlive` record that cannot be encoded as a line is
+        omitted, and counted in `unwritable`. No exception is raised in that case, because the name
+        and address came from a peer.
 
         Raises:
             ValueError: A Lamport time exceeds 64 bits.
@@ -163,7 +165,7 @@ class Snapshot:
         self._is_leaving = False
 
     def compacted(self) -> bytes:
-        """Return the contents of a compacted file that restores the same state. O(members).
+        """Return the content of a compacted file: the tracked members and clocks. O(members).
 
         The call has no side effects. Serf's compaction drops the `leave` line, but this method
         keeps it. The `leave` line is written before the clock lines, because a reader may reset the

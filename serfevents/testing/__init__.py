@@ -14,9 +14,12 @@ The main methods of `Cluster`:
     exchange("n1", "n2")                                      run one push/pull
     drop("n3", MessageType.JOIN, MessageType.PUSH_PULL)       drop a member's incoming messages
     crash(name, torn=10) / restart(name)                      crash; restart from the snapshot
-    cut / partition / heal / slow / pause / resume / conditions(loss=, duplication=, ...)
-    run(seconds) / run_until(condition, within)
-    machine(name) / beliefs(name) / events(kind) / converged() / check_delivery() / digest()
+    cut / partition / heal / slow                             break, repair or delay links
+    conditions(loss=, duplication=, ...)                      set the packet fault rates
+    pause(name) / resume(name)                                pause or resume a member
+    run(seconds) / run_until(condition, within)               advance virtual time
+    machine(name) / beliefs(name) / events(kind)              inspect members and their events
+    converged() / check_delivery() / digest()                 check or hash the result of a run
 
 >>> cluster = Cluster(seed=1)
 >>> names = cluster.start(5)

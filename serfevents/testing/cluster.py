@@ -56,8 +56,8 @@ class Cluster(Network):
     sender considers alive. The layer also delivers direct messages, and runs a push/pull between
     each member and a random peer in each `push_pull_interval`. Links may lose, duplicate and delay
     packets, but those faults do not affect push/pulls. A push/pull fails only if a link is cut, the
-    network is partitioned, or a member is paused or stopped. The layer reports joins, leaves and
-    tag changes automatically. Use `notify` to report a failure.
+    network is partitioned, a member is paused or stopped, or `drop` discards the state message. The
+    layer reports joins, leaves and tag changes automatically. Use `notify` to report a failure.
 
     Attributes:
         config: The configuration of every member.
@@ -109,7 +109,7 @@ class Cluster(Network):
                 empty sequence disables encryption.
             buffer: Maximum number of packets buffered for a paused member; further packets are
                 lost.
-            check: Whether to check invariants at every step, which is one input to one state
+            check: Whether to check invariants after every step. A step is one input to one state
                 machine.
             check_every: The number of steps between calls of a state machine's `check_invariants`;
                 0 disables the calls.
@@ -210,11 +210,11 @@ class Cluster(Network):
     def missing(self) -> str:
         """Describe the first user event that a live member missed; return "" if there is none.
 
-        A member is live for an event if it has been running and in the cluster ever since the event
-        was fired. An event that no live member received is ignored, because it may have been lost
-        in a crash. A member also need not receive an event whose Lamport time is at or below the
-        event clock that the member recovered from its snapshot. A member that joined with
-        `replay=False` need not receive the events from before that join.
+        A member is live for an event if the member is running, has not left, and has not started or
+        joined since the event was fired. An event that no live member received is ignored, because
+        it may have been lost in a crash. A member also need not receive an event whose Lamport time
+        is at or below the event clock that the member recovered from its snapshot. A member that
+        joined with `replay=False` need not receive the events from before that join.
         """
         assert self.invariants is not None, "deliveries are recorded only with check=True"
         for time, origin, event in self.fired:
@@ -600,7 +600,7 @@ class Cluster(Network):
         self.at(self.now + self._push_pull_interval, self._push_pull, name, life)
 
     def _meet(self, name: str, seed: str) -> bool:
-        """Join member `name` through `seed`, and introduce it to all members that `seed` knows."""
+        """Make member `name` join through `seed`, and report the join to the peers of `seed`."""
         if not self._connects(name, seed):
             return False
         known = {other: None for other in (seed, *self._host(seed).alive) if other in self.machines}
