@@ -30,7 +30,7 @@ class LeaderTracker:
         clock: The clock for request deadlines.
 
     Attributes:
-        leader: The ID of the last known leader; "" if none is known.
+        leader: The ID of the presumed leader; "" if none is known. The initial value is `own`.
     """
 
     def __init__(
@@ -64,7 +64,8 @@ class LeaderTracker:
 
         A read goes to the local server, if there is one and the previous attempt did not use it. In
         all other cases, the request goes to the leader, or to a random server if the leader is
-        unknown.
+        unknown. A remote server that was recently unresponsive is avoided if another server is
+        known.
 
         Args:
             kind: The kind of the request.

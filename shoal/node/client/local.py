@@ -2,7 +2,7 @@
 
 If the local server is the leader, a write is submitted directly to that server. Otherwise the write
 is forwarded on an open connection to the leader. Requests that need a new connection, a new session
-or a retry run as tasks of `StoreClient`.
+or a retry are passed to `StoreClient`, each in an asyncio task.
 """
 
 from __future__ import annotations

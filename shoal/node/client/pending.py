@@ -1,8 +1,8 @@
 """`PendingRequest`: a future-like object for a request, with less overhead than `asyncio.Future`.
 
-The request's done callback runs immediately, not in the next event-loop iteration. If the callback
-produces a response, the server can therefore send that response in the same iteration. The
-responses go to the clients in one batch, before any messages to other servers.
+The request's done callback runs immediately, not in the next event-loop iteration. A callback that
+forwards the result to a client can therefore respond in the same iteration. The server sends its
+responses to clients in one batch, before any messages to other servers.
 """
 
 from __future__ import annotations

@@ -102,8 +102,8 @@ class ShoalStore(Store):
     def position(self, revision: int) -> Position:
         """Return the watch position directly after `revision`.
 
-        The position's `origin` is the set of cluster IDs that the live servers currently advertise,
-        so that a watch can detect that the store was replaced.
+        The position's `origin` is the set of cluster IDs that the live servers currently advertise.
+        If the servers later advertise only other IDs, a watch knows that the store was replaced.
         """
         return Position(revision, self._client().clusters)
 
@@ -150,7 +150,7 @@ class ShoalStore(Store):
         """Return the prefix of the internal store keys of one lock, queue or other recipe.
 
         `kind` is the recipe's type, and `name` is the name that the application chose. The
-        application's listings and watches never show keys with this prefix.
+        prefix begins with NUL, so a listing or a watch of the whole store omits these keys.
         """
         escaped = quote(name, safe="")
         if len(escaped) > _NAME_MAX:

@@ -27,11 +27,11 @@ Gossip no longer lists the server ID of a lost disk, because the member now adve
 server that gossip does not list is considered dead if it also does not respond to Raft messages.
 This rule also covers a server whose member has been reaped from the member list.
 
-A dead server without a replacement remains a voter, because the server may return and its removal
-would reduce the cluster's fault tolerance. However, a dead voter is removed if the number of voters
-is even and at least four, because the smaller configuration tolerates the same number of failures.
-The number of voters can become even, for example, if a replacement is promoted before the old
-server is known to be dead.
+A dead voter without a replacement stays in the configuration, because the voter may return and its
+removal would reduce the cluster's fault tolerance. However, a dead voter is removed if the number
+of voters is even and at least four, because the smaller configuration tolerates the same number of
+failures. The number of voters can become even, for example, if a replacement is promoted before the
+old server is known to be dead.
 
 If a `Roster` is given, the operator decides which servers vote. Only servers that the roster names
 as voters are promoted. A dead voter stays until the roster changes or the same member returns with
@@ -99,9 +99,9 @@ class Autopilot:
     def is_settled(self, configuration: Configuration, servers: Mapping[str, ServerInfo]) -> bool:
         """Return True if `next_change` would have nothing to do, whatever Raft's status is.
 
-        The result is True only for a cluster without a roster, and only in its usual state: the
-        known servers are exactly the voters, their number is odd, and no server has left or has
-        lost entries. This check is much cheaper than building the `Status` for `next_change`.
+        The result is always False if a roster is given. Otherwise, True requires an odd number of
+        known servers, which must be exactly the voters. No server may have left or lost log
+        entries. This check is much cheaper than building the `Status` for `next_change`.
         """
         voters = configuration.voters
         if self._roster is not None or configuration.learners or configuration.is_joint:
@@ -185,8 +185,8 @@ class Autopilot:
         """Return whether a server may be added to the Raft configuration.
 
         The server must be alive, must not belong to another cluster, and must not be in
-        `Stage.LOOKING`. In that stage, a server is still checking that no other server is running
-        from a copy of its data directory.
+        `Stage.LOOKING`. In that stage, a server is still checking for a clone, or has found one. A
+        clone is another server that runs from a copy of the same data directory.
         """
         server = known.server
         is_ours = server.stage in (Stage.NEW, Stage.PLEDGED) or server.cluster == self._cluster
@@ -221,7 +221,8 @@ class Autopilot:
 
         A server is removed if it has left. A dead server is removed if it is a learner, or if a
         new server with the same name is already a voter. Without a roster, a dead voter is also
-        removed if the number of voters is even and at least four. The only voter is never removed.
+        removed if the number of voters is even and at least four. If there is only one voter, that
+        voter is never removed.
         """
         is_one_too_many = self._roster is None and len(voters) > 2 and len(voters) % 2 == 0
         voting = {servers[id_].name for id_ in voters if id_ in servers}

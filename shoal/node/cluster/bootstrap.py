@@ -19,13 +19,12 @@ Three rules ensure that no server is part of two clusters:
 3. For each of a server's earlier promises, a new promise must name a majority of the servers that
    the earlier promise named.
 
-Proof: assume that two clusters with a common server both elect a leader. Let the first cluster be
-the cluster with the lower ballot number. The common servers made both promises (rule 2), in ballot
-order (rule 1). None of them started to bootstrap the first cluster before making the second promise
-(rule 1). A common server could start afterwards only if another common server had already started
-(rule 2), so none can be the first to start. No common server therefore bootstraps the first
-cluster. The common servers are a majority of the first cluster (rule 3), so the first cluster
-cannot have elected a leader.
+Proof: assume that two clusters with a common server both elect a leader. Let A be the cluster with
+the lower ballot number, and let B be the other cluster. The common servers promised both A and B
+(rule 2), in that order (rule 1). None of them started to bootstrap A before promising B (rule 1).
+After promising B, a common server could start to bootstrap A only if another common server had
+already started (rule 2), so none can be the first to start. No common server therefore bootstraps
+A. The common servers are a majority of A (rule 3), so A cannot have elected a leader.
 
 `expect` is the number of servers needed to bootstrap, and must be more than half of the servers
 that are started. Otherwise, two disjoint sets of servers that have not discovered each other could
@@ -145,8 +144,9 @@ def next_bootstrap_state(
 def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
     """Return whether any known server is past the bootstrap, or is in `Stage.LOOKING`.
 
-    A server in `Stage.LOOKING` is checking whether a copy of its data directory is in use. A server
-    in `Stage.FOUNDING`, whose cluster has not had a leader yet, does not count.
+    A server in `Stage.LOOKING` is checking whether a copy of its data directory is in use, or has
+    found such a copy. A server in `Stage.FOUNDING`, whose cluster has not had a leader yet, does
+    not count.
     """
     members = (Stage.MEMBER, Stage.REGRESSED, Stage.LOOKING)
     return any(known.server.stage in members for known in servers.values())
