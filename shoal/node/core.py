@@ -493,7 +493,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def local_client(self) -> LocalClient:
-        """A client for the local server; the client creates no asyncio task per request."""
+        """A client for the local server, which handles most requests without an asyncio task."""
         self._running()
         assert self._local_client is not None
         return self._local_client

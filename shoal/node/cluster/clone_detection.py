@@ -11,7 +11,7 @@ violates Raft's safety. Two rules prevent this:
    immediately and pings that member. If the member responds, one of the disks is a copy, and the
    server stays inactive for the life of the process. If the other member is declared dead without
    responding, the server becomes active again. The server assumes that the dead member was an
-   earlier run of itself, before its disk was moved or its member name was changed.
+   earlier run of the same server, whose disk has since been moved or whose member name has changed.
 
 A copy that joins a running cluster therefore stays inactive. The original server continues, because
 it ignores members in `Stage.LOOKING`. If both servers were active before their networks were

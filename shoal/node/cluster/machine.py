@@ -53,7 +53,8 @@ class ServerOptions:
     """The settings and persisted state of a member that is a server.
 
     Attributes:
-        memory: The persisted cluster ID and bootstrap promises.
+        memory: The persisted cluster ID, and the server's promises to bootstrap a cluster with
+            specific servers; see `bootstrap`.
         port: The TCP port that serves the store.
         expect: Number of servers needed to bootstrap a cluster; 0 to only join an existing cluster.
         config: The configuration of Raft.
@@ -273,7 +274,7 @@ class NodeMachine(SerfAgent):
         self._route()
 
     def receive(self, message: Message, now: float) -> None:
-        """Receive a message from another server that `admit` accepted."""
+        """Receive a Raft message; `admit` must have returned True for the sender."""
         assert self.store is not None, "a member without a store has no Raft"
         self.store.receive(message, now)
 
@@ -337,7 +338,7 @@ class NodeMachine(SerfAgent):
     # --- internals
 
     def _from_events(self, output: serfevents.Output) -> None:
-        """Update `servers` as soon as the members change."""
+        """Handle a Serf output; track membership changes and name conflicts immediately."""
         if isinstance(output, MembersChanged):
             self._members_changed()
             self._reconcile_at = self._now

@@ -13,7 +13,8 @@ class SaveBootstrapState:
 
     Attributes:
         number: The value to pass to `bootstrap_state_saved` when the write is durable.
-        memory: The server's cluster ID and bootstrap promises, which replace the persisted ones.
+        memory: The server's cluster ID and its promises to bootstrap a cluster. This state replaces
+            the previously persisted state.
     """
 
     number: int
