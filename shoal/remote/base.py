@@ -31,7 +31,7 @@ class RemoteStore(Store):
         engine: The background thread that runs watches, locks and other recipes; None while the
             client is not running.
         runs_inline: Whether `read` and `write` can run on the caller's thread, instead of the
-            background thread. For blocking callers, see `shoal.remote.inline`.
+            background thread. `shoal.remote.inline` describes how the blocking API runs such calls.
         stopped: The error message for calls while the client is not running; "" while the client is
             running.
     """

@@ -157,10 +157,11 @@ def connect(
             with TLS.
         name: The client's name; by default the host name and the process ID.
         timeout: Seconds after which a request fails.
-        key: For `shoal://`: the cluster's encryption key.
-        tls: Three PEM files: the CA certificate, the client's certificate, and the client's private
-            key. `shoal://` also accepts an `ssl.SSLContext`. `etcds://` also accepts the CA file
-            alone, and trusts gRPC's list of public CAs if `tls` is omitted.
+        key: For `shoal://`: the cluster's encryption key, as `bytes` or as a base64 string.
+        tls: A tuple with the paths of three PEM files: the CA certificate, the client's
+            certificate, and the client's private key. `shoal://` also accepts an `ssl.SSLContext`.
+            `etcds://` also accepts the CA file alone, and trusts gRPC's list of public CAs if `tls`
+            is omitted.
         user: For etcd: the user's name. The URL may contain the credentials instead:
             `etcd://USER:PASSWORD@...`.
         password: For etcd: the user's password.

@@ -43,7 +43,10 @@ def _make_error(code: str, details: str | None) -> RpcError:
 
 
 def make_operations(request: bytes, metadata: Metadata) -> tuple[Any, ...]:
-    """Return the batch of operations that makes one unary call."""
+    """Return the low-level gRPC operations for one unary call.
+
+    The operations send `metadata` and `request`, and then receive the response and the status.
+    """
     core = grpc._cython.cygrpc  # noqa: SLF001
     return (
         core.SendInitialMetadataOperation(metadata, 0),
@@ -56,7 +59,7 @@ def make_operations(request: bytes, metadata: Metadata) -> tuple[Any, ...]:
 
 
 def status_error(status: Any) -> RpcError | None:
-    """Return the error of a completed status operation; None if the status is OK."""
+    """Return the error in a completed `ReceiveStatusOnClientOperation`, or None on success."""
     code = status.code()
     return _make_error(_CODES.get(code, "UNKNOWN"), status.details()) if code else None
 

@@ -146,7 +146,10 @@ def compare(check: Check) -> Any:
 
 
 def walk(command: object) -> Iterator[object]:
-    """Yield a command's operations, including the operations of nested transactions."""
+    """Yield the operations of both branches of a `Txn`, flattening nested transactions.
+
+    If `command` is not a `Txn`, yield `command` itself.
+    """
     if isinstance(command, Txn):
         for operation in (*command.then, *command.otherwise):
             yield from walk(operation)
@@ -184,8 +187,8 @@ class TxnBuilder:
     Attributes:
         leases: Maps each TTL in milliseconds to a lease ID.
         absent: The keys of conditional `Delete` operations that are assumed to be missing. Deleting
-            a missing key must succeed regardless of the condition. For these keys, the request
-            therefore checks that the key is missing, instead of checking the condition.
+            a missing key must succeed regardless of the condition. For a key in `absent`, the
+            request therefore checks that the key is missing, instead of checking the condition.
     """
 
     def __init__(self) -> None:
