@@ -79,9 +79,10 @@ class SerfAgent(Routing):
         entropy: A function that returns the given number of random bytes, for encryption nonces.
 
     Attributes:
-        membership: The `Memberlist`. Use it only to read state; inputs must go through the agent.
-        events: The `SerfEvents` state machine. Use it only to read state; inputs must go through
-            the agent.
+        membership: The `Memberlist`. Callers may read its state, but must make all changes through
+            the agent's methods.
+        events: The `SerfEvents` state machine. Callers may read its state, but must make all
+            changes through the agent's methods.
     """
 
     def __init__(
@@ -245,7 +246,7 @@ class SerfAgent(Routing):
             self._route()
 
     def stream_accepted(self, source: Address, now: float) -> int:
-        """Register an inbound TCP connection; return its stream ID, or -1 to reject it."""
+        """Register an inbound TCP connection; return its stream ID, or -1 if it is rejected."""
         if not self._hears(source[0]) or not self._advance(now):
             return -1
         stream = self.membership.stream_accepted(source, self._now)
@@ -326,7 +327,10 @@ class SerfAgent(Routing):
         self._route()
 
     def force_leave(self, name: str, now: float, *, prune: bool = False) -> None:
-        """Set a failed member's status to `LEFT`; with `prune`, remove it from the member list."""
+        """Announce to the cluster that the failed member `name` has left.
+
+        If `prune` is true, all members also remove `name` from their member lists.
+        """
         self._command(self.events.force_leave, name, now, prune=prune)
 
     def fire(self, name: str, payload: bytes, now: float, *, coalesce: bool = True) -> int:

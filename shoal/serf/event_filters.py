@@ -44,7 +44,7 @@ class Filter:
 
     Attributes:
         kind: One of `KINDS`, or `*` to match every kind.
-        name: The required name of a user event or query; an empty string matches every name.
+        name: The name of the user event or query to match; an empty string matches every name.
     """
 
     kind: str

@@ -3,10 +3,10 @@
 Files are replaced atomically, so that a crash at any moment leaves the old content or the new one.
 (Serf overwrites the files in place.) The module `snapshots` implements the agent's snapshot file.
 
-The keyring file and the tags file use Serf's formats. The keyring file is a list of base64 keys,
-with the primary key first. The tags file is an object with string values. Neither format has a
-version field. Future versions of Shoal must store any additional state in a separate file, so that
-Serf can still read these two files.
+The keyring file and the tags file use Serf's formats. The keyring file is a JSON array of base64
+keys, with the primary key first. The tags file is a JSON object with string values. Neither format
+has a version field. Future versions of Shoal must store any additional state in a separate file, so
+that Serf can still read these two files.
 
 Source: serf's cmd/serf/command/agent/agent.go, keymanager.go.
 """
@@ -55,7 +55,10 @@ def replace(path: Path, content: bytes, mode: int = 0o600) -> None:
 
 
 def _give_to_owner_of(path: Path, handle: int) -> None:
-    """Give the open file `handle` the owner and group of `path`, if `path` exists."""
+    """Give the open file `handle` the owner and group of `path`, if `path` exists.
+
+    A change for which the process has no permission is skipped.
+    """
     try:
         known = path.stat()
     except FileNotFoundError:
@@ -164,7 +167,7 @@ class Document:
     content: object
 
     def line_of(self, key: str) -> int:
-        """Return the 1-based number of the line on which the JSON key `key` first occurs."""
+        """Return the 1-based number of the first line that contains `key` as a JSON string."""
         before, _, _ = self.text.partition(json.dumps(key, ensure_ascii=False))
         return before.count("\n") + 1
 

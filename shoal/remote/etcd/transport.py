@@ -35,7 +35,7 @@ class Stream(Protocol):
 
 
 class Channel(Protocol):
-    """A connection to one endpoint, which reconnects automatically."""
+    """A connection to one endpoint. The channel reconnects automatically."""
 
     def call(
         self, path: str, request: bytes, metadata: Metadata, timeout: float

@@ -87,7 +87,7 @@ class Subscription:
 
 
 class WatchStream:
-    """A gRPC stream to one etcd endpoint, which carries all of the client's watches.
+    """A gRPC stream that carries all of the client's watches to one etcd endpoint.
 
     Use the stream only on the background I/O thread.
 
