@@ -29,7 +29,7 @@ class Config:
 
     Attributes:
         profile: The update rule.
-        dimensions: Length of the vector; 1 to 64. Serf: 8.
+        dimensions: The number of components in a coordinate's vector; 1 to 64. Serf: 8.
         error_max: The initial error estimate of a node, and the upper bound of its error estimate;
             0.1 to 1000. The default profile also rejects a peer's coordinate with a larger error
             estimate. Serf: 1.5.
@@ -96,7 +96,7 @@ class Config:
 
         Args:
             space: The name of the space, such as "lan" or "wan".
-            dimensions: Length of the vector; Serf agents always use 8.
+            dimensions: The number of components in a coordinate's vector; Serf agents always use 8.
 
         Raises:
             ValueError: `dimensions` is out of its range.

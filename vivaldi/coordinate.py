@@ -1,7 +1,8 @@
 """A network coordinate: a node's position, its error estimate, and the distance formula.
 
-This module owns the distance formula, the confidence band of an estimate, and two encodings: Serf's
-ping payload and Consul's JSON. This module does not depend on the rules that update a coordinate.
+This module defines the distance formula, the confidence band of an estimate, and two encodings:
+Serf's ping payload and Consul's JSON. This module does not depend on the rules that update a
+coordinate.
 
 Source: serf/coordinate (fields, distance), serf's ping delegate (payload), Consul's HTTP API
 (field names in JSON); Lee et al. for the adjustment term, Vivaldi (2004) for the height.
@@ -115,7 +116,7 @@ class Coordinate:
 
     @property
     def dimensions(self) -> int:
-        """Length of the vector."""
+        """The number of components in the vector."""
         return len(self.vector)
 
     @property
@@ -195,8 +196,8 @@ class Coordinate:
         """Decode a coordinate from the payload of a ping's acknowledgement.
 
         As in Serf, missing fields are zero, and unknown fields and trailing bytes are ignored.
-        This method does not check the ranges of the decoded values; `Client.update` validates the
-        coordinate.
+        This method does not check the ranges of the decoded values; `Client.update` checks the
+        ranges in the default profile, but not in Serf's profile.
 
         Args:
             payload: The bytes from `encode` or from a Serf agent; at most `PAYLOAD_BYTES_MAX`
@@ -265,7 +266,8 @@ def number(value: object, field: str) -> float:
     """Return a decoded number as a float.
 
     Raises:
-        DecodeError: `value`, found in `field`, is not a number.
+        DecodeError: `value` is not a number, or is too large for a float. The error message names
+            `field`.
     """
     if isinstance(value, bool) or not isinstance(value, int | float):
         raise DecodeError(f"{field} is not a number")

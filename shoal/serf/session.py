@@ -1,16 +1,17 @@
 """Decodes the requests and encodes the responses of one Serf RPC connection, without I/O.
 
-This module owns the framing, the handshake and the authentication. A `Session` also tracks the
-client's event subscriptions (streams), its log subscription (monitor), and the queries to which the
-client may respond. The caller executes the requests that `next_request` returns, in order, and
-responds with each request's sequence number.
+This module implements the framing, the handshake and the authentication. A `Session` also tracks
+the client's event subscriptions (streams), its log subscription (monitor), and the queries to which
+the client may respond. The caller executes the requests that `next_request` returns, in order, and
+passes each response to `answer` together with the request's sequence number.
 
 The client's input is untrusted. The session rejects a failed handshake, a failed authentication and
 an unknown command with Serf's error messages. As in Serf, the session ends after a malformed
 request, a command before the handshake, or an unknown command from an authenticated client. The
 session also ends if the undecoded input exceeds `REQUEST_SIZE_MAX` bytes (`STRANGERS_SIZE_MAX`
-before authentication). `Session.over` then holds the reason. A session remembers at most
-`PENDING_MAX` queries. The caller limits the number of streams to `STREAMS_MAX`.
+until the handshake and authentication are complete). `Session.over` then holds the reason. A
+session remembers at most `PENDING_MAX` queries. The caller limits the number of streams to
+`STREAMS_MAX`.
 
 Source: serf's cmd/serf/command/agent/ipc.go; field order and messages match Serf 0.9.4.
 """
@@ -81,7 +82,7 @@ class Session:
     Attributes:
         over: The reason why the session has ended, or "" while the session is open. Once `over` is
             set, the caller must send the bytes from `take` and close the connection.
-        streams: Data that the caller stores for each event subscription. The key is the sequence
+        streams: Data that the caller stores for each event subscription, indexed by the sequence
             number of the `stream` request that opened the subscription.
         monitor: The sequence number of the `monitor` request that subscribed to the log, or None.
     """
