@@ -242,12 +242,15 @@ def _between(points: Sequence[Sequence[float]], heights: Sequence[float]) -> Mat
 
 
 def line(nodes: int, spacing: float) -> Matrix:
-    """Return a model of nodes on a line, with `spacing` seconds between neighbours."""
+    """Return a model of nodes on a line, with an RTT of `spacing` seconds between neighbours."""
     return _between([(i * spacing,) for i in range(nodes)], [0.0] * nodes)
 
 
 def grid(side: int, spacing: float) -> Matrix:
-    """Return a model of a `side` x `side` grid, with `spacing` seconds between neighbours."""
+    """Return a model of nodes in a `side` x `side` grid.
+
+    The RTT between neighbours in a row or column is `spacing` seconds.
+    """
     points = [(i // side * spacing, i % side * spacing) for i in range(side * side)]
     return _between(points, [0.0] * len(points))
 
@@ -305,10 +308,11 @@ def internet(nodes: int, rng: Random) -> Matrix:
     """Return a latency model that imitates the internet, with nodes on five continents.
 
     Nodes are normally distributed around the centre of their continent, with a standard deviation
-    of roughly 1,000 km. A round trip takes 1 ms per 66 km of straight-line (chord) distance. That
-    is the round trip time of light in a fibre that is 1.5 times as long as the distance. The model
-    lengthens each pair's route by a random detour of up to 30 %, and adds the latency of each
-    node's access link (log-normal, median 2 ms). Each node's label is the name of its continent.
+    of roughly 1,000 km. A round trip takes 1 ms per 66 km of straight-line (chord) distance. This
+    rate assumes that the signal travels through optical fibre, on a route 1.5 times as long as the
+    straight line. The model lengthens each pair's route by a random detour of up to 30 %, and adds
+    the latency of each node's access link (log-normal, median 2 ms). Each node's label is the name
+    of its continent.
     """
     places, access, labels = [], [], []
     weights = [share for *_, share in CONTINENTS]
@@ -502,7 +506,7 @@ def ranking(coordinates: Sequence[Coordinate], model: LatencyModel) -> Ranking:
 
 
 def centroid(coordinates: Sequence[Coordinate]) -> float:
-    """Return the distance between the origin and the mean of all vectors, in seconds."""
+    """Return the distance from the origin to the mean of the coordinates' vectors, in seconds."""
     columns = zip(*[coordinate.vector for coordinate in coordinates], strict=True)
     return length(tuple([sum(column) / len(coordinates) for column in columns]))
 
