@@ -10,7 +10,7 @@ from enum import Enum
 
 
 class Rejection(Enum):
-    """Why a sample or a coordinate was rejected; the members are the keys of `Stats.rejected`."""
+    """Why a sample or a coordinate was rejected; `Stats.rejected` counts each reason."""
 
     SPACE = "coordinate of another space"
     DIMENSIONS = "coordinate of another number of dimensions"
@@ -57,7 +57,7 @@ class InvalidRtt(SampleRejected, ValueError):
 
 
 class IncompatibleCoordinates(VivaldiError, ValueError):
-    """Two coordinates have different spaces or dimensions, so no distance exists between them."""
+    """Two coordinates differ in `space` or `dimensions`, so no distance exists between them."""
 
 
 def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:

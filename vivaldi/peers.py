@@ -23,7 +23,8 @@ class Peers:
     that order. A peer without a coordinate has an infinite distance.
 
     Args:
-        space: The name of the space that all coordinates belong to.
+        space: The name of the coordinate space, such as "lan" or "wan". Every coordinate in the
+            table must have this value as its `space`.
         dimensions: Length of the coordinates' vectors.
 
     Memory: about 200 bytes per peer in addition to its coordinate. A peer stays in the table until

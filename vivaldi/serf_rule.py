@@ -1,8 +1,12 @@
-"""Serf's coordinate update rule, which `Config.serf()` selects. Results match Serf's bit for bit.
+"""Serf's coordinate update rule, which `Config.serf()` selects.
+
+The results match Serf's bit for bit, except for the random direction in which a node moves when two
+positions coincide.
 
 An update first filters the round trip time (RTT). The update then moves the coordinate towards or
 away from the peer (the spring force), recomputes the adjustment, and pulls the coordinate towards
-the origin (gravity). A coordinate that is no longer finite is reset.
+the origin (gravity). The adjustment is an offset that is added to the node's RTT estimates. A
+coordinate that is no longer finite is reset.
 
 The rule deliberately keeps Serf's weaknesses, because a node in a pool of Serf agents should behave
 like those agents. `SteadyRule` is more accurate and more stable.
@@ -44,14 +48,15 @@ OVERFLOWN = -9223372036.0 - 0.854775808
 """The most negative Go duration, in seconds."""
 
 blank: Callable[[type[Coordinate]], Coordinate] = object.__new__
-"""Creates an uninitialised coordinate; calling `__init__` would cost a fortieth of an update."""
+"""Creates an uninitialised coordinate; calling `__init__` would slow each update by a fortieth."""
 
 
 class SerfRule:
     """Updates one node's coordinate exactly as Serf does.
 
     The object holds the coordinate, the recent residuals from which the adjustment is computed, and
-    each peer's recent round trip times.
+    each peer's recent round trip times. A residual is a measured round trip time minus the
+    unadjusted estimate.
     """
 
     def __init__(self, config: Config, rng: Random, stats: Stats) -> None:
@@ -90,7 +95,7 @@ class SerfRule:
         return self.coordinate
 
     def check(self, other: Coordinate) -> None:
-        """Raise `InvalidCoordinate` unless every field is finite; Serf has no range checks."""
+        """Raise `InvalidCoordinate` if a field is not finite; Serf accepts any finite value."""
         if not other.is_finite:
             raise InvalidCoordinate(Rejection.NOT_FINITE)
 

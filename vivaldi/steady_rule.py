@@ -14,9 +14,9 @@ following ways:
    the size of the step. Section 5.4 of the Vivaldi paper describes this method.
 3. An outlier test gives a sample little or no weight if the sample's residual is many times larger
    than the local error estimate predicts. The test divides the residual by the sum of the sampled
-   and the typical RTT, because samples from nearby peers would otherwise get too little weight. A
-   node whose error estimate is `LOST` or more skips this test, so that the node recovers after
-   false samples or a network change.
+   and the typical RTT. Dividing by the sampled RTT alone would give samples from nearby peers too
+   little weight. A node whose error estimate is `LOST` or more skips this test, so that the node
+   recovers after false samples or a network change.
 4. Each field of a peer's coordinate must be within its valid range. If a peer reports an error
    estimate below `CLAIM_MIN`, the rule uses `CLAIM_MIN` instead.
 5. The coordinate is smoothed. The larger the error estimate, the faster the smoothed coordinate
@@ -26,10 +26,11 @@ following ways:
    test reduces the sample's weight to half or less. There is no other pull towards the origin,
    because such a pull would shrink distances.
 
-Invariants: all fields are finite, errors are within [ERROR_MIN, error_max], heights are within
-[height_min, rtt_max], and the vector is no longer than `REACH` times rtt_max. One sample moves the
-working coordinate by at most position_step times the larger of round trip time and estimate. The
-smoothed coordinate moves towards the working coordinate, and never beyond it.
+The local coordinate has the following invariants, in which lower-case names are `Config` settings.
+All fields are finite. The error estimate is within [`ERROR_MIN`, `error_max`], and the height is
+within [`height_min`, `rtt_max`]. The vector is no longer than `REACH` times `rtt_max`. One sample
+moves the working coordinate by at most `position_step` times the larger of the sampled and the
+estimated RTT. The smoothed coordinate moves towards the working coordinate, and never beyond it.
 """
 
 # Comparisons are written out: `min` and `max` are calls, and would slow each update by a fifth.
@@ -254,7 +255,9 @@ class SteadyRule:
         return self._publish()
 
     def _pull(self, outlying: float, larger: float) -> float:
-        """Return the fraction of a peer's position to subtract, to keep the centroid at the origin.
+        """Return the fraction of a peer's position to subtract from the local position.
+
+        The subtraction keeps the centroid of all nodes near the origin.
 
         Args:
             outlying: The peer's distance from the origin, in seconds.
