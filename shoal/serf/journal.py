@@ -1,6 +1,6 @@
 """The agent's log, in Serf's format; recent lines are kept for `serf monitor`.
 
-Unlike Serf, this log escapes unprintable characters, including line endings.
+This log escapes unprintable characters, including line endings.
 
 Source: serf's cmd/serf/command/agent/log_writer.go and log_levels.go.
 """

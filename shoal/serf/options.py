@@ -81,8 +81,8 @@ class Options:
     higher than Serf's; see `settings.PROFILES`.
 
     Attributes have the names and meanings of the keys in a configuration file. `gossip_interval`,
-    `gossip_nodes`, `push_pull_interval` and `retransmit_mult` are not Serf settings; they come from
-    memberlist's `Config`.
+    `gossip_nodes`, `push_pull_interval` and `retransmit_mult` come from memberlist's `Config`; Serf
+    takes these values from its profile, and has no settings for them.
     """
 
     node_name: str = _flag(
@@ -283,7 +283,7 @@ def _refuse_left_out(where: str, name: str) -> None:
 
 
 def read_file(file: Path) -> dict[str, Any]:
-    """Read one configuration file. As in Serf, setting names are case-insensitive.
+    """Read one configuration file. Setting names are case-insensitive.
 
     Raises:
         OptionError: The file can't be read, or contains an unknown setting or an invalid value.

@@ -108,7 +108,8 @@ class WrongPool:
 class Routing:
     """The base class of `SerfAgent`; passes outputs between the agent's inner state machines.
 
-    Outputs that are meant for the caller are queued until `SerfAgent.poll` returns them.
+    Outputs that are meant for the caller are queued until `SerfAgent.poll` returns them. The
+    subclass creates the state machines.
 
     Args:
         now: The current time, in seconds of the caller's clock.
@@ -117,7 +118,9 @@ class Routing:
             acknowledge with `keys_stored`.
 
     Attributes:
-        events, membership, coordinates: The state machines, which the subclass creates.
+        events: The `serfevents` state machine, for user events, queries and member statuses.
+        membership: The `memberlist` state machine, for gossip and failure detection.
+        coordinates: The network coordinates.
     """
 
     events: SerfEvents
@@ -207,7 +210,7 @@ class Routing:
         self._outputs.append(output)
 
     def _report_member(self, output: memberlist.Output) -> None:
-        """If an output is a member change, report the change to `serfevents`."""
+        """If an output is a member change or a name conflict, report the output to `serfevents`."""
         events, now = self.events, self._now
         match output:
             case MemberJoined(node):

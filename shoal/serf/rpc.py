@@ -1,6 +1,7 @@
-"""An asyncio server for Serf's RPC protocol, with one task and one `Session` per connection.
+"""An asyncio server for Serf's RPC protocol, with one task per connection.
 
-This module handles sockets and back-pressure, and does not interpret requests.
+This module handles sockets and back-pressure, and does not interpret requests. Each connection has
+a `Session`, which decodes its requests and encodes its responses.
 """
 
 from __future__ import annotations

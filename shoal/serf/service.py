@@ -166,7 +166,7 @@ class Service(Running):
     # --- actions -----------------------------------------------------------------------------
 
     def call(self, method: Callable[..., Any], *args: Any, **options: Any) -> Any:
-        """Call a `SerfAgent` method through the driver, which supplies the current time."""
+        """Call a `SerfAgent` method through the asyncio `Driver`, which supplies the time."""
         return self._call(method, *args, **options)
 
     async def join(self, addresses: Sequence[str], *, replay: bool) -> tuple[int, list[str]]:
@@ -247,7 +247,11 @@ class Service(Running):
     # --- events ------------------------------------------------------------------------------
 
     def _handle(self, event: object) -> None:
-        """Log a `SerfAgent` output, and pass it to any listener or coroutine that waits for it."""
+        """Handle one output of `SerfAgent`.
+
+        Write the output's log line, if it has one, and pass the output to any listener or coroutine
+        that waits for it. For `StoreKeys`, write the keyring file.
+        """
         narrate(event, self.journal)
         match event:
             case MembersChanged() | UserEventReceived() | QueryReceived():
