@@ -11,10 +11,10 @@ history is illegal if it is not linearizable. For an illegal history, the report
 - The models are `Registers`, `Queues`, `Sets` and `Locks`, or your own `Model`. Each key is checked
   separately, so set `key` in each request if the system has more than one register, queue, set or
   lock.
-- The check stops at the first violation, unless you pass `find_all=True`. The `steps` argument
-  limits the number of calls to `Model.step`. If the check reaches that limit without finding a
-  violation, the verdict is `UNDECIDED`. A report is truthy only if the history is linearizable, so
-  `assert check(...)` works.
+- The check stops soon after the first violation, unless you pass `find_all=True`. The `steps`
+  argument limits the number of calls to `Model.step`. If the check reaches that limit without
+  finding a violation, the verdict is `UNDECIDED`. A report is truthy only if the history is
+  linearizable, so `assert check(...)` works.
 - `check` raises `ValueError` if no operation in the history has a response that the model can
   verify, unless you pass `allow_empty=True`.
 

@@ -67,7 +67,7 @@ _ESCAPED: Final = {"n": "\n", "t": "\t", "r": "\r", "b": "\b", "f": "\f"}
 
 
 class EdnError(ValueError):
-    """The input is not valid EDN.
+    """The input is not EDN of the expected form.
 
     Attributes:
         place: The character offset of the error, such as the start of an unclosed collection.

@@ -196,7 +196,7 @@ class _Step:
         f: The operation, such as "read".
         values: The step's value, followed by any further values on the line, such as `:timed-out`,
             or by the map's `:error` field. None if any of these values is malformed.
-        text: The source text of the value, for error messages.
+        text: A description of the value, for error messages.
         key: A 1-tuple with the key if the step has a `:key` field; otherwise None.
     """
 
@@ -263,7 +263,7 @@ def _written(value: Value) -> str:
 
 @attrs.define
 class _Call:
-    """An invoked operation. `returned` and `output` are set when its completion is parsed."""
+    """An invoked operation. `returned` and `output` are set by `_complete` or `_fail`."""
 
     process: int
     f: str
@@ -333,7 +333,8 @@ def _complete(call: _Call, step: _Step) -> None:
 def _fail(call: _Call, step: _Step) -> None:
     """Handle a `:fail` step by omitting the call from the history.
 
-    As an exception, a compare-and-set whose comparison failed is kept, with the output False.
+    A compare-and-set is kept, with the output False, if `step` repeats the arguments and reports no
+    error.
     """
     echoed = _parse(step) if step.f == "cas" else None
     if echoed is not None and echoed[0] == call.request and len(step.values or ()) == 1:

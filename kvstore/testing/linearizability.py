@@ -64,7 +64,7 @@ def check(
 ) -> Report:
     """Check that a history is linearizable with respect to a model, and return a `Report`.
 
-    Unless `find_all` is true, the check stops at the first violation. Each key is checked
+    Unless `find_all` is true, the check stops soon after the first violation. Each key is checked
     separately, and a key whose search is unfinished when the check stops gets the verdict
     `UNDECIDED`.
 
