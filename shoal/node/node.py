@@ -69,8 +69,8 @@ class Node(Member, CoordinationAPI):
             selects any free port. Other nodes learn the port through gossip.
         timeout: Seconds after which a request to the store fails.
         consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids`,
-            which lets a removed server rejoin with the same ID, is always enabled. Reusing an ID is
-            safe because a server keeps its ID only as long as it keeps its Raft log.
+            which lets a removed server rejoin with the same Raft ID, is always enabled. This is
+            safe because a server that loses its data directory gets a new Raft ID.
         bind: The address on which the node listens for gossip; see `Member`.
         advertise: The gossip address that other members use to reach this node; see `Member`.
         join: The addresses of existing members through which to join the cluster; see `Member`.

@@ -77,7 +77,7 @@ class Snapshots:
             self._writing, self.is_writing = None, False
 
     def resume(self, machine: ReplicatedStateMachine) -> None:
-        """Encode the snapshot's next chunk if it is due.
+        """Encode the snapshot's next chunk, unless the pause between chunks is still in progress.
 
         After the last chunk, pass the complete snapshot to `machine`.
         """

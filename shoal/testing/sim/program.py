@@ -80,8 +80,8 @@ class Program:
 def fresh(main: Callable[..., Any], modules: Modules) -> Callable[..., Any]:
     """Import fresh copies of the program's modules, and return `main` as defined in those copies.
 
-    Three kinds of callables are returned unchanged: functions of the test's module, functions that
-    no module exposes by name, and methods that are bound to an instance.
+    If no module of the program exposes `main` by name, return `main` itself and use the test's
+    modules instead of copies. A `partial` is rebuilt from copies of its function and arguments.
     """
     if isinstance(main, partial):
         function = fresh(main.func, modules)
