@@ -47,7 +47,7 @@ class Keep(Enum):
 
 
 KEEP: Final = Keep.KEEP
-"""Pass `KEEP` in a command's field to leave the key's value, flags, owner or TTL unchanged.
+"""Pass `KEEP`, where a field accepts it, to leave the key's value, flags, owner or TTL unchanged.
 
 If the command creates the key, `KEEP` means an empty value, flags of 0, no owner or no TTL.
 """
@@ -111,7 +111,7 @@ class Create(Plain):
             None means no TTL.
         sequence: The kind of number to append to `key`, or None to append no number. "counter"
             appends the next value of a counter that belongs to the key's directory (the part of
-            the key up to its last `Config.separator`). A `DeleteRange` that covers a whole
+            the key up to its last `Config.separator`). A `DeleteRange` that covers and empties a
             directory removes the directory's counter. A new counter starts above every number that
             a removed counter issued, so a recreated directory never reuses a number. "revision"
             appends the command's revision, zero-padded to 20 digits.
@@ -394,14 +394,14 @@ class Txn(Plain):
     All these checks see the state from before the transaction. The operations then run in order,
     and each sees the effects of the earlier operations. If an operation is refused, the whole
     transaction is rolled back. Unless `stop_at_first` is set, the remaining operations run before
-    the rollback, so that every refusal is returned. Several writes to one key are merged: the key's
-    version increases at most once, and watches receive at most one event.
+    the rollback, so that their refusals are returned too. Several writes to one key are merged: the
+    key's version increases at most once, and watches receive at most one event.
 
     Attributes:
         when: Checks that choose the branch: `then` if all pass, else `otherwise`.
         then: The operations to run if all checks pass; each may be a nested transaction.
         otherwise: The operations to run if any check fails.
-        stop_at_first: Whether to stop at the first refused operation and return only that refusal.
+        stop_at_first: Whether to stop at the first refused operation; ignored in a nested `Txn`.
 
     Result: `TxnOk`. Refusals: `TxnFailed`, `TooManyOperations`, `TooDeep`, `Malformed`.
     """
@@ -565,7 +565,7 @@ class DropQuota(Plain):
 class SetPolicy(Plain):
     """Create an access control policy, or replace the policy that has the same name.
 
-    Result: `Ok`. Refusals: `Denied`, `Malformed`.
+    The name `global-management` is reserved. Result: `Ok`. Refusals: `Denied`, `Malformed`.
     """
 
     policy: Policy
@@ -652,7 +652,7 @@ class Unknown(Plain):
         kind: "command N" if the decoder could read the command's kind number N; otherwise "bytes".
         reason: A message for the refusal. `read_command` always sets the same generic message.
 
-    The store always refuses this command with `Unsupported`.
+    The store refuses this command with `Unsupported`.
     """
 
     kind: str

@@ -42,8 +42,8 @@ def legacy_token(
             have no effect.
 
     Raises:
-        ValueError: The type is unknown, or the ID is empty or reserved. The reserved IDs are
-            `allow`, `deny` and `manage`.
+        ValueError: The type is unknown, the ID is empty or reserved, or a size limit is exceeded.
+            The reserved IDs are `allow`, `deny` and `manage`.
         RulesError: The rules are malformed.
 
     >>> legacy_token("s3cret", rules='key "web/" { policy = "write" }').rules[0].form

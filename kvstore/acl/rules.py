@@ -1,6 +1,6 @@
 """Access levels, access control rules, policies, roles and tokens, as plain values.
 
-This module defines only these values, their limits and their validation. language.py parses rules,
+This module defines these values, their limits and their validation. language.py parses rules,
 and authorizer.py combines rules.
 
 Source: Consul 1.4 and later (acl/policy.go, agent/structs/acl.go). For compatibility with existing
@@ -102,7 +102,7 @@ def _check_rules(
 
 @frozen
 class Rule:
-    """A rule that sets the access level for one named resource, or for all names with a prefix.
+    """A rule that sets the access level for one resource, or for all names with a prefix.
 
     Attributes:
         resource: The resource type, such as `key` or `operator`; a member of `LABELLED` or
