@@ -60,7 +60,7 @@ class Entry:
     """One entry of the log.
 
     Attributes:
-        term: The term of the leader that created the entry; at least 1.
+        term: The term in which the entry was created; at least 1.
         index: The position in the log, starting at 1.
         payload: The command. In a configuration entry, the payload is the `Change.context`.
         kind: The type of the entry.
@@ -196,7 +196,7 @@ class Entries(Sequence[Entry]):
     def between(self, first: int, last: int) -> Entries:
         """Return the entries at log indexes `first` to `last` inclusive, which must all exist.
 
-        The result is empty if `first` is above `last`. Even then, `first` must be at least
+        The result is empty if `first` is `last + 1`. Even then, `first` must be at least
         `first_index`, and `last` must be at most `last_index`.
         """
         if first == self.first_index and last == self.last_index:

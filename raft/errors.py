@@ -1,4 +1,4 @@
-"""The core exceptions of this package. A call that raises one of them has changed no state."""
+"""The core exceptions of this package. A call that raises one of them was not carried out."""
 
 from __future__ import annotations
 
@@ -113,7 +113,7 @@ class TransferRefused(RaftError):
 
 
 class UnknownSequence(RaftError):
-    """`persisted` was called for a `Persist` that `poll` has not returned."""
+    """`persisted` was called with a `seq` that `poll` has not returned."""
 
 
 class CompactionRefused(RaftError):
@@ -128,7 +128,7 @@ class AlreadyBootstrapped(RaftError):
 
 
 class CampaignRefused(RaftError):
-    """This server cannot start an election now; the message gives the reason."""
+    """A call that could lead to an election was rejected; the message gives the reason."""
 
 
 class StoredInvalid(RaftError):

@@ -3,8 +3,8 @@
 `raft.codec` encodes a message as a MessagePack array, by looping over a table of fields
 (`_FIELDS`). This module avoids that loop: it has one function to encode and one function to decode
 each of the four message types. A function returns None for any case that it does not handle,
-including every invalid message that it is given to decode, and `raft.codec` then uses the table. A
-property test checks that the fast path and the table give the same results.
+including every malformed message that it is given to decode, and `raft.codec` then uses the table.
+A property test checks that the fast path and the table give the same results.
 """
 
 from __future__ import annotations

@@ -5,8 +5,8 @@ Idle groups can stop their heartbeats (quiesce), and then cause no network traff
 `Groups` is a sans-I/O state machine, like `Raft`. `Groups` runs the timers of all groups. The
 groups' messages are combined into batches (frames), normally one per peer. The groups' disk writes
 are combined into one write, which `raft.wal.GroupStorage` stores. The groups are independent of
-each other. The cost of a method call does not depend on the number of idle groups, unless the call
-marks a peer as unreachable or as reachable again.
+each other. The cost of a method call does not depend on the number of quiescent groups, unless the
+call marks a peer as unreachable or as reachable again.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats.
 """
@@ -139,8 +139,8 @@ class Groups(Generic[_M]):
     """The Raft groups of one process. All of them use the same server ID.
 
     Args:
-        idle_timeout: A leader quiesces its group (stops its heartbeats) after this many seconds
-            without proposals or reads. None disables quiescence.
+        idle_timeout: A leader tries to quiesce its group (stop its heartbeats) after this many
+            seconds without proposals or reads. None disables quiescence.
         grain: Timeouts are rounded up to multiples of this many seconds, so that the heartbeats of
             many groups are sent in one batch (a frame). Use a fraction of the heartbeat interval.
         frame_size_max: The maximum size of a frame in bytes. A message that exceeds the limit is
@@ -347,7 +347,7 @@ class Groups(Generic[_M]):
     # --- inputs from the network and the disk
 
     def receive(self, data: bytes, now: float) -> None:
-        """Handle a frame from a peer. Invalid data produces a `FrameRejected` event."""
+        """Handle a frame from a peer. Undecodable data produces a `FrameRejected` event."""
         check_type(data, bytes, "data")
         now = self._clock(now)
         try:

@@ -1,8 +1,8 @@
 """The cluster configuration, and the rules for changing it safely.
 
-`Configuration` is immutable. A configuration can change in three ways: a simple change (adding or
-removing at most one voter), entering a joint configuration, and leaving a joint configuration.
-`raft.server` decides when a change may be proposed.
+`Configuration` is immutable. A `Change` is one of three kinds: a simple change (adding or removing
+at most one voter), entering a joint configuration, or leaving a joint configuration. `raft.server`
+decides when a change may be proposed.
 
 A joint configuration has two sets of voters, and every decision needs a majority of each set. A
 voter that is demoted in a joint change stays a voter of the old set until the joint configuration
@@ -148,13 +148,13 @@ class Configuration:
         cluster_id: The cluster's ID, or "" if it has none. `Raft.bootstrap` generates an ID if this
             attribute is empty.
         removed: The IDs of the last 1,024 removed servers, oldest first. The leader maintains this
-            list.
+            list, unless `Config.reuse_ids` is set.
 
     The lists of members are sorted, so the order in which IDs are passed does not affect equality.
     Comparison ignores `cluster_id` and `removed`.
 
     Raises:
-        ValueError: An ID is invalid or listed twice, or the attributes contradict each other.
+        ValueError: A value is invalid, an ID is listed twice, or attributes contradict each other.
 
     >>> str(Configuration(voters=("n1", "n2", "n3")).apply(Change([AddLearner("n4")])))
     'voters=(n1 n2 n3) learners=(n4)'
@@ -260,7 +260,7 @@ class Configuration:
     def successor(self, change: Change, *, reuse_ids: bool = False) -> Configuration:
         """Return the configuration that a leader proposes for `change`.
 
-        The result equals `apply(change)`, but the members that the change removes are added to
+        The result equals `apply(change)`, but the servers that cease to be members are added to
         `removed`. If `reuse_ids` is true, `removed` is cleared instead, so the change may add a
         server that was removed earlier.
 
