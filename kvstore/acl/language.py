@@ -2,8 +2,8 @@
 
 The parser reads two versions of Consul's ACL rule language: the syntax of Consul 1.4 and later, and
 the legacy syntax of earlier versions. In the legacy syntax, a rule such
-as `key "web/"` always covers every name that begins with the quoted string. Input is limited in
-size and depth, and every error includes its line number.
+as `key "web/"` always covers every name that begins with the quoted string. `parse_rules` limits
+the size and depth of its input. Every `RulesError` includes a line number.
 
 Unlike Consul, this parser rejects unknown rule types and fields. Consul ignores them, so a misspelt
 rule in Consul can silently grant too much or too little access.
