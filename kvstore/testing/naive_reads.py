@@ -239,7 +239,7 @@ def _readable(run: Run, bounds: Bounds, revision: int | None) -> tuple[list[Entr
 
 
 def _deleted(run: Run, bounds: Bounds, since: int | None) -> tuple[tuple[str, int], ...]:
-    """Return the keys that were deleted after `since` and are still absent.
+    """Return the readable keys within `bounds` that were deleted after `since` and are absent.
 
     Each key is paired with the revision of its last deletion.
     """

@@ -29,7 +29,7 @@ class State:
     Attributes:
         config: The configuration.
         entries: The entry of every key, including its expiry time.
-        causes: For each key that the current command changed, the `Cause` of the key's latest
+        causes: For each key changed in the current revision, the `Cause` of the key's latest
             change. The keys are in the order in which the command first changed them.
         forced: The keys that the current command wrote with `force`. These keys get a new revision
             even if they are unchanged.

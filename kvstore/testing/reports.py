@@ -99,7 +99,7 @@ class Report:
         return bool(self.verdict)
 
     def __str__(self) -> str:
-        """Format the report as text, with one statement per line."""
+        """Format the report as readable text."""
         if self.verdict is Verdict.ILLEGAL:
             return "\n".join(["The history is not linearizable.", *self._violations()])
         count = counted(sum(len(part.operations) for part in self.parts), "operation")

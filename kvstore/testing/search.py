@@ -1,9 +1,9 @@
 """Wing and Gong's search for a linearization of one key's operations, with Lowe's memoization.
 
 `Search` tries operations one after another, each at a point between its call and its return, until
-all returned operations are linearized or no option is left. The search can pause after any number
-of steps, so that the searches for many keys can share one step limit. A step is one call to
-`Model.step`. A `Search` handles one part of a history: the operations on one key.
+all returned operations are linearized or no option is left. The search can be paused and resumed,
+so that the searches for many keys can share one step limit. A step is one call to `Model.step`. A
+`Search` handles one part of a history: the operations on one key.
 
 A configuration, or search state, consists of the operations linearized so far and the resulting
 model state. The linearized operations are represented as follows:
@@ -67,7 +67,8 @@ class Timeline:
         pending: For each operation that returned, the number of operations that were called before
             its return and never returned.
         twins: One item for each operation that never returned, in call order. The item is the index
-            in `twins` of the previous such operation with an equal input, or -1 if there is none.
+            in `twins` of the previous such operation with an equal, hashable input, or -1 if there
+            is none.
 
     Complexity: O(n log n + n c) time and O(n c) memory for n operations, of which at most c are
     concurrent.
@@ -123,7 +124,7 @@ class Timeline:
 
 
 def _twins(requests: list[Any]) -> list[int]:
-    """Return, for each request, the index of the previous equal request, or -1."""
+    """Return, for each request, the index of the previous equal, hashable request, or -1."""
     last: dict[Any, int] = {}
     twins = []
     for index, request in enumerate(requests):
@@ -242,7 +243,7 @@ class Search:
         return self._spares.pop() if self._spares else None
 
     def _all_pending(self) -> list[_Choice]:
-        """Return the operations that never returned and can be linearized next.
+        """Return the operations that never returned and that the search must try next.
 
         Each item is a choice: a pair (operation number, resulting search state). The choices are in
         reverse call order.
