@@ -8,24 +8,22 @@ protocol:
   clock. An input that starts a proposal, a read or a membership change returns a handle that
   identifies the request.
 - **`poll()`** returns one output at a time until it returns None. `SendMessage` and `Persist` are
-  I/O requests ("effects") for the driver, and the other outputs are events for the application.
-  Outputs are returned in the order in which they occurred. The time at which the driver polls does
-  not affect correctness. The work of all inputs between two polls is batched. For example, a
-  thousand small proposals can produce just one `Persist`, one message to each follower, and one
-  `EntriesCommitted`.
+  I/O requests ("effects") for the driver, and the other outputs are events. Outputs are returned in
+  the order in which they occurred. The time at which the driver polls does not affect correctness.
+  The work of all inputs between two polls is batched. For example, a thousand small proposals can
+  produce just one `Persist`, one message to each follower, and one `EntriesCommitted`.
 - **`Persist`** must be written to disk and reported with `persisted(seq, now)`. Outputs that depend
   on the write are withheld until that call, so every returned message may be sent immediately. If
   the driver never calls `persisted`, the server stops making progress, but no data is lost.
 - **`next_timeout()`** returns the time at which `handle_timeout` is due, or None if no timer is
   running. An early call of `handle_timeout` has no effect.
-- **A peer's message never raises an exception.** A message that cannot be handled is dropped,
-  counted and reported (`MessageRejected`). An invalid call raises an exception before any state
-  changes.
+- **A peer's message never raises an exception.** An invalid message is dropped, counted and
+  reported (`MessageRejected`). An invalid call raises an exception before any state changes.
 - **Behaviour is deterministic**: all randomness comes from the `rng` argument. Pass `Random()` in
   production and a seeded generator in tests.
 - **Every request has an outcome.** A proposal or a membership change is reported as committed, as
-  lost, or as having an unknown outcome. A read becomes ready or fails. A leadership transfer
-  succeeds or fails, and only the leader reports that outcome.
+  lost, or as having an unknown outcome. A read becomes ready or fails. If a leader starts a
+  leadership transfer, that server reports whether the transfer succeeded.
 
 Messages are objects; `raft.codec` converts them to bytes and back. `raft.wal` stores the log and
 streams large snapshots, `raft.sessions` ensures that a retried command is executed only once, and

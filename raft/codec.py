@@ -15,8 +15,8 @@ is omitted unless a supplement follows.
 A receiver handles unknown data in a message as follows:
 - unknown version or kind: the message is rejected. A format change that receivers must not ignore
   needs a new version or kind;
-- extra elements: the elements are ignored. A new release may therefore append an optional element,
-  and use a default when a sender omits the element;
+- extra elements: the elements are ignored, up to an array length of 64. A new release may therefore
+  append an optional element, and use a default when a sender omits the element;
 - unknown enumeration value: the message is rejected.
 
 The decoder does not trust the lengths that the input declares. Decoding takes linear time and

@@ -70,7 +70,7 @@ class Config:
             in contact with a leader denies vote requests, except for a leadership transfer.
         lease_reads: Whether `read(lease=True)` is allowed. With lease reads, a restarted server
             denies votes for one `election_timeout`, because the leader may still hold a lease that
-            this server acknowledged before the restart.
+            this server acknowledged before the restart. Leadership transfers are exempt.
         clock_drift_bound: Maximum rate difference between the fastest and the slowest clock in the
             cluster, as a fraction (0.01 is 1%). A larger value shortens leases (see
             `lease_duration`).
@@ -78,10 +78,10 @@ class Config:
             denies its vote to a candidate with a lower priority, unless the candidate's log is more
             up to date than the server's log. Priorities affect only liveness, not safety (as in
             raft-rs).
-        priority_transfer: Whether a leader transfers leadership to the voter with the highest
-            priority, if that priority is above the leader's. The transfer starts only after that
-            voter has kept up with the leader's log for three election timeouts. That wait doubles
-            after each attempt, up to 96 election timeouts.
+        priority_transfer: Whether a leader transfers leadership to the available voter with the
+            highest priority, if that priority is above the leader's. The transfer starts only after
+            that voter has kept up with the leader's log for three election timeouts. That wait
+            doubles after each attempt, up to 96 election timeouts.
         reuse_ids: Whether the ID of a removed server may be added again. Use the same value on all
             servers. Reusing an ID is safe only if the server rejoins with all of its persisted
             state. A removed witness must also rejoin as a witness, because a witness stores log

@@ -37,7 +37,8 @@ class Window:
             linearized.
         states: All model states that were possible at `begin`, in the order in which the search
             found them.
-        operations: The operations in flight between `begin` and `end`, in order of calls.
+        operations: The operations in flight between `begin` and `end`, in order of calls. Reads
+            that never returned are omitted.
         stuck: The operation that returns at `end`.
         is_shortest: Whether the window is known to be the shortest. The value is False if the
             search for a shorter window exceeded `WINDOW_STEPS_MAX` steps. The window then starts at
@@ -124,7 +125,7 @@ def _excerpt(timeline: Timeline, start: int, stuck: int) -> list[Operation]:
     """Return the operations between position `start` and the return of `stuck` as a history.
 
     The history is in the form that the `_Possible` model checks. The time of each call or return is
-    its position in the timeline.
+    its position in the timeline. Reads that began before `start` are omitted.
     """
     end = timeline.returns[stuck]
     excerpt: list[Operation] = []
