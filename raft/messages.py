@@ -14,6 +14,7 @@ Every message has the fields `to`, `source` and `term`. `to` and `source` are se
 the sender's current term, except in
 - `RequestPreVote`, which carries the term in which its sender would campaign, and a granted
   `RequestPreVoteResponse`, which repeats that term;
+- `RequestVoteResponse`, which repeats the request's term if that term is higher;
 - `Propose`, `ReadIndex` and `TransferLeadership`, which are client requests forwarded by a
   follower. These three messages may carry term 0. They are never rejected for a stale term, and
   never change the receiver's term.
@@ -113,14 +114,14 @@ class AppendEntriesResponse(Value):
     Attributes:
         rejected: Whether the follower's log failed the consistency check, or the leader's term is
             stale.
-        index: On success, the last index up to which the follower's durable log matches the
+        index: On success, an index up to which the follower's durable log matches the
             leader's log. On rejection, the `prev_index` that did not match; 0 for a stale term.
         hint_index: On rejection, the index at which the leader should probe next. The hint is the
             follower's last entry that has an index of at most `index` and a term of at most the
             request's `prev_term`.
         hint_term: On rejection, the term of the entry at `hint_index`; 0 if unknown.
-        regressed: Whether the follower lost entries that it had acknowledged; if so, `rejected` is
-            true and `index` is the follower's commit index.
+        regressed: Whether this response reports that the follower lost acknowledged entries; if so,
+            `rejected` is true and `index` is the follower's commit index.
     """
 
     __match_args__ = (
@@ -171,7 +172,8 @@ class Heartbeat(Value):
             The value is 0 if the message needs no response, because it only updates `commit` or
             announces quiescence.
         quiesce: Whether the leader stops sending heartbeats after this message, because the cluster
-            is idle. If so, an up-to-date receiver stops its election timer.
+            is idle. If so, an up-to-date receiver with `Config.quiescence` set stops its election
+            timer.
     """
 
     __match_args__ = ("to", "source", "term", "commit", "match", "round", "quiesce")
@@ -295,7 +297,7 @@ class InstallSnapshot(_Message):
         size: Size of the whole snapshot in bytes.
         checksum: CRC-32 of the whole snapshot.
         offset: The chunk's byte offset in the snapshot.
-        chunk: The chunk's data. Only the last chunk is smaller than the leader's chunk size.
+        chunk: The chunk's data. All chunks of a transfer except the last have the same size.
     """
 
     index: int

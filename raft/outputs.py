@@ -242,8 +242,9 @@ class Outcome(Enum):
 class ForwardFinished:
     """The outcome of a batch of proposals that was passed to `Raft.forward`.
 
-    For a committed batch, this event comes after the `EntriesCommitted` that contains the batch. A
-    batch that was only partly committed produces two events, first `COMMITTED` and then `LOST`.
+    For a committed batch, this event comes after the `EntriesCommitted` or `SnapshotInstalled` that
+    covers the batch. A batch that was only partly committed produces two events, first `COMMITTED`
+    and then `LOST`.
 
     Attributes:
         request: The number that `Raft.forward` returned.
@@ -459,8 +460,8 @@ class BacklogDrained:
     """This leader accepts proposals again, after it dropped a proposal for lack of capacity.
 
     `Config.uncommitted_entries_max` and `Config.uncommitted_size_max` limit the number and the
-    total size of a leader's unapplied entries. The leader drops a proposal that would exceed either
-    limit, unless there are no unapplied entries.
+    total size of a leader's unapplied entries. The leader may drop a proposal that would exceed
+    either limit, unless there are no unapplied entries.
     """
 
 
