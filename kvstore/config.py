@@ -43,7 +43,7 @@ class Config:
 
     - the number of keys, sessions, policies and tokens (to limit keys, use the `SetQuota` command);
     - the number of directories that have a counter for sequential keys (see `Create`);
-    - the size of the history in bytes (only the number of changes is limited);
+    - the size of the history in bytes (see `history_changes` and `history_age`);
     - the number of keys that one command may select.
 
     Attributes:

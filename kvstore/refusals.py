@@ -265,7 +265,7 @@ class Future(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class TooLarge(Refusal):
-    """A key, a value or a list is larger than the store allows.
+    """A key, a value or another field is larger than the store allows.
 
     The store also returns `TooLarge` if a session would exceed `Config.session_keys_max`. In
     addition, `TooLarge` can replace another refusal that is too large to return (see `answer_max`
@@ -341,9 +341,9 @@ class Denied(Refusal):
     """The ACL token with which the command was issued lacks permission for the operation.
 
     Attributes:
-        operation: The denied operation, such as "put".
+        operation: The denied operation, such as "put"; "configure" for access to hidden keys.
         label: The target of the operation: a key, the first key of a range, or the name of the node
-            that a session belongs to. The label is "" for an operation on the whole store.
+            that a session belongs to. The label is "" for hidden keys and for the whole store.
         reason: An explanation of the denial, which names the rule that applied, if there is one.
     """
 
@@ -392,7 +392,7 @@ class TooDeep(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Malformed(Refusal):
-    """A field of the command has the wrong type, is out of range, or conflicts with another field.
+    """The command is invalid, for example because a field has the wrong type or is out of range.
 
     Attributes:
         field: The name of the field.

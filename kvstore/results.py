@@ -106,9 +106,9 @@ class Fencing:
             Deleting the key resets the count, and so does a `Put` if `Config.writes_reset_locks` is
             set. To determine which holder is later, compare `revision` instead.
         session: The session that holds the lock.
-        revision: The revision at which the lock was acquired. The revision increases with every
-            acquisition, regardless of how the previous lock was released and even if the key was
-            deleted.
+        revision: The revision at which the lock was acquired. An acquisition by a later command has
+            a greater revision, regardless of how the previous lock was released and even if the key
+            was deleted.
     """
 
     key: str
@@ -154,7 +154,7 @@ class UnlockOk:
         record: The record of the key, or its final record if the key was deleted.
         deleted: Whether the key was deleted.
         expires: Logical time in milliseconds at which the key expires, or None if the key has no
-            TTL.
+            TTL or was deleted.
     """
 
     record: Record = attrs.field(eq=shared)
@@ -192,8 +192,7 @@ class GetOk:
         record: The key's record, or None if the key is absent.
         expires: Logical time in milliseconds at which the key expires, or None if the key has no
             TTL or was read at a past revision.
-        index: The revision of the key's last change, as returned by `Store.index_of`, for use in a
-            blocking query.
+        index: The index to pass to a blocking query on the key (see `Store.index_of`).
         revision: The revision that was read.
     """
 
