@@ -111,8 +111,7 @@ class Applying:
     def _hand_out(self, upto: int) -> None:
         """Queue the entries up to `upto` for delivery to the application.
 
-        If the last queued `EntriesCommitted` has not been polled yet, and no configuration change
-        or snapshot follows it, the entries are added to that event.
+        If a queued `EntriesCommitted` can still grow (`_open`), the entries are added to it.
         """
         core = self._core
         if self._open is not None:

@@ -1,4 +1,4 @@
-"""One server's state, including the variables in figure 2 of the Raft paper.
+"""One server's state, including the variables that figure 2 of the Raft paper gives all servers.
 
 This module holds the output queue, the time and the current leader, but no protocol rules.
 
@@ -37,8 +37,7 @@ class Core:
         id: This server's ID.
         config: The server's settings.
         rng: This server's private random number generator.
-        now: The greatest `now` that was passed to a method of `Raft`, in seconds. It never
-            decreases.
+        now: The greatest `now` that `Raft` has accepted, in seconds. It never decreases.
         term: The current term (currentTerm). Persistent.
         voted_for: The candidate that this server voted for in `term`, or None (votedFor).
             Persistent.

@@ -142,7 +142,7 @@ class Durability:
     def replaced(self, snapshot: Snapshot, kept: int) -> None:
         """Queue a write of a leader's snapshot that replaces the log.
 
-        `kept` is the last index up to which the replaced log is known to match the leader's log.
+        `kept` is an index up to which the replaced log is known to match the leader's log.
         """
         self._take_back(kept)
         self._snapshot = self.snapshot_due = snapshot

@@ -2,12 +2,12 @@
 
 A follower buffers such a message until its log contains the preceding entries.
 
-Datagrams and multi-connection transports reorder messages. Without this buffer, each early message
-would be rejected, and the leader would resend everything in flight. Buffering a message is
-equivalent to receiving it later, so the protocol is unaffected.
+Datagrams and multi-connection transports reorder messages. Without this buffer, an early
+`AppendEntries` would be rejected, and the leader would resend everything in flight. Buffering a
+message is equivalent to receiving it later, so the protocol is unaffected.
 
 If the missing entries do not arrive within a heartbeat interval, they are assumed to be lost. The
-follower rejects the next early message, so that the leader resends the entries.
+follower rejects the next early `AppendEntries`, so that the leader resends the entries.
 """
 
 from __future__ import annotations
@@ -35,11 +35,11 @@ class EarlyMessages:
         self._since = 0.0
 
     def keep(self, message: AppendEntries | TimeoutNow, index: int, size: int) -> bool:
-        """Buffer a message if the log has not reached `index`; return whether it was buffered.
+        """Buffer a message if the log has not reached `index`; return whether it was accepted.
 
-        The message is not buffered if the buffer is full, or if the buffered messages have waited
-        for missing entries for a heartbeat interval. `size` is the size of the message's entries in
-        bytes.
+        If another message already waits for `index`, the new message is accepted but not stored. A
+        full buffer rejects other messages. While entries are missing, one message per heartbeat
+        interval is also rejected. `size` is the size of the message's entries in bytes.
         """
         core, config, messages = self._core, self._core.config, self.messages
         if index <= core.log.last_index:

@@ -44,8 +44,8 @@ class Elections:
         applying: Receives the commit indexes that vote requests and vote responses carry.
         begin_leading: Called when an election is won.
         end_leading: Called before a leader becomes a follower.
-        not_a_member: Called when a voter denied its vote because the voter's configuration does not
-            contain this server.
+        not_a_member: Called when a campaign fails and a voter has reported that its configuration
+            does not contain this server.
         restarted: Whether the server restarted from a stored state with a nonzero term.
     """
 
@@ -75,7 +75,7 @@ class Elections:
         self._patient_until = core.now + patience
         self._draw_timeout()
 
-    # --- roles: the only place where term, vote and role change
+    # --- roles: the only place where the term and the role change
 
     def become_follower(self, term: int, leader: str | None, cause: Cause) -> None:
         """Become a follower in `term`; `leader` is that term's leader, or None if unknown.
@@ -140,8 +140,7 @@ class Elections:
     def _draw_timeout(self) -> None:
         """Restart the timer with a new randomized election timeout (paper 5.2).
 
-        The server campaigns when that timeout has elapsed since this call or since a leader's last
-        message, whichever is later.
+        `rearm` and contact from a leader restart the timer with the same timeout.
         """
         core = self._core
         low, high = core.config.election_timeout, core.config.election_timeout_limit
@@ -298,7 +297,7 @@ class Elections:
         return log.last_index, log.last_term, core.commit, core.commit_term, core.config.priority
 
     def on_pre_vote_response(self, message: RequestPreVoteResponse) -> None:
-        """Count a pre-vote response, and start the election once a quorum has granted pre-votes."""
+        """Count a pre-vote response, and start the election if this server has won the pre-vote."""
         self._learn_commit(message.commit, message.commit_term)
         core = self._core
         if core.role is not PRE_CANDIDATE or message.term != core.term + message.granted:
@@ -307,7 +306,7 @@ class Elections:
             self._ask(Cause.PRE_VOTE_WON)
 
     def on_vote_response(self, message: RequestVoteResponse) -> None:
-        """Count a vote response, and become the leader once a quorum has granted its votes."""
+        """Count a vote response, and become the leader if this server has won the election."""
         self._learn_commit(message.commit, message.commit_term)
         if self._core.role is CANDIDATE and self._wins_by(message):
             self._become_leader()
@@ -316,7 +315,8 @@ class Elections:
         """Count a voter's response; return whether this server has won the pre-vote or election.
 
         Repeated responses from the same voter are ignored. If the server has lost, it becomes a
-        follower and waits for a leader or for the next election timeout.
+        follower and waits for a leader or for the next election timeout. The server cannot win
+        while a committed configuration has not yet taken effect.
         """
         core, configuration = self._core, self._core.configuration
         if message.source not in configuration.all_voters:

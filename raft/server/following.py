@@ -42,7 +42,8 @@ class Following:
     def on_append(self, message: AppendEntries) -> None:  # noqa: C901  # hot path: not split up
         """Append and acknowledge the leader's entries if the consistency check passes.
 
-        The leader's entries replace any conflicting local entries.
+        The leader's entries replace any conflicting local entries. The message is dropped if its
+        entries are invalid, or if too much data is waiting for the disk.
         """
         core, entries = self._core, message.entries
         count = len(entries.payloads)
@@ -161,7 +162,10 @@ class Following:
     # --- heartbeats
 
     def on_heartbeat(self, message: Heartbeat) -> None:
-        """Follow the leader, and advance the commit index to the heartbeat's commit index."""
+        """Follow the leader, and advance the commit index to the heartbeat's commit index.
+
+        If the heartbeat shows that acknowledged entries were lost, report the loss instead.
+        """
         core = self._core
         if message.commit > message.match:
             core.reject(message, "unsound heartbeat")
