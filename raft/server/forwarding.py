@@ -1,7 +1,7 @@
 """Tracks the proposals that a follower forwards to its leader, and reports their outcomes.
 
 The network may lose a request or its response. If the network duplicates a request, the proposals
-are applied twice, unless the application uses `raft.sessions`.
+may be applied twice, unless the application uses `raft.sessions`.
 
 Source: Raft dissertation 6.2; etcd-io/raft (MsgProp). Unlike etcd-io/raft, this module emits
 `ForwardFinished` for every forwarded batch. If the batch's result is still unknown after
@@ -70,7 +70,7 @@ class Forwarding:
         return number
 
     def on_propose(self, message: Propose) -> None:
-        """Propose a follower's forwarded batch, and respond with its position in the log."""
+        """Propose a forwarded batch; respond with its log position or the reason for a drop."""
         core = self._core
         answer = ProposeResponse(message.source, core.id, core.term, message.request)
         try:
@@ -149,7 +149,7 @@ class Forwarding:
         return next(iter(self.batches.values())).due if self.batches else None
 
     def handle_timeout(self) -> None:
-        """Report `Outcome.EXPIRED` for each batch whose `Config.forward_timeout` has elapsed."""
+        """Report overdue batches as `Outcome.EXPIRED`, in the order of forwarding."""
         while self.batches:
             number, batch = next(iter(self.batches.items()))
             if batch.due > self._core.now:

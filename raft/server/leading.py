@@ -109,7 +109,8 @@ class Leader:
         """Raise `ProposalDropped` unless `count` more entries, `size` bytes in total, can be added.
 
         Entries are not accepted during a leadership transfer, or if the unapplied entries would
-        exceed `Config.uncommitted_entries_max` or `Config.uncommitted_size_max`.
+        exceed `Config.uncommitted_entries_max` or `Config.uncommitted_size_max`. The size limit
+        applies only if both the unapplied and the new proposals have a nonzero size.
         """
         self._check_no_transfer()
         core, config = self._core, self._core.config
@@ -172,7 +173,7 @@ class Leader:
         """Stop counting applied entries towards the limits on pending proposals.
 
         If an applied joint configuration has `auto_leave` set, also propose to leave the joint
-        configuration.
+        configuration, unless a leadership transfer is pending.
         """
         backlog, core = self._backlog, self._core
         while backlog and backlog[0][0] <= core.applied:
@@ -188,7 +189,7 @@ class Leader:
             self.change(Change.leave_joint(), None, self._core.now)
 
     def on_configuration(self) -> None:
-        """Handle a new configuration; step down if it removes or demotes this server."""
+        """Handle a new configuration; step down if this server is no longer a voter."""
         core, replication = self._core, self.replication
         replication.update_members(core.log.last_index + 1)
         if not core.configuration.is_electable(core.id):

@@ -1,4 +1,4 @@
-"""Limits the content of a message, so that its encoding stays within `Config.append_size_max`.
+"""Limits a message's content, so that its encoding normally fits in `Config.append_size_max`.
 
 This module computes upper bounds on the sizes that `raft.codec` produces, without encoding any
 payload.
@@ -24,7 +24,7 @@ _RUN_SIZE = 16
 
 
 def _header_size(to: str, source: str) -> int:
-    """Return the maximum encoded size of a message, excluding its entries or snapshot data."""
+    """Return the maximum encoded header size of an `AppendEntries` or `InstallSnapshot`."""
     return _HEADER_SIZE + len(to.encode()) + len(source.encode())
 
 
@@ -40,7 +40,7 @@ def _configuration_size(configuration: Configuration) -> int:
 def trim_entries(
     entries: Entries, size_max: int, to: str, source: str, *, is_witness: bool
 ) -> Entries:
-    """Return the longest prefix of `entries` whose `AppendEntries` fits in `size_max` bytes.
+    """Return a prefix of `entries` whose `AppendEntries` fits in `size_max` bytes.
 
     The result has at least one entry, even if that entry does not fit. If `size_max` is below
     `ENCODED_LIMIT_MIN`, `entries` is returned unchanged.

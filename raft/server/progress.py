@@ -43,14 +43,14 @@ class Progress:
             `AppendEntries` or to a heartbeat; used only in the PROBE state.
         probe_due: Whether to send an `AppendEntries` even if there are no new entries, for example
             because the last responses may have been lost.
-        sent_commit: The last commit index that was sent to the follower.
+        sent_commit: The commit index that the follower is expected to learn from the sent messages.
         heard_at: Time of the follower's last response in this term, in seconds. The initial value
             is the time at which this record was created. Waking from quiescence sets the value to
             the current time, unless the follower was reported as unreachable.
-        round: The latest heartbeat round that the follower acknowledged.
+        round: The latest heartbeat round that the follower acknowledged; reset by `regressed`.
         round_due: The round number of the next heartbeat to this follower; 0 if no heartbeat is
             waiting to be sent.
-        is_witness: Whether the follower is a witness, which receives no payloads.
+        is_witness: Whether the follower is a witness, which receives no commands.
         ends: The index of the last entry in each unacknowledged `AppendEntries`, in the order sent.
             Used only in the REPLICATE state. Messages without entries are not listed.
         inflight_size: Total size of the entries in the unacknowledged messages, in bytes.

@@ -3,12 +3,12 @@
 This module holds the local application's pending reads. On a leader, it also holds the followers'
 pending reads.
 
-For a read to be linearizable, a quorum must confirm after the read began that the leader is still
-the leader. The leader therefore records its commit index as the read index, and starts a round of
-heartbeats. The read may proceed once a quorum has acknowledged the round and the read index is
-applied. Other reads can share the round until `poll` returns the round's first heartbeat for
-sending. A leader does not know the commit index until it has committed an entry of its own term,
-even in a single-server cluster.
+Without a lease, a quorum must confirm after the read began that the leader is still the leader.
+The leader therefore records its commit index as the read index, and starts a round of heartbeats.
+The read may proceed once a quorum has acknowledged the round and the read index is applied. Other
+reads can share the round until `poll` returns the round's first heartbeat for sending. A leader
+does not know the commit index until it has committed an entry of its own term, even in a
+single-server cluster.
 
 A follower's `ReadIndex` request can count as that follower's heartbeat response, because
 the request is sent after the read began and carries the follower's term. If that term is the
@@ -18,8 +18,8 @@ three voters, a follower's read therefore takes two messages instead of six.
 A read is retried when the leader changes or a response may have been lost, so it fails only by
 timing out.
 
-Source: Raft dissertation 6.4; etcd-io/raft read_only.go. This module deviates from etcd 3.4 in
-three ways. The leader numbers the rounds, so that a response to an earlier request cannot confirm a
+Source: Raft dissertation 6.4; etcd-io/raft read_only.go. The main differences from etcd 3.4
+follow. The leader numbers the rounds, so that a response to an earlier request cannot confirm a
 later request (etcd issue 20418). Even the leader of a single-server cluster commits an entry of its
 own term before it serves a read. A follower's request counts towards the quorum that confirms the
 leadership.
@@ -234,7 +234,7 @@ class Reads:
             self.postponed.append((source, number))
 
     def on_confirmed(self, confirmed: int) -> None:
-        """Complete the reads that waited for a heartbeat round numbered `confirmed` or lower.
+        """Deliver the read indexes that waited for heartbeat round `confirmed` or earlier.
 
         A quorum has acknowledged the round `confirmed`.
         """
@@ -307,7 +307,7 @@ class Reads:
         return self._deadlines[0][0] if self._deadlines else None
 
     def handle_timeout(self) -> None:
-        """Emit `ReadFailed` for each local read whose `Config.read_timeout` has elapsed."""
+        """Emit `ReadFailed` for local reads that have timed out, in the order they began."""
         core, deadlines = self._core, self._deadlines
         if not deadlines or deadlines[0][0] > core.now:
             return
@@ -317,7 +317,7 @@ class Reads:
         self._forget_finished()
 
     def _forget_finished(self) -> None:
-        """Remove the finished local reads from all queues."""
+        """Discard the queued work that only finished local reads needed."""
         pending, own = self.pending, self._core.id
         self._unasked = [number for number in self._unasked if number in pending]
         self._answered = [item for item in self._answered if item[0] in pending]
