@@ -85,8 +85,8 @@ class Replication:
     def update_members(self, next_index: int) -> None:
         """Update `peers` to match the current cluster configuration.
 
-        Replication to a new member starts at `next_index`. A removed member is sent a final
-        heartbeat once it has acknowledged the configuration entry that removes it.
+        Replication to a new member starts at `next_index`. A removed member may be sent a final
+        heartbeat; see `_say_goodbye`.
         """
         core = self._core
         configuration, before = core.configuration, self.peers
@@ -387,7 +387,7 @@ class Replication:
         return file
 
     def on_snapshot_response(self, message: InstallSnapshotResponse) -> None:
-        """Continue sending the snapshot from the offset that the follower reports."""
+        """Handle a follower's response to a snapshot chunk: continue or abort the transfer."""
         peer = self.peer_of(message)
         if peer is None:
             return
@@ -416,7 +416,7 @@ class Replication:
         """Handle a follower's response to `AppendEntries`.
 
         A success advances the follower's match index, and possibly the commit index. After a
-        rejection, the leader retries at an earlier log index.
+        rejection that is not stale, the leader retries at an earlier log index.
         """
         core, peer = self._core, self.peers.get(message.source) or self.peer_of(message)
         if peer is None:
@@ -446,7 +446,7 @@ class Replication:
     def hand_over(self, transferee: Progress) -> None:
         """Send `TimeoutNow` to the target of a leadership transfer, whose log must be up to date.
 
-        The message makes the target start an election immediately.
+        The message requests that the target start an election immediately.
         """
         core = self._core
         core.send(TimeoutNow(transferee.id, core.id, core.term, transferee.match))
@@ -498,7 +498,7 @@ class Replication:
             self._core.send(self.heartbeat(peer, 0))
 
     def _on_rejection(self, peer: Progress, message: AppendEntriesResponse) -> None:
-        """Handle a rejected `AppendEntries` by lowering the follower's next index and retrying."""
+        """Retry a rejected `AppendEntries` at an earlier index, unless the rejection is stale."""
         log = self._core.log
         if message.regressed:
             peer.regressed(message.index)
@@ -538,8 +538,8 @@ class Replication:
     def on_reload(self, before: Config) -> None:
         """Apply the flow control limits of a reloaded `Config`; `before` is the old `Config`.
 
-        A follower whose messages in flight exceed the new count limit, or reach the new size limit,
-        returns to the PROBE state.
+        If the limits changed, a follower returns to the PROBE state if its messages in flight
+        exceed the new count limit or reach the new size limit.
         """
         config = self._core.config
         if _window(config) != _window(before):

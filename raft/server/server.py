@@ -213,7 +213,7 @@ class Server:
             handler(self, message)
 
     def _is_foreign(self, message: Message) -> bool:
-        """Return whether `message` comes from another cluster.
+        """Return whether `message` is known to come from another cluster.
 
         The caller has found that the message's cluster ID differs from this server's cluster ID.
 
@@ -481,7 +481,7 @@ class Server:
     def is_reason_to_wake(self, message: Message) -> bool:
         """Return whether a message must wake a quiescent server.
 
-        A message from a later term always wakes the server, because the leader that quiesced the
+        The result is true for a message from a later term, because the leader that quiesced the
         group may have been replaced, or another server is trying to replace that leader.
         """
         if message.term > self.core.term:

@@ -66,7 +66,7 @@ class SnapshotReceiving:
         self.offset = 0
 
     def on_chunk(self, message: InstallSnapshot) -> None:
-        """Add a chunk and respond with the new offset; install the snapshot once it is complete."""
+        """Handle a chunk from the leader, and install the snapshot once it is complete."""
         core = self._core
         self._elections.heard(message.source)
         if message.index <= core.commit:
@@ -152,7 +152,7 @@ class SnapshotReceiving:
         )
 
     def _complete(self, message: InstallSnapshot) -> None:
-        """Verify the complete snapshot and replace the log with it."""
+        """Replace the log with the complete snapshot, or reject the snapshot if it is damaged."""
         data = bytes(self._data)
         # Valid application state never looks like a file reference, because `compact` rejects such
         # data.

@@ -25,7 +25,7 @@ class SnapshotSending:
         index: Last index that the snapshot covers.
         size: Number of bytes to send: the snapshot's size, or 0 for a witness.
         acked: Number of bytes that the follower has acknowledged.
-        sent: Number of bytes sent. Invariant: acked <= sent <= size.
+        sent: Offset of the next byte to send. Invariant: acked <= sent <= size.
     """
 
     def __init__(self, snapshot: Snapshot, config: Config, now: float, *, is_witness: bool) -> None:
@@ -89,8 +89,8 @@ class SnapshotSending:
         An offset below `acked` means that the receiver lost data in a crash. An offset equal to
         `acked` means that the next chunk was lost. However, either offset can also come from a
         reordered response, when nothing was lost. Each resent chunk causes another response, which
-        could trigger another resend. To avoid such a loop, a chunk is resent at most once per
-        heartbeat interval.
+        could trigger another resend. To avoid such a loop, this method triggers a resend at most
+        once per heartbeat interval.
         """
         if not 0 <= offset <= self.size:
             return False
