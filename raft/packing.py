@@ -28,11 +28,11 @@ ENTRIES_COLUMNS = 8
 Columns: TypeAlias = tuple[int, bytes, bytes, bytes, bytes, bytes, bytes, bytes]
 """The columns that encode a sequence of entries.
 
-Column 0 is the first entry's index. Column 1 has the first index and the term of each run of
-entries with the same term. Columns 2 and 3 are the payloads' lengths and the concatenated payloads.
-Column 4 has the indexes of the empty entries, which are the no-op entries that new leaders append.
-Columns 5 to 7 are the configuration entries' indexes, the lengths of the encoded configurations,
-and the concatenated configurations.
+Column 0 is the first entry's index, as a plain integer. Column 1 has the first index and the term
+of each run of entries with the same term. Columns 2 and 3 are the payloads' lengths and the
+concatenated payloads. Column 4 has the indexes of the empty entries, which are the no-op entries
+that new leaders append. Columns 5 to 7 are the configuration entries' indexes, the lengths of the
+encoded configurations, and the concatenated configurations.
 """
 
 _SUPPLEMENT = b"cfg"
@@ -191,8 +191,8 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
         columns: The untrusted array elements, which should be the result of `pack_entries`.
 
     Raises:
-        ValueError: `columns` has a wrong type, an index or term out of range, decreasing terms, or
-            an invalid empty entry or configuration entry.
+        ValueError: `columns` is malformed. For example, a column has a wrong type, an index or term
+            is out of range, or the terms decrease.
     """
     if len(columns) != ENTRIES_COLUMNS:
         raise ValueError(

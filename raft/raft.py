@@ -57,7 +57,7 @@ class Raft:
     After a crash, create a new `Raft` from the durable state (`Stored`). That state must include
     every `Persist` that was reported to `persisted`, and may include a prefix of the later ones.
 
-    A new server does nothing until it is bootstrapped, asked for its vote, or sent entries by the
+    A new server does nothing until it is bootstrapped, asked for its vote, or contacted by the
     leader of a cluster to which it was added.
 
     Args:
@@ -125,7 +125,7 @@ class Raft:
 
     @property
     def voted_for(self) -> str | None:
-        """The candidate that this server voted for in the current term, or None."""
+        """The server ID that is recorded as this server's vote in the current term, or None."""
         return self._core.voted_for
 
     @property
@@ -166,7 +166,7 @@ class Raft:
 
     @property
     def applied_index(self) -> int:
-        """The last index that `poll` has returned in `EntriesCommitted` or `SnapshotInstalled`."""
+        """The last index that `poll` has returned to be applied; initially `Stored.applied`."""
         return self._server.applying.fetched
 
     @property
@@ -563,8 +563,8 @@ class Raft:
     def transfer(self, to: str, now: float) -> None:
         """Transfer leadership to the server `to`; a follower forwards the request to its leader.
 
-        Outputs: `TransferFinished` on the leader, within `Config.transfer_limit` seconds. The
-        leader accepts no proposals during the transfer.
+        Outputs: `TransferFinished` on the leader, within `Config.transfer_limit` seconds, if the
+        leader accepts the request. The leader accepts no proposals during the transfer.
 
         Raises:
             TransferRefused: `to` is the leader, a witness or a non-voter. Only the leader raises
@@ -634,9 +634,9 @@ class Raft:
         on one server only: the server with the most up-to-date log. The other servers must never
         restart with their old data.
 
-        The cluster keeps its ID, and the remaining members keep their addresses and metadata.
-        Former members that are not in `configuration` are recorded as removed, unless
-        `Config.reuse_ids` is true.
+        The cluster keeps its ID. Members keep their addresses and metadata unless `configuration`
+        gives new ones. Former members that are not in `configuration` are recorded as removed,
+        unless `Config.reuse_ids` is true.
 
         Raises:
             ValueError: This server cannot be the leader in `configuration`, or the configuration
@@ -676,10 +676,10 @@ class Raft:
     def quiesce(self, now: float) -> bool:
         """Quiesce an idle group: stop its heartbeats and timers until the next activity.
 
-        A proposal, a read, a membership change or a message from a non-quiescent server wakes the
-        group. Quiescent followers do not monitor the leader, so the driver must report a leader
-        failure with `unreachable`. A learner that restarts while the group is quiescent discovers
-        the leader when the group wakes.
+        Activity such as a proposal, a read, a membership change or an election wakes the group.
+        Quiescent followers do not monitor the leader, so the driver must report a leader failure
+        with `unreachable`. A learner that restarts while the group is quiescent discovers the
+        leader when the group wakes.
 
         Returns:
             Whether this server is now quiescent. Only a leader with `Config.quiescence` enabled can
