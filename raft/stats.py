@@ -14,7 +14,8 @@ class Stats:
         pre_votes: Pre-vote rounds started.
         elections_won: Elections won.
         proposed: Commands that this server appended to the log as leader.
-        appends_rejected: `AppendEntries` messages that failed this server's consistency check.
+        appends_rejected: `AppendEntries` messages that this server rejected because of a log
+            mismatch.
         truncated: Entries removed because they conflicted with a leader's log.
         snapshots_sent: Snapshot transfers that this server started as leader.
         snapshots_installed: Snapshots received and installed.

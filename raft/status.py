@@ -22,10 +22,10 @@ class PeerStatus:
 
     Attributes:
         id: The member's server ID.
-        match: The last index up to which the member's durable log matches the leader's.
+        match: The last index up to which the member's durable log is known to match the leader's.
         next: Index of the next entry to send.
         state: The replication state: probe, replicate or snapshot.
-        inflight: Number of unacknowledged messages with entries.
+        inflight: Number of unacknowledged messages with entries; 0 unless `state` is replicate.
         inflight_size: Total size of the entries in the unacknowledged messages, in bytes.
         silent_for: Seconds since the member's last response. The value starts from 0 when the
             leader is elected or the member is added. The value is also reset when an idle
@@ -73,7 +73,8 @@ class Status:
             must not vote.
         quiescent: Whether the server has stopped its heartbeats and timers because the Raft group
             is idle.
-        transferee: The server that leadership is being transferred to, or None.
+        transferee: The target of a pending leadership transfer that this server started as leader,
+            or None.
         peers: The other members, sorted by ID; empty unless the server is the leader.
     """
 

@@ -166,9 +166,9 @@ class Stored:
     """The state that is read from disk when a server starts; empty for a new server.
 
     The state is the combined result of all durable `Persist`s: the last hard state, the last
-    snapshot, and the entries. The entries of a later `Persist` replace all existing entries at or
-    after that `Persist`'s `entries.first_index`. A `Persist` can also delete entries with
-    `truncate_from`. Entries up to the snapshot's index may be left out.
+    snapshot, and the entries. If a later `Persist` has entries, they replace all existing entries
+    at or after `entries.first_index`. A `Persist` can also delete entries with `truncate_from`.
+    Entries up to the snapshot's index may be left out.
 
     Attributes:
         hard_state: Term, vote and commit index.

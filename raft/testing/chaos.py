@@ -465,11 +465,11 @@ class Chaos:
             self.cluster.crash(name)
 
     def _removed(self) -> list[str]:
-        """Return the servers to be shut down because the cluster has removed them.
+        """Return the servers to be shut down because they are not members of the cluster.
 
         If a server does not learn that it was removed, the server starts elections forever. These
-        elections disrupt the remaining servers unless they use check-quorum (dissertation 4.2.3).
-        With check-quorum, the result is therefore empty.
+        elections can disrupt the remaining servers unless they use check-quorum (dissertation
+        4.2.3). With check-quorum, the result is therefore empty.
         """
         if self.mix.config.check_quorum:
             return []
