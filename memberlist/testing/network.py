@@ -49,10 +49,10 @@ class Network:
     """Named state machines, a virtual clock, faulty links and one queue of scheduled calls.
 
     A state machine is any object with `poll`, `next_timeout`, `handle_timeout` and input methods
-    that take `now` as their last positional argument. For each state machine with a deadline, the
-    queue holds a timer that fires at or before the deadline. The simulator therefore never scans
-    all state machines for the next deadline. A subclass handles outputs in `route`, and may
-    override `stepped` to inspect a state machine after each input.
+    that take `now` as their last positional argument. For each unpaused state machine with a
+    deadline, the queue holds a timer that fires at or before the deadline. The simulator therefore
+    never scans all state machines for the next deadline. A subclass handles outputs in `route`, and
+    may override `stepped` to inspect a state machine after each input.
 
     Attributes:
         rng: The only source of randomness. Each state machine's random generator is seeded from
@@ -130,7 +130,7 @@ class Network:
         """Check that `machine`, which runs as `name`, has an input method called `method`.
 
         Raises:
-            AttributeError: There is no such method. The message suggests the closest name.
+            AttributeError: There is no such method. The message suggests a correction.
         """
         if callable(getattr(machine, method, None)):
             return

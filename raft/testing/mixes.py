@@ -78,7 +78,7 @@ class Mix:
         reordering: Probability that a message is delayed, so that later messages can overtake it.
         aim: Probability that a fault targets the leader, if there is one. Otherwise, the target is
             chosen at random.
-        pace: The mean virtual time between two faults or client requests, in seconds.
+        pace: The mean virtual time between two steps, in seconds.
         rates: Minimum and maximum speed of a server's clock; 1.0 is the speed of simulated time.
         trailing: Maximum number of log entries that a disk retains although a snapshot covers them.
         wire: Whether each message is encoded and decoded with `raft.codec` before delivery.

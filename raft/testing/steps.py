@@ -1,9 +1,9 @@
 """The steps of a simulation scenario, such as faults and client calls.
 
 `raft.testing.strategies` lets Hypothesis choose the steps. A step that is impossible in the
-cluster's current state does nothing. Any step can therefore be removed from a scenario, which lets
-Hypothesis shrink a failing scenario. The section marked "steps of all simulators" is identical to
-that section in `memberlist.testing.steps`.
+cluster's current state does nothing, or raises an error that `Run` can suppress. Any step can
+therefore be removed from a scenario, which lets Hypothesis shrink a failing scenario. The section
+marked "steps of all simulators" is identical to that section in `memberlist.testing.steps`.
 
 >>> from raft.testing import Cluster
 >>> cluster = Cluster(seed=1)
@@ -272,8 +272,8 @@ class Compact:
 class CrashSoon:
     """A step that schedules a crash of the server `name`.
 
-    `outputs` is the number of outputs that the server emits before it crashes. The step does not
-    wait for the crash or advance the virtual clock.
+    `outputs` (at least 1) is the number of outputs that the server emits before it crashes. The
+    step does not wait for the crash or advance the virtual clock.
     """
 
     name: str

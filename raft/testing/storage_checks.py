@@ -74,7 +74,7 @@ class PersistModel:
         self._rng = rng
 
     def next(self) -> Persist:
-        """Return the next `Persist`: new or replacement entries, a vote, or a snapshot."""
+        """Return a random next `Persist`, such as new entries, a vote or a snapshot."""
         kind = self._rng.random()
         if kind < 0.1:
             return self._snapshot_of_leader()
