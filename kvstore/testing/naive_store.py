@@ -10,7 +10,8 @@ deadlines are computed by full scans. Tests compare the two implementations afte
 random log. A failed comparison reveals a bug in one of the implementations.
 
 Commands must be well-formed; the validation of malformed commands is tested separately.
-`NaiveStore` ignores the configured history limits, so only `Compact` discards history.
+`NaiveStore` ignores the configured history limits, so only `Compact` discards history. The model
+treats hidden keys (see `kvstore.keys`) as ordinary keys.
 
 >>> from kvstore.commands import Get, Put
 >>> store = NaiveStore()

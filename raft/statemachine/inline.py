@@ -53,7 +53,7 @@ class InlineStateMachine(ReplicatedStateMachine):
         super().__init__(*arguments, **options)
 
     def poll(self) -> Output | None:
-        """Run the pending tasks. Return the oldest output that is not a task, or None."""
+        """Run the pending tasks. Return the next output for the driver, or None."""
         while True:
             output: Any = super().poll()
             if type(output) in _TASKS:

@@ -195,7 +195,7 @@ class ReplicatedStateMachine:
         return own if due is None else min(due, own)
 
     def handle_timeout(self, now: float) -> None:
-        """Fire the timers that are due at `now`; an early call changes nothing."""
+        """Fire the timers that are due at `now`; an early call is harmless."""
         now = self._clock(now)
         self.raft.handle_timeout(now)
         commands, membership, outbox = self._commands, self._membership, self._outbox
@@ -480,7 +480,7 @@ class ReplicatedStateMachine:
         self._follow_leader()
 
     def step_down(self, now: float) -> None:
-        """Give up leadership, and ask a follower to take over; see `Raft.step_down`."""
+        """Give up leadership, and ask a reachable follower to take over; see `Raft.step_down`."""
         self.raft.step_down(self._clock(now))
         self._follow_leader()
 
@@ -513,7 +513,7 @@ class ReplicatedStateMachine:
 
     @property
     def _is_overloaded(self) -> bool:
-        """Whether more than `Settings.unapplied_max` committed entries are not yet applied."""
+        """Whether more than `Settings.unapplied_max` committed entries wait to be applied."""
         limit = self.settings.unapplied_max
         if self._dispatched - self._applied <= limit:
             return False
