@@ -50,14 +50,14 @@ def make_raft(birth: Birth) -> Raft:
 
 
 class Cluster(Network):
-    """Simulated servers in virtual time, named `n1`, `n2` and so on. One seed determines the run.
+    """Simulated servers in virtual time. One seed determines the run.
 
     Attributes:
         config: The default settings of the servers.
         disks: Each server's disk, which survives crashes.
         trace: Each event as (time, server name, event). Messages and disk operations are not
             events. The list stays empty if the constructor's `trace` is false.
-        steps: Number of inputs that the state machines have handled.
+        steps: Number of inputs that the state machines have handled, plus one per server start.
         messages: The number of messages that were sent, including lost messages.
         invariants: The invariant checker, or None if `check` is false.
     """
@@ -115,8 +115,8 @@ class Cluster(Network):
                 arguments. Calls of `handle_timeout` are omitted, except when a paused server
                 resumes. For an input from `call`, the method name is "command" and the arguments
                 are the pair `(method, args)`.
-            streaming: Whether snapshots are stored in files and transferred in chunks, instead of
-                being held in memory. `make` receives the files as `Birth.snapshots`.
+            streaming: Whether snapshots are stored in files instead of being held in memory. `make`
+                receives the files as `Birth.snapshots`.
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config()
@@ -241,7 +241,7 @@ class Cluster(Network):
         ]
 
     def digest(self) -> str:
-        """Return a SHA-256 hash of the run's events, message count, step count and current time."""
+        """Return a SHA-256 hash of `trace`, the message count, the step count and the time."""
         digest = hashlib.sha256()
         for time, name, event in self.trace:
             digest.update(f"{time!r} {name} {describe(event)}\n".encode())
@@ -258,7 +258,7 @@ class Cluster(Network):
         witnesses: Iterable[str] = (),
         configs: dict[str, Config] | None = None,
     ) -> list[str]:
-        """Start `count` servers, bootstrap a cluster of them, and return their names.
+        """Start servers named `n1`, `n2` and so on, bootstrap a cluster, and return the names.
 
         Args:
             count: The number of servers.
@@ -320,7 +320,7 @@ class Cluster(Network):
         self.disks[name].crash(self.rng)
 
     def crash_after(self, name: str, outputs: int) -> None:
-        """Schedule a server to crash after `outputs` more outputs have been processed."""
+        """Schedule a server to crash after `outputs` more outputs are processed; 0 cancels."""
         self.expect(name, running=True)
         self.machines[name].fuse = outputs
 
@@ -378,8 +378,8 @@ class Cluster(Network):
         while there is no leader.
 
         Raises:
-            InvariantBroken: After `within` seconds, there is still no leader, or `name` is still
-                not the leader.
+            InvariantBroken: After `within` seconds, `leads` is still false for `name` (by default,
+                for the leader), or there is no leader.
         """
         if not self.names:
             raise ValueError("there are no servers yet: call `start(3)`")
@@ -425,8 +425,8 @@ class Cluster(Network):
     def read(self, name: str, *, lease: bool = False) -> int:
         """Begin a linearizable read at the server `name`, and return the read's ID.
 
-        The simulator checks that the read is linearizable, and records the read's `ReadReady` or
-        `ReadFailed` in `trace`.
+        By default, the simulator checks that the read is linearizable, and records the read's
+        `ReadReady` or `ReadFailed` in `trace`.
         """
         number: int = self.call(name, "read", lease=lease)
         return number
@@ -643,7 +643,7 @@ class Cluster(Network):
             checks.read_ended(host.name, event.read, None)
 
     def _apply(self, host: Host, event: EntriesCommitted) -> None:
-        """Apply committed commands to the application."""
+        """Apply committed commands to the application, unless the server is a witness."""
         if self.invariants is not None:
             self.invariants.applied(host.name, event.entries)
         if host.name not in self._witnesses:
@@ -655,7 +655,7 @@ class Cluster(Network):
         self._compare(host)
 
     def _install(self, host: Host, event: SnapshotInstalled) -> None:
-        """Restore the application from a leader's snapshot."""
+        """Restore the application from a leader's snapshot, unless the server is a witness."""
         snapshot = event.snapshot
         restored, host.restored = host.restored, 0
         if snapshot.index == restored == host.applied:

@@ -61,7 +61,7 @@ def _message(message: Message) -> str:
 
 
 def _persist(persist: Persist) -> str:
-    """Format a `Persist`, omitting its empty fields."""
+    """Format a `Persist`, omitting `chunks`, `obsolete_files` and empty fields."""
     shown = [f"Persist {persist.seq} {_value(persist.hard_state)}"]
     if persist.snapshot is not None:
         shown.append(f"snapshot={_value(persist.snapshot)}")
@@ -95,7 +95,7 @@ def _words(value: Any) -> str:
 
 
 def _value(value: Any) -> str:  # noqa: C901, PLR0911 - one case per type
-    """Format one value in a short form, which is the same in every run."""
+    """Format one value in a short form, or with `str` if the type has no short form."""
     match value:
         case Entries():
             return _entries(value)

@@ -39,7 +39,7 @@ class Disk:
         pending: `Persist`s that were written and are not durable yet, oldest first.
         applied: The application's applied index at the last `checkpoint`; 0 if there was no
             checkpoint.
-        is_liar: Whether this disk has ever lost durable entries through a call of `lose`.
+        is_liar: Whether `lose` has ever been called to delete durable entries.
         state: The application state that `checkpoint` saved; None if there was no checkpoint.
         snapshots: The files of streamed snapshots; None if the server does not stream snapshots.
     """
@@ -78,7 +78,10 @@ class Disk:
         return None
 
     def covers(self, index: int, term: int) -> bool:
-        """Return whether the durable log or the durable snapshot includes the given entry."""
+        """Return whether the durable log or the durable snapshot includes the given entry.
+
+        `term` is not checked if the entry has been compacted and its term is no longer stored.
+        """
         if self.snapshot is not None and index < self.snapshot.index and index <= self._base:
             return True
         return index == 0 or self.term_at(index) == term
