@@ -1,7 +1,7 @@
 """A base class for frequently created value objects, which have handwritten constructors.
 
 Compilation with mypyc makes a handwritten constructor five times faster, but mypyc cannot compile a
-constructor that attrs generates. The package's other value classes use attrs.
+constructor that attrs generates. Most other value classes of the package use attrs.
 """
 
 from __future__ import annotations

@@ -98,7 +98,7 @@ class _Run(Run):
     """A run whose steps may name the current leader as `LEADER`."""
 
     def take(self, step: Step) -> None:
-        """Perform a step; `LEADER` in the step means the current leader."""
+        """Perform a step; `LEADER` means the leader, or the first server if there is no leader."""
         server = self.cluster.leader or self.cluster.names[0]
         found = {
             key: server for key in ("name", "source", "to") if getattr(step, key, None) == LEADER
@@ -176,7 +176,8 @@ def play(
 ) -> list[Asked]:
     """Run a scenario on a cluster, and return the `Call` steps with their responses.
 
-    The result omits `Propose` steps, and calls that raised a `RaftError`.
+    The result omits `Propose` steps, and calls that raised a `RaftError`. Responses are recorded
+    for `raft.statemachine` requests, but not for `Raft.read`.
 
     Args:
         scenario: The steps.
@@ -247,7 +248,7 @@ class ClusterMachine(RuleBasedStateMachine):
         return self._run.asked
 
     def take(self, step: Step) -> None:
-        """Perform a step, then advance the simulated time."""
+        """Perform a step, then advance the simulated time (except after `CrashSoon`)."""
         assert self._run is not None
         self._run.take(step)
 

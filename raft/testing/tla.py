@@ -96,7 +96,7 @@ class _Shown:
         commit: The commit index, while the server is the leader.
         configuration: The configuration in effect.
         vote: The last term in which the server voted for itself, and the `seq` of the `Persist`
-            that stores that vote. The `seq` is 0 once the vote is durable.
+            that stores that vote. The `seq` is 0 once the vote has been traced as durable.
         writes: The unsynced `Persist`s that the server wrote as the leader. Each key is a `seq`,
             and each value is the index of the last entry in that `Persist`.
     """

@@ -19,7 +19,7 @@ class WalDamaged(RaftError):
     """Data that was durable is missing or unreadable: the server must not start from this log.
 
     Attributes:
-        file: Name of the damaged or missing file.
+        file: Name of the damaged or missing file, or `*.snapshot` if the name is unknown.
         problem: The error message without the advice on how to recover.
         voters: Number of voters in the last configuration that was written to the log, or 0 if the
             number is unknown. With three or more voters, the other voters still form a quorum if

@@ -47,7 +47,8 @@ class _State:
     Attributes:
         base_index: Index in the shared log of the group's base, which is the latest record that
             holds the group's whole state.
-        base_position: Total size in bytes of the shared log's records before the group's base.
+        base_position: Byte offset of the group's base, counted from the first record that this
+            storage recovered or wrote.
         size: Approximate size in bytes of a record with the group's whole current state.
     """
 
@@ -116,9 +117,9 @@ class GroupStorage:
         snapshot_disk: A `Files` object, such as a `shoal.disk.Directory`, for the snapshot files of
             all groups. If given, snapshots are streamed to and from those files. If None, snapshots
             are stored in the shared log.
-        slack_bytes: Number of bytes by which the shared log may exceed twice the total size of the
-            groups' current states. Disk usage can be higher, because a `WalStorage` deletes only
-            whole segments.
+        slack_bytes: Approximate number of bytes by which the shared log may exceed twice the total
+            size of the groups' current states. Disk usage can be higher, because a `WalStorage`
+            deletes only whole segments.
 
     Raises:
         StoredInvalid: `log` was not written by a `GroupStorage` of this version.
