@@ -201,8 +201,8 @@ class StreamingStorage:
     To enable streamed snapshots, pass this object's `stored` attribute to the server.
 
     Args:
-        log: An object with the methods `load` and `write`, such as a `WalStorage`. This object
-            stores everything except snapshot data.
+        log: An object with the methods `load` and `write`, such as a `WalStorage`. `log` stores
+            everything except the snapshot files.
         disk: A directory for this server's snapshots only.
 
     Raises:

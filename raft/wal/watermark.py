@@ -1,10 +1,10 @@
 """Watermarks, which record in a separate file how much of the write-ahead log is durable.
 
-A log whose last segment was truncated, deleted or replaced by an older copy looks exactly like a
+A log whose last segment was truncated, deleted or replaced by an older copy can look exactly like a
 log whose last write was torn by a crash. Only information in a separate file, the watermark file,
 can distinguish the two cases. After each sync of the log, the driver appends a watermark to the
-watermark file, without syncing the watermark file. A watermark covers only records that were
-durable, so a lost or outdated watermark never makes an intact log appear damaged.
+watermark file, which need not be synced. A watermark covers only records that were durable, so a
+lost or outdated watermark never makes an intact log appear damaged.
 """
 
 from __future__ import annotations

@@ -48,7 +48,10 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def _command_first(arguments: Sequence[str]) -> list[str]:
-    """Return `arguments` with leading flags such as `--at` moved after the subcommand."""
+    """Return `arguments` with leading flags such as `--at` moved after the subcommand.
+
+    If no subcommand follows those flags, the flags are removed.
+    """
     at = 0
     while at < len(arguments) and arguments[at].partition("=")[0] in _STORE_FLAGS:
         at += 1 if "=" in arguments[at] else 2
@@ -230,7 +233,7 @@ def add_import(parser: Parser) -> None:
 
 
 def read_import(options: argparse.Namespace) -> None:
-    """Parse the whole export file first, so that nothing is imported if a key is malformed."""
+    """Parse the whole export file first, so that nothing is imported if parsing fails."""
     from shoal.command.kv.backup import read_backup  # noqa: PLC0415 - only for imports
 
     options.puts = read_backup(None if options.name == "-" else options.name)
