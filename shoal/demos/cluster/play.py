@@ -171,7 +171,7 @@ class Cluster:
         await self._agree("all members know each other again")
 
     async def _agree(self, words: str) -> None:
-        """Wait until all running local members consider each other alive, then print `words`."""
+        """Wait, with timeouts, for the running members to see each other alive; print `words`."""
         for member in self.up():
             await self._wait_for_state(member, "alive", everybody=True)
         self.timeline.say(words)
@@ -192,7 +192,7 @@ class Cluster:
             self.timeline.say(f"(gave up waiting for {victim.name} to be {state})")
 
     async def leave(self) -> None:
-        """Make all members leave the cluster."""
+        """Make all running or frozen members leave the cluster."""
         for member in self.members:
             if member.fate == "frozen":
                 member.thaw()

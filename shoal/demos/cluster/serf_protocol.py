@@ -37,7 +37,7 @@ class SerfGuest:
         return encode_state(PushPull(self.clock, {self.name: 1}, event_ltime=1, query_ltime=1))
 
     def hear(self, payload: bytes) -> None:
-        """Advance the Lamport clock past the time in a peer's message or push/pull state."""
+        """Advance the Lamport clock past the time in a peer's join, leave or push/pull message."""
         if payload and payload[0] in _TIMED:
             with suppress(DecodeError):
                 heard = take_uint(decode_fields(payload[1:]), b"LTime", 2**63 - 1)

@@ -50,7 +50,7 @@ class Timeline:
         say(f"{self._clock():7.2f}  {text}")
 
     def act(self, text: str) -> None:
-        """Print an injected fault, marked to stand out from the members' reports."""
+        """Print a step, such as an injected fault, marked to stand out from members' reports."""
         self.say(f"--- {text}")
 
     def note(self, observer: str, event: object) -> None:
@@ -112,7 +112,8 @@ class Timeline:
     def _show(self, observer: str, news: str, name: str, incarnation: int, why: str) -> None:
         """Print a change when it is first reported.
 
-        For a failure or a leave, also print how long the change took to reach all members.
+        For a failure or a leave, also print how long the change took to reach all other members, if
+        there are at least two.
         """
         key = (news, name, incarnation)
         now = self._clock()
