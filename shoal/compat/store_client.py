@@ -87,7 +87,7 @@ class Client:
             raise OutcomeUnknown(str(error)) from error
 
     async def status(self, server: str) -> dict[str, Any] | None:
-        """Return a server's status, or None if the server can't be reached."""
+        """Return a server's status, or None if the server is unknown or unreachable."""
         await self._start()
         for known in self._node.machine.servers.values():
             if known.name == server:

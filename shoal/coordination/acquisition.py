@@ -1,8 +1,8 @@
 """Tracks one acquisition (hold) of a lock, permit, leadership or job until its release or loss.
 
-The asyncio and the blocking API share these classes. The coroutines run on the background I/O
-thread, so a hold is renewed even while the application's event loop is busy. Any thread may read
-the state.
+The asyncio and the blocking API share these classes. Requests to the store run on the background
+I/O thread, so a hold is renewed even while the application's event loop is busy. Any thread may
+read the state.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ class Resource:
         """Return a new, not yet granted `Acquisition` for the task or thread `owner`.
 
         `is_block` is true for a `with` block, and false for a call of `acquire`. Raise
-        `RuntimeError` if the request is a nested `with` block that would deadlock.
+        `RuntimeError` if `owner` nests `with` blocks of this exclusive resource without a timeout.
         """
         if is_block and self._is_exclusive and self.timeout is None:
             for each in tuple(self._holds):

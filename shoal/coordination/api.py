@@ -151,9 +151,9 @@ class CoordinationAPI(KeyValueAPI):
     def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
         """Return a context manager that keeps a key in the store while its block runs.
 
-        The key is deleted when the block exits, and expires if the process dies. The registration
-        is renewed in the background. The key is written again if it expires during an outage or is
-        deleted.
+        The key is deleted when the block exits, and expires if the process dies, unless another
+        registration has taken over the key. The registration is renewed in the background. The key
+        is written again if it expires during an outage or is deleted.
 
         Args:
             key: The key.

@@ -44,7 +44,7 @@ class _Party(Ticket):
         """Write the key that announces this party's arrival, and wait for the other parties.
 
         Raises:
-            TicketLost: The session expired before the barrier opened.
+            TicketLost: The key was lost before the barrier opened, or may not have been written.
         """
         reads = Get(self._gate), Range(self.prefix, sort="create")
         written, *found = expect(await self.create(b"%d" % self._parties, *reads), TxnOk).results
