@@ -1,7 +1,8 @@
 """Fault injection between a server and its clients, for tests: stalled or slow connections.
 
 As on a broken network, clients receive no error, and their data is only stalled or delayed. Data
-sent during a fault is delivered later, in order.
+sent during a fault is delivered later, in order. Faults do not delay new connections, TLS
+handshakes, or a client's disconnection.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ class Faults:
         self._timer: asyncio.TimerHandle | None = None
 
     def cut(self) -> None:
-        """Queue all traffic in both directions instead of delivering it, until `heal` is called."""
+        """Queue the data in both directions instead of delivering it, until `heal` is called."""
         self._is_cut = True
 
     def slow(self, seconds: float) -> None:
-        """Delay all traffic in both directions by `seconds`, until `heal` is called."""
+        """Delay the data in both directions by `seconds`, until `heal` is called."""
         self._delay = seconds
 
     def heal(self) -> None:

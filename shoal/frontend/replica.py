@@ -56,8 +56,9 @@ class FrontendReplica(Replica):
     def run(self, request: bytes, now: int) -> bytes:
         """Execute a write request, and return a non-empty response.
 
-        `now` is the timestamp of the request's log entry, in milliseconds. Errors must be returned
-        as responses, because an exception would stop every server.
+        `now` is the timestamp of the request's log entry in milliseconds, or the store's clock if
+        the entry has no valid timestamp. Errors must be returned as responses, because an exception
+        would stop every server.
         """
         raise NotImplementedError
 

@@ -57,7 +57,7 @@ class RunningServer:
         self._wait_for(self._start())
 
     def cut(self) -> None:
-        """Hold back all traffic between the server and its clients until `heal`."""
+        """Hold back requests and responses until `heal`; clients can still connect."""
         self._loop.call_soon_threadsafe(self._faults.cut)
 
     def slow(self, seconds: float) -> None:

@@ -24,6 +24,9 @@ _SUITE: Final = re.compile(r"(?:TLS|SSL)_([A-Za-z0-9_]+)_WITH_([A-Z0-9_]+)")
 def openssl_name(suite: str) -> str:
     """Return OpenSSL's name of a TLS 1.2 cipher suite, given the IANA name that Go and Java use.
 
+    The conversion is meant for AES-GCM, AES-CBC and ChaCha20 suites. For other suites, such as
+    3DES, the result may be a name that OpenSSL does not recognize.
+
     Raises:
         ValueError: `suite` does not have the form of a TLS 1.2 name, `TLS_..._WITH_...`.
 
@@ -65,7 +68,7 @@ class ReloadingContext(ssl.SSLContext):
 
     A new context is used only after it is completely built, so no connection skips certificate
     verification during a reload. A client cannot resume a TLS session from before the reload. If
-    the new files are invalid, the previous context stays in use.
+    `build` raises `ShoalError` for the new files, the previous context stays in use.
 
     Args:
         build: A function that reads the TLS files and returns a new `ssl.SSLContext`.

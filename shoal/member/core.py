@@ -251,8 +251,8 @@ class MemberCore(Running):
 
         Raises:
             CannotStart: The address or the directory cannot be used, or the tags are too large.
-            NotRunning: The member stopped during startup, because another member has the same name
-                (`NameTaken`), or because this member is a store server and its disk failed.
+            NotRunning: The member stopped during startup, for example because another member has
+                the same name (`NameTaken`), or because the disk of a store server failed.
         """
         if self.is_open:
             raise RuntimeError(f"member {self.name!r} is already running")
@@ -404,8 +404,8 @@ class MemberCore(Running):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The encoded tags exceed 512 bytes. On a store server, the reserved tag `shoal`
-                counts towards this limit.
+            Refused: The encoded tags exceed 512 bytes, or the member is leaving. On a store server,
+                the reserved tag `shoal` counts towards the size limit.
         """
         self._call(self.machine.set_tags, check_tags(tags))
         self._tags = dict(tags)  # for a restart

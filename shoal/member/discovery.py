@@ -59,7 +59,7 @@ class Discovery:
         advertised: The address that the application chose to advertise; None to advertise the
             host's address.
         failure: The errors of the last attempt to contact the seeds; "" if there were no errors, or
-            if another live member is known.
+            if another live member was known at that time.
     """
 
     def __init__(
@@ -155,7 +155,7 @@ class Discovery:
     # --- the other members
 
     async def join(self, seeds: Sequence[Address]) -> int:
-        """Contact `seeds` once; see `Member.join`."""
+        """Contact `seeds` now; see `Member.join`."""
         if not seeds:
             raise ValueError("seeds is empty: pass the address of at least one member")
         contacted, reasons = await self._contact(seeds)
