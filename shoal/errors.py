@@ -78,8 +78,8 @@ class NotRunning(ShoalError):
 class NameTaken(NotRunning):
     """This member lost a name conflict with another member that uses the same name.
 
-    A majority vote of the cluster members decides which member keeps the name. Restart this member
-    under a new name.
+    A member keeps the name only if a majority of the responding members vote for that member.
+    Restart this member under a new name.
     """
 
 
@@ -94,7 +94,7 @@ def again(ended: NotRunning) -> NotRunning:
 
 
 def describe_os_error(error: BaseException) -> str:
-    """Return an error's reason, without the error number, file name or address.
+    """Return an error's reason, usually without the error number, file name or address.
 
     >>> describe_os_error(FileNotFoundError(2, "No such file or directory", "x"))
     'No such file or directory'

@@ -65,7 +65,7 @@ class ChosenEngine(Engine, ThreadsEngine, Protocol):
     """The interface of a replacement for the background I/O thread, for example a simulator."""
 
     def core(self, kind: type[_T]) -> type[_T]:
-        """Return the class to instantiate instead of `kind` (`MemberCore` or `NodeCore`)."""
+        """Return the class to instantiate instead of `kind`, a class such as `NodeCore`."""
 
 
 class SameLoop:
@@ -135,7 +135,7 @@ if hasattr(os, "register_at_fork"):  # the thread exists only in the parent
 
 
 def core(kind: type[_T]) -> type[_T]:
-    """Return the class to instantiate for `kind`, which is `MemberCore` or `NodeCore`.
+    """Return the class to instantiate for `kind`, a class such as `MemberCore` or `NodeCore`.
 
     The result is `kind` itself, unless the engine in `CHOSEN` substitutes another class.
     """
@@ -151,8 +151,7 @@ def acquire() -> Engine:
 async def release(engine: Engine) -> None:
     """Release an engine that `acquire` returned.
 
-    If no other member or node uses the background I/O thread, stop the thread and wait until the
-    thread has exited.
+    If nothing else uses the background I/O thread, stop the thread and wait until it has exited.
     """
     if isinstance(engine, ThreadEngine) and _shared.leave(engine):
         await engine.end()
@@ -166,8 +165,7 @@ def acquire_thread() -> ThreadsEngine:
 def release_thread(engine: ThreadsEngine) -> None:
     """Release an engine that `acquire_thread` returned.
 
-    If no other member or node uses the background I/O thread, stop the thread and block until the
-    thread has exited.
+    If nothing else uses the background I/O thread, stop the thread and block until it has exited.
     """
     if isinstance(engine, ThreadEngine) and _shared.leave(engine):
         engine.end_now()

@@ -2,7 +2,7 @@
 
 An application may block its own event loop for longer than a request's timeout. The response may
 arrive during that time without being read. `DeadlineClock` therefore excludes the time for which
-the loop was blocked, except for up to `STEP` seconds of each such period. When the loop runs again,
+the loop was blocked, except for up to `STEP` seconds of each such period. If a timer check is late,
 the clock waits `READING` seconds before it fires any timer, so that the loop can read its sockets.
 The wait is not extended if the loop is blocked again during the wait.
 """
@@ -42,7 +42,8 @@ class DeadlineClock:
     def time(self) -> float:
         """Return the event loop's time in seconds, minus the time for which the loop was blocked.
 
-        Only the difference between two results is meaningful.
+        Blocking is detected only while a timer is pending. Only the difference between two results
+        is meaningful.
         """
         now = asyncio.get_running_loop().time()
         if now > self._due + LATE and not self._is_reading:

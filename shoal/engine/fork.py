@@ -1,7 +1,8 @@
 """Releases Shoal's inherited sockets and directory locks in a forked child process.
 
 A child inherits all descriptors. If the child kept them open, a server's ports would stay bound and
-its directory would stay locked, even after the parent had exited.
+its directory would stay locked, even after the parent had exited. A socket is released only if the
+event loop of the background I/O thread is monitoring that socket.
 """
 
 from __future__ import annotations

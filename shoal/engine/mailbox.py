@@ -30,7 +30,7 @@ class Mailbox:
         """Schedule a function call; any thread may call this.
 
         Raises:
-            RuntimeError: The loop is closed.
+            RuntimeError: This call tried to wake the loop, but the loop is closed.
         """
         # Append before `wake`, because `deliver` clears the flag before it reads the queue.
         self.posts.append((function, arguments))

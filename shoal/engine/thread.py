@@ -162,7 +162,7 @@ class ThreadEngine:
         Args:
             work: The coroutine.
             until: The deadline, as a value of `time.monotonic()`. At the deadline, the coroutine is
-                cancelled and `TimeoutError` is raised.
+                cancelled and `TimeoutError` is raised. Blocking the engine can extend the deadline.
         """
         self._check(work)
         call = BlockingCall(self, work if until is None else self._limited(work, until))
@@ -203,7 +203,7 @@ class ThreadEngine:
             self.resume()
 
     def pause(self) -> bool:
-        """Pause the engine and return True, or return False if the engine is busy.
+        """Pause the engine and return True, or return False if the engine is busy or `is_forked`.
 
         The engine stays paused until `resume` is called. This method also returns False while the
         engine is waiting to reacquire the lock, so repeated pauses cannot starve the engine.
