@@ -11,6 +11,7 @@ its own ticket and no earlier ticket that blocks it, even if the read is stale.
 If the backend provides a `DeletionLog`, the contenders in a short queue watch the deletions of all
 tickets in the queue, instead of watching one ticket each. A contender then proceeds without a read
 once the `DeletionLog` shows that all earlier tickets were deleted and that its own ticket was not.
+A semaphore with several permits does not use the `DeletionLog`.
 
 Source: the lock recipes of ZooKeeper and of etcd's `concurrency` package.
 """
@@ -61,7 +62,7 @@ class Ticket:
 
     Attributes:
         key: The key.
-        is_written: Whether a request to write the key was sent, regardless of its outcome.
+        is_written: Whether a write of the key was attempted, regardless of its outcome.
         is_in_doubt: Whether the write of the key is unacknowledged and may still be applied.
     """
 
@@ -96,7 +97,7 @@ class Ticket:
         """Run operations in a transaction, on the condition that the ticket's key exists.
 
         Raises:
-            TicketLost: The key does not exist, or the outcome is unknown.
+            TicketLost: The key or its session does not exist, or the store did not respond in time.
         """
         try:
             result = await self.store.write(Txn((Check(self.key),), operations))
@@ -200,8 +201,8 @@ class Claim(Ticket):
         If `on_wait` is None, return False instead of waiting for another client.
 
         Raises:
-            TicketLost: The contender's key or session was lost. The caller must release this claim
-                and retry with a new claim.
+            TicketLost: The contender's key or session may have been lost. The caller must release
+                this claim and retry with a new claim.
         """
         if on_wait is None:  # read first: a ticket of a failed attempt could block other attempts
             found = expect(await self.store.read(self._line()), RangeOk)
@@ -349,7 +350,7 @@ class Claim(Ticket):
     def proof(self) -> Check:
         """Return a transaction condition that is true only while this contender holds the resource.
 
-        The condition is false by the time the next contender can acquire the resource.
+        The condition is false by the time another contender can replace this contender.
         """
         assert self.held is not None
         return Check(self.held.key, "create", "=", self.held.create_revision)

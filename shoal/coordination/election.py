@@ -27,7 +27,7 @@ class Leader:
     """The leader of an election.
 
     Attributes:
-        value: The value that the leader passed to `lead`.
+        value: The value that the leader passed to `lead`; by default the leader's node name.
         fencing: The leader's fencing token. Each later leader has a greater token.
     """
 
@@ -76,7 +76,8 @@ class Election(PublicObject):
     async def leader(self) -> Leader | None:
         """Return the current leader, or None if there is no leader.
 
-        A leader whose process has died is still returned until the election's `ttl` has passed.
+        A leader whose process has died is still returned until its session expires, which takes
+        about the election's `ttl`.
         """
         first = await self._store.read(Range(self._prefix, sort="create", limit=1))
         return _leader({entry.key: entry for entry in expect(first, RangeOk).entries})

@@ -94,9 +94,9 @@ class _KeyLock(Claim):
         self._locker = session.id  # the session that locks the key
 
     def proof(self) -> Check:
-        """Return a transaction condition that is true only while this contender holds the lock.
+        """Return a transaction condition that is true while this contender's ticket exists.
 
-        The condition is false by the time the next contender can acquire the resource.
+        The condition is false by the time another contender can replace this contender.
         """
         return Check(self.key)
 
@@ -184,7 +184,7 @@ class ExclusiveKeyLock(_KeyLock):
         return Put(self.key, _FIRST), Txn((is_unchanged,), take)
 
     async def _enqueue(self) -> tuple[Entry, Sequence[Entry]]:
-        """Enter the wait queue; if the queue is empty, try to lock the key in the same transaction.
+        """Enter the wait queue; if it is empty, lock the key in the same transaction if possible.
 
         The transaction's branch for a free lock contains no reads, because every server would have
         to execute those reads when it applies the transaction.

@@ -96,7 +96,8 @@ class KeyValueAPI:
 
         Args:
             prefix: The prefix.
-            everything: Delete every key in the store. Pass this argument instead of `prefix`.
+            everything: Delete every key except hidden keys (see `kvstore.keys`). Pass this argument
+                instead of `prefix`.
         """
         check_deletion(prefix, everything=everything)
         return expect(await self._backend.write(DeleteRange(prefix or "")), DeleteOk).count
