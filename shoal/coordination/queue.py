@@ -77,8 +77,8 @@ class JobClaim(Claim):
     def cleanup(self) -> Txn:
         """Return the transaction that deletes this worker's keys.
 
-        If the worker has completed a job, the transaction also deletes the job. A job that was
-        claimed but not completed becomes available again.
+        If the worker has completed a job and still holds the claim, the transaction also deletes
+        the job. A job that was claimed but not completed becomes available again.
         """
         if not self._wanted:
             return super().cleanup()

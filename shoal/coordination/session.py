@@ -161,7 +161,7 @@ class Session:
     def add_user(self) -> None:
         """Record that one more lock or registration uses the session.
 
-        The session is renewed at least until the matching call of `remove_user` or `release`.
+        Unless lost, the session is renewed until the matching call of `remove_user` or `release`.
         """
         self._users += 1
         self._tighten()
@@ -274,9 +274,9 @@ class Session:
                 is used.
 
         Returns:
-            The transaction's result. The result is None if the store acknowledged no attempt. The
-            result is also None if the transaction's condition failed on a retry. That failure is
-            ambiguous, because an earlier attempt may have deleted the key.
+            The transaction's result. The result is None if no attempt is known to have been
+            applied. The result is also None if the transaction's condition failed on a retry. That
+            failure is ambiguous, because an earlier attempt may have deleted the key.
         """
         self._is_retired |= is_in_doubt
         is_repeated = False

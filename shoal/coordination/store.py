@@ -6,7 +6,8 @@ recipes. Except for the `key_lock` module, the recipes use only the commands tha
 supports:
 
 - `Get` and `Count`
-- `Range` with `limit`, `keys_only` and `max_create_revision`, in key or creation order
+- `Range` with `limit`, `keys_only` and `max_create_revision`, in key or creation order;
+  `Store.select` adds `max_bytes`, `after` and `revision` to read in pages
 - `Put` with `owner`, `keep_value` and `force`; `Delete`
 - `Txn`, which may be nested. A `Check` can test the existence, value, revision or owner of a key
   or of a range of keys. A read in a transaction sees the transaction's earlier writes.
@@ -89,8 +90,8 @@ class Store(ABC):
     tasks all run on one event loop, to which `run` submits coroutines.
 
     Args:
-        name: The client's name. The name appears in log messages, and is the default value of a key
-            that a lock creates.
+        name: The client's name. The name appears in log messages, and is the default value that an
+            election candidate announces.
 
     Attributes:
         has_key_locks: Whether the store supports the commands `Lock` and `Unlock`, and hidden keys

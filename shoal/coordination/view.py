@@ -40,11 +40,13 @@ class Follower:
     """Watches the keys of a view during one `with` block.
 
     Attributes:
-        revision: The store revision of the last update to the entries, including the initial load.
+        revision: A number that increases with each update to the entries, including the initial
+            load. The number is normally the store revision of the update.
         changed: A latch that is set at the next change or when the watch stops. Each change creates
             a new latch.
         stopped: A latch that is set to stop the background task.
-        has_failed: Whether the node stopped before `stopped` was set.
+        has_failed: Whether the background task ended before `stopped` was set, for example because
+            the node stopped.
     """
 
     def __init__(self, store: Store, prefix: str) -> None:
@@ -66,7 +68,8 @@ class Follower:
     def take_changes(self) -> tuple[dict[str, Entry | None], int]:
         """Return the changes since the last call, and the revision of the last change.
 
-        The changes map each changed key to its new entry, or to None if the key was deleted.
+        The changes map each changed key to its new entry, or to None if the key was deleted. If too
+        many changes have accumulated, the mapping contains `_RESET` and all current entries.
         """
         with self._guard:
             unread, self._unread = self._unread, {}
@@ -242,7 +245,9 @@ class Cache(Mapping[str, _T]):
 
     @property
     def revision(self) -> int:
-        """The store revision of the view's last update. The initial load counts as an update.
+        """A number that increases with each update of the view, including the initial load.
+
+        The number is normally the store revision of the last update.
 
         To wait for the next change without missing any, read `revision` before you read the data,
         and then pass that revision to `changed`.
