@@ -44,7 +44,7 @@ def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
 
     Raises:
         WalDamaged: Data that was durable is missing or unreadable.
-        WalForeign: A segment belongs to another log, was renamed, or has the format of a later
+        WalForeign: A file belongs to another log, was renamed, or has the format of a later
             release.
     """
     names = disk.names()
@@ -68,11 +68,11 @@ def read_log(disk: Files, *, trailing: int = 1024) -> LogContents:
 
 
 def salvage(disk: Files) -> Stored:
-    """Return the most recent consistent state that a damaged log still contains. UNSAFE.
+    """Return the state with the highest last index that can be read from a damaged log. UNSAFE.
 
     Acknowledged entries and votes may be missing from the result. Use this function only when no
     intact server or backup is left. Then start a new cluster from the result with
-    `Raft.unsafe_force_configuration`. The files are not changed. The result is empty if no
+    `Raft.unsafe_force_configuration`. The files are not changed. The result has no entries if no
     snapshot can be read and the log cannot be read from index 1.
 
     Raises:

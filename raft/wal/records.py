@@ -7,11 +7,11 @@ A segment is a file that contains a preamble and then a sequence of records. The
 repeats the current hard state and the snapshot marker (the snapshot's metadata). After that, each
 `Persist` is written as one record, or as several records if the `Persist` is large.
 
-Every record contains its own number, and the number of the last record that was durable at the time
-of writing. The number of the last durable record lets recovery distinguish corruption from a torn
-tail, which is a last write that a crash interrupted. An unreadable record counts as corruption if a
-later record or the watermark file shows that the unreadable record was durable. Otherwise, the
-unreadable record counts as a torn tail.
+Every record contains its own number, and the number of the last record known to be durable at the
+time of writing. The number of the last durable record lets recovery distinguish corruption from a
+torn tail, which is a last write that a crash interrupted. An unreadable record counts as corruption
+if a later record or the watermark file shows that the unreadable record was durable. Otherwise, the
+unreadable record normally counts as a torn tail.
 
 Checksums are seeded with the log's random ID, the segment number and the record's byte offset.
 A record is therefore valid only at the position where it was written. Recovery does not mistake an
@@ -150,7 +150,7 @@ class Body:
         truncate_from: If above 0, entries from this index on are deleted.
         entries: New log entries, which replace all existing entries at or after
             `entries.first_index`. In a segment's first record, `entries` is empty and
-            `entries.first_index` is the index of the next entry.
+            `entries.first_index` is the log's last index plus 1, ignoring the snapshot.
     """
 
     hard_state: HardState

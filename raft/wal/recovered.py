@@ -30,7 +30,9 @@ class TornTail:
 
 @frozen
 class Recovered:
-    """The contents of a log: all synced writes, and possibly some later unsynced writes.
+    """The recovered contents of a log.
+
+    For an intact log, the contents are all synced writes, and possibly some later unsynced writes.
 
     Attributes:
         hard_state: The term, the vote and the commit index.

@@ -9,8 +9,8 @@ they are only searched for proof that the hole was once durable. If such proof e
 corrupted. The server must not start from a corrupted log, because the server may have acknowledged
 the lost record. The watermark file, which records how far the log was durable, also serves as
 proof. For the log's last record, the watermark is the only possible proof. Without proof, the hole
-is treated as a torn tail: a last write that was never acknowledged. Replay then resumes in a later
-segment if that segment continues from the last replayed record.
+is normally treated as a torn tail: a last write that was never acknowledged. Replay then resumes in
+a later segment if that segment continues from the last replayed record.
 """
 
 from __future__ import annotations
@@ -115,7 +115,7 @@ class Recovery:
 
         Raises:
             ValueError: No segment was begun.
-            WalCorrupted: A record that was once durable cannot be read.
+            WalCorrupted: A once-durable record is unreadable, or a record is invalid or misplaced.
             WalForeign: The segment belongs to another log, was renamed, or has the format of a
                 later release.
         """
@@ -284,7 +284,7 @@ class Recovery:
         return True
 
     def _continues(self, header: Header) -> bool:
-        """Return whether a segment's first record follows the last record that was read."""
+        """Return False if there is a gap between the last record read and this new segment."""
         if self._is_first:
             self._number = header.number - 1  # The earlier segments were deleted.
         if header.number > self._number + 1:

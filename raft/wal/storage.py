@@ -39,7 +39,7 @@ class WalStorage:
     Raises:
         WalDamaged: Data that was durable is missing or unreadable (`WalCorrupted`,
             `SnapshotMissing`). The server must not start. No file has been changed.
-        WalForeign: A segment belongs to another log, was renamed, or has the format of a later
+        WalForeign: A file belongs to another log, was renamed, or has the format of a later
             release.
 
     Attributes:
@@ -139,8 +139,8 @@ class WalStorage:
     def close(self) -> None:
         """Close the log, so that further writes are rejected.
 
-        The call syncs the watermark file, which records how far the log is durable. A second call
-        does nothing.
+        Unless a write has failed, the call syncs the watermark file, which records how far the log
+        is durable. A second call does nothing.
 
         Every completed `write` is durable even if `close` is never called.
         """
@@ -151,7 +151,7 @@ class WalStorage:
     # --- opening
 
     def _sync_recovered(self) -> None:
-        """Sync the files that recovery read (rule 6 of `raft.wal`)."""
+        """Sync the existing segments and snapshot files (rule 6 of `raft.wal`)."""
         disk = self._disk
         for name in (*map(segment_name, self.recovered.segments), *snapshot_names(disk.names())):
             disk.sync(name)
