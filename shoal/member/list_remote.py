@@ -123,7 +123,7 @@ def _guess(key: bytes | None) -> str:
 async def list_remote_members(
     address: Address, *, key: bytes | None = None, patience: float = 5.0
 ) -> tuple[Node, ...]:
-    """Return all members known to the member at an address, including failed and departed ones.
+    """Return a remote member's member list, including members that recently failed or left.
 
     The caller does not join, so the other members do not notice the request. The remote member may
     be a Serf agent, a Consul agent or a plain memberlist node. Clusters that use a memberlist label

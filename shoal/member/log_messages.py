@@ -100,7 +100,7 @@ class MemberLogger(Journal):
         self.log(logging.DEBUG if known else level, text)
 
     def narrate(self, event: object) -> None:  # noqa: C901, PLR0912 - a table
-        """Log an output of the state machine, if there is a log message for its type."""
+        """Log an output of the state machine, if there is a log message for that output."""
         match event:
             case MembersChanged(change, members):
                 for member in members:

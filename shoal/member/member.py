@@ -124,9 +124,9 @@ class Member(PublicObject):
 
         Raises:
             CannotStart: The address or the directory cannot be used, or the tags are too large.
-            NotRunning: The member stopped during startup, because another member has the same name
-                (`NameTaken`), or because this member is a server of the replicated store and its
-                disk failed.
+            NotRunning: The member stopped during startup. For example, another member has the same
+                name (`NameTaken`), or this member is a server of the replicated store and its disk
+                failed.
         """
         own_loop()  # fail before the I/O thread is started
         if self._engine is None:
@@ -280,6 +280,8 @@ class Member(PublicObject):
 
     async def join(self, seeds: Seeds) -> int:
         """Join a cluster through one or more members; return the number of members reached.
+
+        A seed that is already a live member of this cluster counts as reached.
 
         Raises:
             CannotJoin: No member was reached.

@@ -84,7 +84,7 @@ def check_tags(tags: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def check_nodes(nodes: Iterable[str] | None) -> Iterable[str] | None:
-    """Validate and return a query's `nodes` filter: the names of the members to query.
+    """Return a query's `nodes` filter: the names of the members to query.
 
     An empty filter is rejected, because the protocol would treat it as selecting every member.
     """
@@ -149,7 +149,7 @@ def gossip_config(profile: Profile | memberlist.Config) -> memberlist.Config:
 def limits_config(
     gossip: memberlist.Config, limits: serfevents.Config | None, *, remembers: bool
 ) -> serfevents.Config:
-    """Return a copy of `limits` that has the gossip interval of `gossip`.
+    """Return a copy of `limits` that has the gossip interval of `gossip`, or 0.2 s if that is 0.
 
     If `limits` is None, the defaults are used, except that `leave_propagate_delay` is
     `LEAVE_ROUNDS` gossip intervals. `remembers` specifies whether the member saves a snapshot file.

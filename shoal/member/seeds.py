@@ -75,9 +75,9 @@ def due(
     members contact the seeds in each interval, because a thousand concurrent joins would flood a
     seed.
 
-    The chosen members skip any seed that is the IP address of a known member. The addresses of
-    failed members are skipped too, because another cluster may now use them. To reconnect to a
-    failed member, `SerfAgent` instead sends a probe that contains the member's name.
+    The chosen members skip any seed that is the IP address and port of a known member. The
+    addresses of failed members are skipped too, because another cluster may now use them. To
+    reconnect to a failed member, `SerfAgent` instead sends a probe that contains the member's name.
 
     Args:
         seeds: All seeds.
