@@ -65,7 +65,8 @@ def inspect(directory: Path) -> LogSummary:
     this function first completes the replacement.
 
     Raises:
-        CannotStart: The directory has no store or cannot be read, or its server is running.
+        CannotStart: The directory has no store or cannot be read, or its server is running or was
+            never in a cluster.
     """
     with _using(directory) as path, closing(Directory(path)) as files:
         return _read(files, path)[0]
@@ -163,7 +164,8 @@ def _summarise(files: Files, path: Path) -> tuple[LogSummary, Stored]:
 def _salvage(files: Files, damage: WalDamaged) -> Stored:
     """Return the readable part of a damaged log.
 
-    If no part of the log is readable, fall back to the oldest snapshot file.
+    If no part of the log is readable, fall back to the oldest snapshot file, unless `damage` is
+    `SnapshotMissing`.
     """
     stored, snapshots = salvage(files), snapshot_names(files.names())
     if stored.entries or stored.snapshot or not snapshots or isinstance(damage, SnapshotMissing):

@@ -135,7 +135,7 @@ class Replicated(Generic[_T]):
             NotDeployed: A server lacks the class or the method, or cannot execute the call for
                 another reason; nothing was executed.
             MethodFailed: The method raised an exception that is neither built in nor covered by the
-                decorator's `raises=`.
+                decorator's `raises=`. See `MethodFailed` for the other causes.
             ResponseTooLarge: The method ran, but its result is too large, or the server had
                 discarded the result before the call was retried.
             NoAnswer: The cluster did not serve the call within the node's timeout; nothing was

@@ -85,9 +85,9 @@ class Instance:
     Attributes:
         definition: The definition of the object's class; None if this server lacks the class.
         problem: Why this copy cannot execute entries; "" if there is no problem.
-        digest: The tuple (log index, schema, checksum) from the last divergence check, in which the
-            servers compare their copies. None if no check has run since this copy was created or
-            restored from a snapshot.
+        digest: The tuple (log index, schema, checksum) that this copy last computed for a
+            divergence check, in which the servers compare their copies. None if the copy has
+            computed no checksum since it was created or restored from a snapshot.
         check_duration: The duration of the last checksum computation, in seconds.
         diverged_at: The log index at which a check first found that this copy differs from the
             leader's copy; 0 if no difference was found or the copies agree again.

@@ -42,7 +42,7 @@ def _decode(data: bytes) -> Manifest | None:
 
 
 def read_manifest(store: Store, server: str) -> Manifest | None:
-    """Return the objects and methods that a server has published; None if it published none."""
+    """Return a server's manifest, or None if the manifest is missing or unreadable."""
     entry = store.get(MANIFESTS + server)
     return None if entry is None else _decode(entry.value)
 

@@ -113,7 +113,7 @@ class ObjectService:
             worker.end()
 
     def metrics(self) -> Iterator[Family]:
-        """Yield two gauges that count this server's replicated objects with problems.
+        """If this server has replicated objects, yield two gauges that count their problems.
 
         One gauge counts the objects that differ from the leader's copy. The other gauge counts the
         objects that this server cannot execute or save in a snapshot.

@@ -1,8 +1,8 @@
 """Encodes, decodes and checksums the state of an object in small steps.
 
 A msgspec call holds the GIL until it returns, so encoding a large state in one call would block the
-I/O thread and delay the server's Raft heartbeats. Dictionaries, lists, sets and deques are
-therefore split into batches.
+I/O thread and delay the server's Raft heartbeats. An attribute that is annotated as a dictionary,
+list, set or deque is therefore split into batches.
 
 An encoded state is a sequence of frames. Each frame is a length (8 bytes, big-endian), followed by
 MessagePack data. The frames follow this grammar:
