@@ -7,7 +7,7 @@
 | serving.py | an HTTP endpoint for Prometheus to scrape |
 
 The protocol state machines keep their own counters, which are read when Prometheus scrapes. This
-package records only the measurements that the state machines cannot make, such as disk and request
+package records measurements that the state machines cannot make, such as disk and request
 latencies.
 """
 

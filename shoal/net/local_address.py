@@ -71,12 +71,12 @@ def own_host(family: socket.AddressFamily, towards: Iterable[str] = ()) -> str:
     because several virtual machines may have the same source address on their default routes.
 
     Args:
-        family: The socket's address family. IPv6 falls back to IPv4 if the host has no IPv6
-            address.
+        family: The socket's address family. IPv6 falls back to IPv4 if the host has no routable
+            IPv6 address.
         towards: The IP addresses of other members.
 
     Returns:
-        The address. This is the loopback address if the host has no other address.
+        The address. This is the loopback address if the host has no routable address.
     """
     families = [family] if family == socket.AF_INET else [family, socket.AF_INET]
     for version in families:

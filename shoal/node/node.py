@@ -288,7 +288,7 @@ class _NodeStore(ShoalStore):
 
     @property
     def has_current_watches(self) -> bool:
-        """Whether watches use the local server, and that server is in contact with a leader."""
+        """Whether watches use the local server, and that server knows a leader."""
         machine = self._core.machine
         return machine.store is not None and machine.store.raft.leader is not None
 

@@ -1,8 +1,8 @@
 """Combines concurrent calls of one method into one log entry.
 
 Most of the overhead is per log entry, not per call. That overhead comes from the session table,
-Raft, the store and thread switches. Only calls from the same event-loop iteration are combined,
-so no call waits for a timer.
+Raft, the store and thread switches. A batch is sent in the event-loop iteration after its first
+call, so no call waits for a timer.
 """
 
 from __future__ import annotations

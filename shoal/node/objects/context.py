@@ -12,7 +12,7 @@ from attrs import define
 
 @define
 class CommandContext:
-    """The timestamp and random seed that the leader wrote into a command's log entry."""
+    """A command's timestamp and random seed, derived from values that the leader put in the log."""
 
     time: float
     seed: int
