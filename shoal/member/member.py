@@ -294,8 +294,8 @@ class Member(PublicObject):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The encoded tags exceed 512 bytes. On a server of the replicated store, the
-                reserved tag `shoal` counts towards this limit.
+            Refused: The encoded tags exceed 512 bytes, or the member is leaving. On a server of the
+                replicated store, the reserved tag `shoal` counts towards the size limit.
         """
         await self._run(self._core.set_tags(tags))
 

@@ -173,8 +173,8 @@ class Node(Member, CoordinationAPI):
 
         Raises:
             CannotStart: The address or the directory can't be used, or the tags are too large.
-            NotRunning: The node stopped during startup, because its name is in use (`NameTaken`) or
-                its disk failed.
+            NotRunning: The node stopped during startup, for example because its name is in use
+                (`NameTaken`) or its disk failed.
         """
         await super().start()
         assert self._engine is not None

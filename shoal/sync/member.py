@@ -144,8 +144,8 @@ class MemberMethods(BlockingWrapper[_Original]):
         The new tags also apply if you stop this object and start it again.
 
         Raises:
-            Refused: The encoded tags exceed 512 bytes. On a server of the replicated store, the
-                reserved tag `shoal` counts towards this limit.
+            Refused: The encoded tags exceed 512 bytes, or the member is leaving. On a server of the
+                replicated store, the reserved tag `shoal` counts towards the size limit.
         """
         self._run(self._original.set_tags(tags))
 

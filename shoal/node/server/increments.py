@@ -1,10 +1,10 @@
 """Rewrites concurrent increments of a counter so that each normally succeeds without a retry.
 
 An increment is a compare-and-swap whose condition contains the counter value that the client
-expects. Before proposing an increment, the leader predicts the counter's value after all entries
-that are already in its log. The leader replaces the client's expected value with that prediction.
-The entry remains a compare-and-swap, so if the prediction is wrong, the comparison fails and the
-client retries. Servers of every version apply the entry identically.
+expects. Before proposing an increment, the leader predicts the counter's value after the
+increments that are already in its log. The leader replaces the client's expected value with that
+prediction. The entry remains a compare-and-swap, so if the prediction is wrong, the comparison
+fails and the client retries. Servers of every version apply the entry identically.
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ class IncrementPredictor:
     def rebase(self, request: bytes) -> bytes:
         """Rewrite an increment request so that it expects the counter's predicted value.
 
-        Only the leader rewrites increments. All other requests are returned unchanged.
+        Only the leader rewrites increments, and only increments without an ACL token. Other
+        requests are returned unchanged.
         """
         if len(request) > _REQUEST_MAX or _MARK not in request:
             return request

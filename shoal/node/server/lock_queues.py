@@ -3,8 +3,9 @@
 Newer clients queue for a lock by writing keys to the store. Shoal 0.1 clients write no such keys,
 so each server keeps their queues in memory.
 
-When a lock becomes free, each server notifies only its first waiter. If all waiters were notified,
-each release would make every waiter write to the log, and all but one of those writes would fail.
+When a lock becomes free, each server notifies only the first waiter in each of the lock's queues;
+there is one queue per ACL token. If all waiters were notified, each release would make every waiter
+write to the log, and all but one of those writes would fail.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _NUMBERS: Final = 1 << 48
 
 @define(eq=False)
 class _Queue:
-    """The clients that wait for one lock, keyed by request number, in order of arrival.
+    """The clients that wait for one lock with the same ACL token, in order of arrival.
 
     `replies` is an `OrderedDict`, which finds its first item in constant time. A plain `dict` would
     have to skip the slots of removed items.
@@ -74,7 +75,7 @@ class LockQueues:
             index: The store index of the response in which the client saw that the lock was held.
                 A new queue waits for a change after that index; an existing queue ignores `index`.
             actor: The accessor ID of the client's ACL token, or None for the anonymous token.
-            reply: Called with the key's state when the client is notified.
+            reply: Called with the key's state, or with a refusal, when the client is notified.
 
         Raises:
             TypeError, ValueError: `look` or `index` is invalid.

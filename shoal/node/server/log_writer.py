@@ -70,7 +70,7 @@ class LogWriter:
     Args:
         disk: The directory of the log.
         bootstrap_file: The file that stores the server's `BootstrapState`, such as its cluster ID.
-        timings: Records the duration of each fsync.
+        timings: Records the duration of each log write, including its fsync.
         on_written: Called with the sequence number `seq` when all `Persist` requests up to `seq`
             are durable.
         on_saved: Called with `number` when `SaveBootstrapState(number)` is durable.

@@ -22,9 +22,9 @@ class Timings:
         commits: Time from a write request to its response, including replication. Only one request
             is measured at a time, because all requests that are committed together have about the
             same latency.
-        elections: Time from the loss of a leader until this server learns of the next leader.
+        elections: Time from startup or the loss of a leader until this server learns of a leader.
         request: The number of the request that is being measured, or None.
-        sent: Bytes of Raft messages sent, by server ID.
+        sent: Bytes of Raft messages queued for sending, by server ID.
         received: Bytes of Raft messages received, by server ID.
     """
 

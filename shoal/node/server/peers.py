@@ -35,7 +35,7 @@ class PeerConnection(FramedConnection):
     Args:
         greeting: The encoded handshake frame.
         find: Returns the server's address, or None.
-        on_lost: Called when the connection breaks.
+        on_lost: Called when the connection breaks or is closed, except after `end`.
         encrypt: Returns the TLS stream for the next connection, or None for plaintext.
         on_failed: Called when the server could not be reached. The arguments are the server's
             address, the number of seconds for which the server has been unreachable, and the
@@ -179,7 +179,7 @@ class PeerConnections:
         machine: The node's state machine, which tracks the servers.
         security: Decides which connections are encrypted.
         logger: The logger for warnings about unreachable servers.
-        on_lost: Called with the ID of a server whose connection broke.
+        on_lost: Called with the ID of a server whose connection broke or was reset.
     """
 
     def __init__(

@@ -1,9 +1,9 @@
 """Runs a server's store on asyncio: its disk, its connections and its pending requests.
 
 `NodeMachine`, the sans-I/O state machine, makes the protocol decisions, and this module does the
-I/O. `_flush` fetches the state machine's outputs once per event-loop iteration, however many inputs
-have arrived. Disk writes, messages and responses are therefore batched. If at most one read or
-write is pending, the outputs are fetched immediately after the input instead.
+I/O. `_flush` normally fetches the state machine's outputs once per event-loop iteration, however
+many inputs have arrived. Disk writes, messages and responses are therefore batched. If at most one
+read or write is pending, the outputs are fetched immediately after the input instead.
 """
 
 from __future__ import annotations
@@ -139,7 +139,7 @@ class StoreServer:
         listener.listen(BACKLOG)
 
     def hand_over(self) -> None:
-        """Transfer leadership to another server, if this server is the leader."""
+        """Transfer leadership, if this server is the leader and not the only voter."""
         self._machine.hand_over(self._loop.time())
         self._is_member_due = True
         self._flush()

@@ -7,9 +7,9 @@ higher index.
 
 To skip to that index, the log is replaced with a snapshot. Building the snapshot requires applying
 the log, which a `Node` and Shoal's etcd, Consul and ZooKeeper servers each do differently.
-`shoal store recover` cannot determine which kind of server owns a directory, so the command only
-writes a marker file. At its next start, the server finds the marker file, applies its whole log,
-and writes the snapshot at the higher index.
+`shoal store recover` cannot determine which kind of server owns a directory, so the command
+requests the snapshot by writing a marker file. At its next start, the server finds the marker file,
+applies its whole log, and writes the snapshot at the higher index.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ A server whose log has lost data must never vote under its old ID again, because
 include acknowledged entries or a vote. In a cluster of three or more voters, the other voters still
 form a majority. The server therefore renames its damaged directory and continues under a new ID
 with an empty log. Like any server with a new disk, the server then rejoins as a learner, and does
-not vote until it has caught up. In a smaller cluster, the server does not start. The damaged files
-are kept in either case.
+not vote until it has caught up. In a smaller cluster, or if the number of voters or the cluster ID
+is unknown, the server does not start. The damaged files are kept in either case.
 
 The server's data directory can contain the following directories:
 
