@@ -6,7 +6,7 @@ from shoal.parsing.text import parse_key
 
 
 def read_key(key: str | bytes | None) -> bytes | None:
-    """Validate an encryption key and return its bytes."""
+    """Validate an encryption key and return its bytes; return None if `key` is None."""
     if key is None:
         return None
     if not isinstance(key, (str, bytes)):

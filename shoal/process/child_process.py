@@ -88,6 +88,7 @@ def _signals_passed_on(group: int) -> Iterator[None]:
     """Forward the signals in `_STOPPING` and `_PASSED` to the command's process group.
 
     A signal in `_STOPPING` is followed by SIGKILL unless the block exits within `GRACE` seconds.
+    Signals that this process ignores are not forwarded.
     """
     loop = asyncio.get_running_loop()
     added: list[int] = []
@@ -124,7 +125,8 @@ def _signals_passed_on(group: int) -> Iterator[None]:
 def _without_pauses() -> Iterator[int | None]:
     """Ignore Ctrl-Z during the block, and yield the terminal's file descriptor.
 
-    If this process is not in the foreground of a terminal, change nothing and yield None.
+    Unless standard input is a terminal with this process in the foreground, change nothing and
+    yield None.
 
     Ctrl-Z is ignored because the child command may run under a distributed lock. If the lock
     expired while the command was suspended, the command would resume as if it still held the lock.

@@ -33,7 +33,7 @@ def terminal_width() -> int | None:
 
 
 def columns() -> int:
-    """Return the environment variable `COLUMNS` if set, else the terminal's width, else 80.
+    """Return the environment variable `COLUMNS` if valid, else the terminal's width, else 80.
 
     `shutil.get_terminal_size` does the same, but `shutil` is slow to import.
     """

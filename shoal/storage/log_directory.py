@@ -4,7 +4,7 @@ This module locks the directory, and implements the operations of `raft.wal.File
 decides which files are written, synced and deleted, and is tested on a simulated disk that loses
 unsynced data. All calls block, so run them in a separate thread.
 
-The directory contains these files:
+The log uses these files:
 
     00000001.wal ...                  segments of the log
     00000000000000000042.snapshot     data of the snapshot that WAL record 42 refers to
@@ -63,7 +63,8 @@ class LogDirectory(WalStorage):
             start from this directory.
         raft.wal.WalForeign: A file belongs to a different Raft log, or was written by a later
             version of Shoal.
-        OSError: The disk failed, or is full. `write` can also raise this error.
+        OSError: A file operation failed, for example because the disk is full. `write` can also
+            raise this error.
 
     Attributes:
         log_id: The log's unique, random 16-byte ID.

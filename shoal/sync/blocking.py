@@ -33,8 +33,9 @@ _deadline: ContextVar[float | None] = ContextVar("deadline", default=None)
 def timeout(seconds: float | None) -> Iterator[None]:
     """Make blocking calls in the `with` block raise `TimeoutError` once `seconds` have passed.
 
-    A call in flight is then cancelled, so a write may or may not have been applied. Releasing a
-    lock and stopping a member ignore the timeout. `seconds=None` sets no limit.
+    A call in flight is then cancelled, so a write may or may not have been applied. The timeout
+    does not apply to releasing a lock, stopping a member, or reading local state such as `members`.
+    `seconds=None` sets no limit.
     """
     # A negative value means that the deadline has passed.
     if not isinstance(seconds, int | float) or not seconds < 0:
@@ -84,8 +85,8 @@ class BlockingWrapper(PublicObject, Generic[_Original]):
         An object that is still running when the process exits is stopped automatically.
 
         Raises:
-            CannotStart: The bind address or the data directory cannot be used, or the member's tags
-                are too large.
+            CannotStart: An argument cannot be used. For example, the bind address or the data
+                directory is unavailable, or the member's tags are too large.
             RuntimeError: The object is already running.
         """
         original: Any = self._original
