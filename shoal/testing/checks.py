@@ -29,8 +29,9 @@ class Checks:
     group.
 
     Attributes:
-        printed: The lines that the programs wrote to standard output, in order.
-        story: The time, host and text of each event: faults, output, starts and exits.
+        printed: The lines that the programs wrote to standard output, in order. With
+            `merge_stderr`, the lines on standard error are included.
+        story: The time, host and text of each event, such as a fault, output, start or exit.
     """
 
     def __init__(self, world: World) -> None:

@@ -38,8 +38,9 @@ class Cluster(Checks):
     `shoal.testing.faults` creates a new cluster for each seed and passes it to the test.
 
     Attributes:
-        printed: The lines that the programs wrote to standard output, in order.
-        story: The time, host and text of each event: faults, output, starts and exits.
+        printed: The lines that the programs wrote to standard output, in order. With
+            `merge_stderr`, the lines on standard error are included.
+        story: The time, host and text of each event, such as a fault, output, start or exit.
         hosts: The names of the hosts: "n1", "n2" and so on.
         faults: The faults that the calls of `run` have scheduled so far.
         has_run: Whether `run` has been called.
@@ -99,27 +100,29 @@ class Cluster(Checks):
         A process is restarted if it is killed, exits with a non-zero code, or raises an error that
         a fault can cause. Those errors are `ShoalError`, `OSError` (which includes `TimeoutError`),
         `CancelledError`, and the connection errors of asyncio, `http.client`, aiohttp, AnyIO,
-        HTTPX and websockets. Any other exception fails the test. The test also fails if the program
-        is in a crash loop or raises `SystemExit(2)`, which signals a rejected command line. The
-        programs keep running after this method has returned.
+        HTTPX and websockets. Any other `Exception` fails the test. The test also fails if the
+        program is in a crash loop or raises `SystemExit(2)`, which signals a rejected command line.
+        The programs keep running after this method has returned.
 
         If the test calls `run` again with the same program, that program keeps running. If the test
-        passes a different program, the new program replaces the running program.
+        passes a different program, the new program replaces the running program. The same function
+        with different arguments counts as the same program.
 
         Args:
             main: An async or blocking function. Each process imports its own copy of the program's
-                modules. The processes share the modules instead if `main` is defined in the test's
-                module, or is a nested function or a bound method.
+                modules. The processes share the modules instead if none of them exposes `main` by
+                name, for example if `main` is defined in the test's module.
             virtual_minutes: The duration of the run, in minutes of virtual time. The last 30
                 seconds have no faults.
             arguments: A function that takes a host and returns the arguments of `main` on that
                 host. The host has a `name`, an IP `address`, a `directory`, `peers` (the names of
                 the other hosts) and `others` (the addresses that a `Node` joins). The arguments are
-                also put in `sys.argv`. If `main` has the signature `main(argv)`, it receives the
+                also put in `sys.argv`. If `main` has the signature `main(argv)`, it receives string
                 arguments as one list. If `arguments` is omitted, the parameter names of `main`
                 determine the arguments. A parameter called `name` receives the host's name.
                 `address` or `bind` receives the host's address as `IP:7946`. `others` or `join`
-                receives the other hosts' addresses.
+                receives the other hosts' addresses. The arguments end before the first optional
+                parameter whose name is not recognised.
             environment: A function that takes a host and returns additional environment variables
                 for the host's processes.
             merge_stderr: Treat lines on standard error, where `logging` writes by default, as
@@ -230,7 +233,7 @@ class Cluster(Checks):
                 world.record(part.process.host, kind, line).speaker = speaker
 
     def _speaker(self) -> int | None:
-        """Return a number that identifies the running thread or task."""
+        """Return a number that identifies the running thread or task; None if there is neither."""
         who = current_thread() or asyncio.current_task(self._world.loop)
         if who is not None and who not in self._speakers:
             self._speakers[who] = next(self._numbers)

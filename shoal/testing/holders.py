@@ -99,6 +99,7 @@ def overlap_within_process(  # noqa: C901 - one pass over the trace
     """Find two threads or tasks of one process that hold the same resource at the same time.
 
     Return the two periods if they overlap by more than `notice` seconds, and otherwise None.
+    Nothing is checked unless both patterns have a capture group.
 
     A period is checked only if the same thread or task prints both the line that matches `begins`
     and the line that matches `ends`. Other periods are skipped, because the resource may then

@@ -46,8 +46,8 @@ def _exit(code: int) -> NoReturn:
 def deliver(host: Host, number: int) -> bool:
     """Send signal `number` to a host's process.
 
-    Return True if the process handles, ignores or waits for the signal. Otherwise return False; the
-    caller must then apply the signal's default action.
+    Return True if the process handles or ignores the signal, or is in `signal.sigwait`. Otherwise
+    return False; the caller must then apply the signal's default action.
     """
     process, world = host.process, host.world
     handler = process.signal_handlers.get(number, signal.SIG_DFL)

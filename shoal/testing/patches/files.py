@@ -1,7 +1,7 @@
 """Files inside a simulation: each process's working directory, `open` and `fsync`.
 
 The files are real. The replacement functions notify the host's simulated `Disk` of the files that
-the program uses and syncs. A sync takes virtual time, and can trigger a fault. This module also
+the program uses and syncs. An `fsync` takes virtual time, and can trigger a fault. This module also
 releases the files of a process that has ended.
 """
 
@@ -165,7 +165,7 @@ def _owned(process: Process) -> list[tuple[int, _Descriptor]]:
 
 
 def flush_files(process: Process) -> None:
-    """Flush a process's open files, as Python does at a normal exit."""
+    """Flush a process's open files on its host's disk, as Python does at a normal exit."""
     for _, each in _owned(process):
         if each.file is not None:
             with suppress(OSError, ValueError):
@@ -175,8 +175,8 @@ def flush_files(process: Process) -> None:
 def _release_files(process: Process) -> None:
     """Release the file locks and discard the unflushed writes of a process that has ended.
 
-    Each file descriptor is redirected to the null device instead of being closed, because the
-    process's objects may still close the descriptor later.
+    Only files on the host's disk are affected. Each file descriptor is redirected to the null
+    device instead of being closed, because the process's objects may still close it later.
     """
     for number, each in _owned(process):
         null = _OS_OPEN(os.devnull, os.O_RDWR)
@@ -186,7 +186,7 @@ def _release_files(process: Process) -> None:
 
 
 def close_files() -> None:
-    """Close the files that the processes of a finished simulation left open."""
+    """Close the files that a finished simulation's processes left open on the hosts' disks."""
     while _descriptors:
         number, each = _descriptors.popitem()
         if each.is_open(number):

@@ -2,7 +2,8 @@
 
 A source module is part of the program unless it is a test module or belongs to the standard
 library, to Shoal or to an installed package. If the `main` function passed to `Cluster.run` belongs
-to an installed distribution, that distribution also counts as part of the program.
+to an installed distribution, that distribution also counts as part of the program. So do the
+installed packages in `_REGISTRIES`, whose globals hold per-process state.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ def is_python(path: str) -> bool:
 
 @cache
 def is_own(path: str) -> bool:
-    """Return whether a path is outside the standard library, Shoal and installed packages."""
+    """Return whether `path` is absolute and outside the stdlib, Shoal and installed packages."""
     return Path(path).is_absolute() and not (
         is_shoal(path) or is_installed(path) or is_python(path)
     )
@@ -231,7 +232,7 @@ class Modules:
     def copied(self, value: Any) -> Any:
         """Return the running process's copy of a module, class, function or enum member.
 
-        Return `value` itself if the process has no separate copy.
+        Return `value` itself if no separate copy is found.
         """
         kind = type(value)
         if issubclass(kind, Enum):
