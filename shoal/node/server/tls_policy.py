@@ -1,11 +1,11 @@
 """Decides which store connections are encrypted, and when plaintext is still accepted.
 
-With certificates, both sides of a connection authenticate each other. Servers of older Shoal
-versions support only plaintext. To support rolling upgrades, a node connects to an older server in
-plaintext. While gossip lists an older server as alive, the node also accepts plaintext from known
-members. This fallback applies only if gossip is encrypted, because unencrypted gossip cannot be
-trusted. Once all voters support TLS, a server stops using plaintext with other servers for as long
-as its process runs; see `is_sealed`.
+With certificates, both sides of a connection normally authenticate each other. Servers of older
+Shoal versions support only plaintext. To support rolling upgrades, a node connects to an older
+server in plaintext. While gossip lists an older server as alive, the node also accepts plaintext
+from known members. This fallback applies only if gossip is encrypted, because unencrypted gossip
+cannot be trusted. Once all voters support TLS, a server disables the fallback for as long as its
+process runs; see `is_sealed`.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ class TlsPolicy:
             encryption key nor certificates, in which case anyone may connect.
         machine: The node's state machine, which tracks the members.
         mark: The name of a gossip tag that all members with TLS support have. If `mark` is not
-            empty and gossip is encrypted, plaintext is accepted from live members without that tag,
-            even if all servers support TLS.
+            empty and gossip is encrypted, plaintext client connections are accepted from live
+            members without that tag, even if all servers support TLS.
         others: A function that returns the members of other clusters that may connect to this node.
     """
 

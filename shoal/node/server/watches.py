@@ -75,7 +75,10 @@ def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse
 
 
 def _cut(events: Sequence[Event], batch: WatchBatch, place: Cursor) -> WatchResponse:
-    """Return as many events as fit in a response, with the cursor of the next event."""
+    """Return as many events as fit in a response, with the cursor of the next event.
+
+    The first event is included even if that event alone exceeds the size limit.
+    """
     size = 0
     for at, event in enumerate(events):
         size += _EVENT_BYTES + len(event.key)

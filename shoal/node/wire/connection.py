@@ -57,7 +57,7 @@ class FramedConnection(asyncio.Protocol):
         self._frames_size = 0
 
     def write_soon(self, data: bytes) -> None:
-        """Queue a frame; all frames of one event-loop iteration are sent in one system call."""
+        """Queue a frame; all frames of one event-loop iteration are written together."""
         if not self._frames:
             self.want_to_write()
         self._frames.append(data)
@@ -107,7 +107,7 @@ class FramedConnection(asyncio.Protocol):
             self.transport.write(self.session.take())
 
     def ready(self) -> None:
-        """Called when frames can be sent: after the TLS handshake, or immediately for plaintext."""
+        """Called when frames can be sent: after the TLS handshake, or by `begin` for plaintext."""
 
     def data_received(self, data: bytes) -> None:
         """Receive bytes, and close the connection if they are malformed (called by asyncio)."""

@@ -20,8 +20,8 @@ _LENGTH: Final = 4
 class WireError(Exception):
     """Malformed data was received, so the connection must be closed.
 
-    The error message never quotes the received data, because the data may come from an untrusted
-    host.
+    The error message should not quote the received data, because the data may come from an
+    untrusted host.
     """
 
 
@@ -42,10 +42,10 @@ class FrameParser:
     The parser buffers at most one incomplete frame.
 
     Args:
-        limit: Maximum size of a frame, in bytes.
+        limit: Maximum size of a frame's body, in bytes.
 
     Attributes:
-        limit: Maximum size of a frame, in bytes; may be changed.
+        limit: Maximum size of a frame's body, in bytes; may be changed.
         gathered: The number of complete frames that passed through the buffer, because they arrived
             in several parts or together with other frames.
 

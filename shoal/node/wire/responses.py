@@ -79,7 +79,9 @@ class Gone(_Answer):
 
 
 class Refused(_Answer):
-    """The request is malformed or not allowed. It had no effect, and a retry would fail too.
+    """The request was rejected, for example because it is malformed or not allowed.
+
+    This attempt had no effect, and the client should not resend the request.
 
     Attributes:
         reason: The error message.

@@ -38,7 +38,7 @@ def encode_status(status: ClusterStatus) -> bytes:
 
 
 def decode_status(data: bytes, *, has_quorum: bool) -> ClusterStatus | None:
-    """Return the status in a response; None if the server does not support the request.
+    """Return the status in a response; None if the response is not a valid status.
 
     >>> status = ClusterStatus("n1", ("n1", "n2"), (), has_quorum=True)
     >>> decode_status(encode_status(status), has_quorum=True) == status

@@ -1,8 +1,8 @@
 """TLS for the bytes of one connection, without I/O.
 
 This module is used instead of asyncio's TLS transport, which copies each byte between several
-buffers and runs a callback per write. With this module, all frames of one event-loop iteration are
-encrypted together.
+buffers and runs a callback per write. With this module, all frames of one event-loop iteration can
+be encrypted together.
 """
 
 from __future__ import annotations
@@ -24,7 +24,8 @@ class TlsStream:
     Args:
         context: The SSL context with the certificates.
         accepts: Whether this is the server side of the connection.
-        name: The host name that the peer's certificate must contain; None to skip that check.
+        name: The server name to send (SNI), or None. If `context.check_hostname` is true, the
+            peer's certificate must contain this name.
 
     Attributes:
         is_ready: Whether the handshake is complete, so that `send` may be called.
