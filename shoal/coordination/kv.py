@@ -150,7 +150,8 @@ class KeyValueAPI:
         Raises:
             Conflict: The `if_revision` of an operation differs from its key's `mod_revision`.
                 Deleting a missing key is never a conflict.
-            ResponseTooLarge: The transaction was applied, but it read more than about 1 MiB.
+            ResponseTooLarge: A Shoal store applied the transaction, but the transaction read more
+                than about 1 MiB.
         """
         when = tuple(when)
         checked = {check.key for check in when}

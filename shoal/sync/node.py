@@ -30,7 +30,7 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
 
     A `with node.lock(...)` block is not interrupted when its lock is lost. Check `is_held` before
     each step that only the holder may take. If the lock was lost, exiting the block raises
-    `LockLost`.
+    `LockLost`, unless the block has raised another exception.
 
     Args:
         name: The node's name, which must be unique in the cluster.

@@ -104,7 +104,7 @@ class Queue(_Blocking[queue.Queue]):
         The job is deleted when the block ends normally. If the block raises an exception or the
         worker dies, the job becomes available again at its original position. A worker can lose its
         claim on the job, for example if an outage lasts longer than the queue's `ttl`. The block is
-        not interrupted in that case, but exiting the block raises `LockLost`.
+        not interrupted in that case, but a normal exit from the block raises `LockLost`.
 
         Args:
             timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single
@@ -154,8 +154,9 @@ class Registration(_Blocking[registration.Registration]):
     def is_registered(self) -> bool:
         """Whether the key is currently registered for this process.
 
-        The property is false while the key is missing or belongs to another process. The property
-        is also false if the store has been unreachable for so long that the key may have expired.
+        The property becomes false when this process sees that the key is missing or belongs to
+        another process. The property is also false if the store has been unreachable for so long
+        that the key may have expired.
         """
         return self._original.is_registered
 

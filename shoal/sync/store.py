@@ -113,7 +113,8 @@ class StoreMethods(BlockingWrapper[_Original]):
         Raises:
             Conflict: The `if_revision` of an operation differs from its key's `mod_revision`.
                 Deleting a missing key is never a conflict.
-            ResponseTooLarge: The transaction was applied, but it read more than about 1 MiB.
+            ResponseTooLarge: A Shoal store applied the transaction, but the transaction read more
+                than about 1 MiB.
         """
         return self._run(self._original.transact(*operations, when=when, otherwise=otherwise))
 
