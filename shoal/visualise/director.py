@@ -26,7 +26,7 @@ class Director:
 
     Attributes:
         film: The replay to which the clusters' trace records are added.
-        nodes: The number of nodes in each simulated cluster.
+        nodes: The requested number of nodes for each simulated cluster.
     """
 
     def __init__(self, film: Film, nodes: int) -> None:

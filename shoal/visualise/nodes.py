@@ -51,7 +51,8 @@ def recorded(node: Member, path: str | PathLike[str]) -> Iterator[None]:
             with recorded(node, "n1.jsonl"):
                 ...
 
-    `shoal visualise n1.jsonl n2.jsonl` replays the traces of several nodes.
+    `shoal visualise n1.jsonl n2.jsonl` replays the traces of several nodes. The recorded messages
+    are the gossip datagrams and the Raft messages that the node sends.
 
     Args:
         node: The running member or node.
@@ -128,7 +129,7 @@ class _Recorder:
             self._record("state", self._named(changed))
 
     def _named(self, fields: Record) -> Record:
-        """Return the fields with server IDs replaced by member names."""
+        """Return the fields, with known server IDs replaced by names in the `_SERVERS` fields."""
         for key in _SERVERS & fields.keys():
             for server, member in getattr(self._machine, "servers", {}).items():
                 if isinstance(fields[key], str):

@@ -78,8 +78,8 @@ def filmed(cluster: Any, path: str | PathLike[str], *, last: float = LAST) -> It
 def last_seconds(records: deque[Record], last: float) -> list[Record]:
     """Return the records of the final `last` seconds.
 
-    The result begins with records that establish the state of the nodes and network links at the
-    start of that period.
+    The result begins with a summary of the earlier records: the last partition or healing, the
+    faults after that record, and the last state of each node.
     """
     if not records:
         return []

@@ -111,7 +111,7 @@ class World:
         on_write: Called with a server's name before the server responds to a write. The response is
             lost if the callback returns True.
         on_applied: Called with a client's name after the client's write has been applied, and
-            before the response is sent.
+            before the response is sent. Not called if `on_write` returns True.
     """
 
     cores = {  # noqa: RUF012 - never changed
