@@ -92,7 +92,7 @@ def _inside(value: object, module: ModuleType) -> Mapping[str, object] | None:
 
 
 def patches(module: ModuleType, test_module: str) -> Iterator[tuple[str, str, Any]]:
-    """Yield a tuple (owner, attribute name, new value) for each patch in `module`.
+    """Yield a tuple (owner, attribute name, new value) for each patch detected in `module`.
 
     The owner is the name of the patched class or object, or "" if a global of the module was
     patched.

@@ -1,8 +1,8 @@
 """The `socket` and `select` modules inside a simulation.
 
 `socket.socket()` returns a `SimulatedSocket`, which has no real descriptor and therefore cannot
-reach a real address. asyncio runs unchanged, and so do libraries that use blocking TCP or UDP
-sockets from the `socket` module. Unix sockets and `ssl.SSLSocket` are not simulated.
+reach a real address. asyncio runs unchanged. Blocking TCP and UDP sockets from the `socket` module
+work too, except in async functions. Unix sockets and `ssl.SSLSocket` are not simulated.
 """
 
 from __future__ import annotations
@@ -146,7 +146,7 @@ class SimulatedSocket(socket.socket):
         return self._endpoint
 
     def _retry(self, event: int, operation: Callable[[], _T], flags: int = 0) -> _T:
-        """Run an operation; on a blocking socket, wait in virtual time until it can succeed."""
+        """Run an operation; on a blocking socket, wait in virtual time up to the timeout."""
         while True:
             try:
                 return operation()

@@ -1,7 +1,7 @@
 """Replaces parts of the standard library for the duration of one simulation.
 
-Each replacement calls the original function if the caller is outside the simulation. While a
-library is being imported, all patches are removed, so that no library keeps a replacement
+For callers outside the simulation, the replaced functions behave like the originals. While
+simulated code imports a library, the patches are removed, so that no library keeps a replacement
 afterwards.
 """
 
@@ -90,7 +90,7 @@ class _Patches:
         return removed[::-1]
 
     def load(self, spec: ModuleSpec) -> Any:
-        """Import a module. While a library module is imported, the patches are removed.
+        """Import a module. While simulated code imports a library, the patches are removed.
 
         The program's own modules are imported with the patches installed.
         """

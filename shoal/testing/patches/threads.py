@@ -202,7 +202,7 @@ LOCKS: Final = (type(_thread.allocate_lock()), type(threading.RLock()))
 def locks(owner: Any, name: str, value: object) -> Iterator[tuple[Any, str, object]]:
     """Yield patches that replace real locks in the module global `name` with simulated locks.
 
-    The global's `value` may be a lock, or a class whose attributes include locks.
+    The global's `value` may be a lock, or a class of that module whose attributes include locks.
     """
     if type(value) in LOCKS:
         yield owner, name, _substitute(value)

@@ -81,7 +81,7 @@ class FixtureSnapshot:
 
 
 def _parts(thing: Any) -> Iterable[object]:
-    """Return the objects that a tuple, frozenset, partial, method or function refers to."""
+    """Return the objects to follow in a tuple, frozenset, partial, method or function."""
     if isinstance(thing, tuple | frozenset):
         return thing
     if isinstance(thing, partial):
