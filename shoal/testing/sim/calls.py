@@ -63,8 +63,8 @@ class Call:
 
     Attributes:
         name: The method's name.
-        arguments: The positional arguments.
-        options: The keyword arguments that differ from their defaults.
+        arguments: The arguments that can be passed by position.
+        options: The keyword-only arguments that differ from their defaults.
         source: The location of the call in the program, as " at FILE:LINE"; "" if unknown.
         outcome: The result or the exception; None while the call is in flight.
         ended: The virtual time at which the call returned or raised; infinity while the call is in

@@ -59,8 +59,8 @@ class HeartbeatFilter:
     def _is_commit_invisible(self) -> bool:
         """Return whether the announcement of the new commit index can be omitted.
 
-        The announcement can be omitted if the newly committed entries change neither the store's
-        revision nor the configuration. Session renewals are an example of such entries. The
+        The announcement can be omitted only if the newly committed entries change neither the
+        store's revision nor the configuration. Session renewals are an example of such entries. The
         announcement is always sent if a read needs the entries, or if there are replicated objects.
         """
         raft, replica = self.store.raft, self.store.replica

@@ -293,7 +293,8 @@ class Host:
     def strike(self, point: str, where: str) -> None:
         """Apply to this host the fault that is armed at the trigger `point`.
 
-        `where` describes the program's current action for the failure report.
+        The fault may ignore this opportunity; see `Fault.skip`. `where` describes the program's
+        current action for the failure report.
         """
         self.world.ambushes.pop(point)(self, where)
 
