@@ -4,9 +4,9 @@ Each cluster has three servers, which run on separate hosts from the program. A 
 a program first connects to it.
 
 A fault that crashes, pauses or partitions one of the program's hosts also affects one of these
-servers in about half of the cases. However, the servers are not affected by the loss of a host's
-disk, or by a fault that waits for a trigger such as the program's next call to Shoal. A power cut
-of all hosts always kills all three servers.
+servers in about half of the cases. This rule does not apply to the loss of a host's disk, or to a
+fault that waits for a trigger such as the program's next call to Shoal. A power cut of all hosts
+always kills all three servers.
 """
 
 from __future__ import annotations

@@ -202,7 +202,7 @@ class Supervisor:
                     self._fail(error)
 
     def check_all_tasks(self) -> None:
-        """Report the task exceptions that a running process, or the test, has never retrieved."""
+        """Call `check_tasks` for the test and each live process, with `RETRIEVAL_BEFORE_END`."""
         for host in self._world.hosts.values():
             if host.runs:
                 self.check_tasks(host.process, RETRIEVAL_BEFORE_END)

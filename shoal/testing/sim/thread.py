@@ -215,7 +215,7 @@ class SimulatedThread(Generic[_T]):
         return result
 
     def _check(self) -> None:
-        """Raise `Killed` if the process has ended.
+        """Raise `Killed` if this thread has been terminated.
 
         If the program keeps catching `Killed`, also install a trace function (`sys.settrace`) that
         raises `Killed` a few lines later. The number of lines varies, so that the exception is
