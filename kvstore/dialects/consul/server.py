@@ -99,9 +99,9 @@ class Consul(Sessions):
             now: The current time in milliseconds, or None to leave the store's time unchanged.
 
         Raises:
-            ConsulError: `key` is empty, more than one of `cas`, `acquire` and `release` is given,
-                the session in `acquire` is unknown, the key or the value is too large, or the token
-                lacks permission.
+            ConsulError: `key` is empty or invalid, more than one of `cas`, `acquire` and `release`
+                is given, the session in `acquire` is unknown, the key or the value is too large, or
+                the token lacks permission.
         """
         _check_key(key)
         _check_flags(cas=cas, acquire=acquire, release=release)

@@ -77,7 +77,7 @@ class Sessions(Calls):
         """Restart a session's TTL.
 
         Raises:
-            ConsulError: The session is unknown.
+            ConsulError: The session is unknown, or the token lacks permission.
         """
         self._expect(RenewOk, SessionRenew((id,)), now)
         session = self.session_info(id)

@@ -102,7 +102,7 @@ def _fault(op: KVOp) -> str | None:
 
 
 def request_size(operations: Sequence[KVOp]) -> int:
-    """Return the size in bytes of the shortest JSON encoding of the operations.
+    """Return the size in bytes of the operations as compact JSON, not counting escapes.
 
     >>> request_size([KVOp("set", "a", b"1")])
     48
