@@ -119,8 +119,8 @@ class Allowance:
     def _add(self, path: str, nodes: int, size: int) -> None:
         """Add `nodes` and `size` bytes to the usage of the nearest quota at or above `path`.
 
-        Quotas on more distant ancestors are ignored. Raise `ZookeeperError` if the new usage
-        violates a hard limit of the nearest quota.
+        Quotas on more distant ancestors are ignored. Raise `ZookeeperError` if the call changes a
+        total that then exceeds its hard limit. A deletion is never rejected.
         """
         for limited in lineage(path):
             entry = None if limited == ROOT else self._store.get(f"{QUOTAS}{limited}{_LIMITS}")

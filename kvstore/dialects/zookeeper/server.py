@@ -260,7 +260,8 @@ class Zookeeper:
                 raises `ZookeeperError` to reject the request.
             time: The timestamp for ctime and mtime, in milliseconds; the store's logical clock if
                 None.
-            enforces_quotas: Whether to reject requests that would exceed a hard quota limit.
+            enforces_quotas: Whether to reject requests that would exceed a hard limit of the
+                nearest quota.
             size_max: The maximum size in bytes that the requests may have in ZooKeeper's wire
                 format; ZooKeeper's `jute.maxbuffer`.
             on_result: A callback that receives the result of each successful request before the
@@ -338,7 +339,9 @@ class Zookeeper:
 class Session:
     """One client's session.
 
-    Once the session ends, all methods except `poll` raise `ZookeeperError` (SessionExpired).
+    Once the session ends, all methods except `poll` raise `ZookeeperError` (SessionExpired). The
+    error code is ConnectionLoss for a request that is too large, and QuotaExceeded for a write that
+    exceeds a quota of the store.
 
     There are no connections: a session is a handle, and its watch events are queued until `poll`
     returns them.

@@ -24,6 +24,8 @@ _OPEN_ACL: Final = 2 * _INT + _INT + len("world") + _INT + len("anyone")
 def packet_size(requests: Sequence[Request]) -> int:
     """Return the size in bytes of the packet for one request, or for a `multi` of several.
 
+    A create request is assumed to carry the open ACL.
+
     >>> packet_size([SetDataRequest("/a", b"1")])
     23
     """

@@ -119,7 +119,7 @@ class Watches:
         self._children.add(session, path, mode)
 
     def remove(self, session: int, path: str, kind: WatcherType) -> bool:
-        """Remove a session's watches on a path, and return whether any existed."""
+        """Remove a session's watches of the type `kind` on a path; return whether any existed."""
         of_children = kind & WatcherType.CHILDREN and self._children.remove(session, path)
         of_data = kind & WatcherType.DATA and self._data.remove(session, path)
         return bool(of_children or of_data)
@@ -138,7 +138,7 @@ class Watches:
         self._waiting.pop(session, None)
 
     def fire(self, events: Iterable[WatchedEvent]) -> None:
-        """Queue each event, in order, for every session that has a matching watch."""
+        """Queue each event, in order, for the sessions with a matching watch; see `audience`."""
         for event in events:
             table = self._children if event.type is _CHILDREN_CHANGED else self._data
             sessions = table.trigger(event)
