@@ -92,7 +92,10 @@ class AccessCache:
         return access
 
     async def _local(self, secret: str) -> Access | None:
-        """Return a token's permissions from this server's replica, or None on a client agent."""
+        """Return a token's permissions from this server's replica, or None on a client agent.
+
+        While a starting server knows no leader, the down policy or the default policy applies.
+        """
         try:
             return await self._link.access(secret)
         except ConsulError as error:

@@ -258,7 +258,7 @@ def _is_defined_by(place: Place, rfc: str) -> bool:
 def _sort(places: Places, keys: str) -> Places:
     """Sort addresses by the comma-separated attribute names in `keys`.
 
-    A minus sign before a name reverses the order for that attribute.
+    A minus sign before a name reverses the order for that attribute. The name `default` is ignored.
     """
     for key in map(str.strip, reversed(keys.split(","))):
         name = key.lstrip("+-")

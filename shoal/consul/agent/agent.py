@@ -125,8 +125,7 @@ class Agent:
         ready: An event that a server sets once the replicated state contains a leader's ACL
             settings. A client agent sets the event at startup.
         settled: An event that is set once the first anti-entropy sync with the catalog has
-            finished. On the leader, the event is set only after the catalog marks this node as
-            healthy.
+            finished. On the leader, the catalog normally marks this node as healthy before then.
         over: An event that is set when the agent must stop.
     """
 
@@ -297,7 +296,7 @@ class Agent:
         )
 
     def _in_background(self, work: Callable[[], Awaitable[None]]) -> asyncio.Task[None]:
-        """Run `work` in a task until the agent stops; log any exception and restart `work`."""
+        """Run `work` until it returns or the agent stops; log an exception and restart `work`."""
 
         async def go_on() -> None:
             while True:
@@ -385,11 +384,12 @@ class Agent:
         *args: P.args,
         **options: P.kwargs,
     ) -> Reply:
-        """Run a read as `read` does, and return a `Reply` whose value is a cached `JsonBody`.
+        """Run a read as `read` does, and return a `Reply` with a `JsonBody`, which may be cached.
 
         `render`, if given, converts the result of `function` to the value that is encoded as the
         JSON response. The request's path, query parameters and token are the cache key, so `render`
-        and `args` must not depend on anything else.
+        and `args` must not depend on anything else. The key omits the parameters for blocking,
+        consistency and caching.
 
         Raises:
             ConsulError: The function or `render` rejected the request, or no server can serve the

@@ -1,7 +1,7 @@
 """Builds `Settings` from files and the command line, with Consul's names and error messages.
 
-The command line overrides files, and later files override earlier ones. Lists and objects from
-several sources are merged instead of replaced.
+The command line overrides files, and later files override earlier ones. The flag `-dev` only sets
+defaults. Lists and objects from several sources are merged instead of replaced.
 """
 
 from __future__ import annotations

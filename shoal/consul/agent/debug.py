@@ -94,7 +94,7 @@ _ABSENT: Final = {
 
 
 def debug_config(agent: Agent) -> dict[str, Any]:
-    """Return the current configuration, without secrets."""
+    """Return the current configuration, with tokens, keys and other known secrets hidden."""
     settings = agent.settings
     known = asdict(settings, recurse=False)
     shown = {name: _plain(known[setting]) for name, setting in _NAMES.items()}

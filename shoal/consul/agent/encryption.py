@@ -45,7 +45,7 @@ class AgentCertificates:
 
     @property
     def allows_plain(self) -> bool:
-        """Whether the agent accepts connections without TLS from other agents.
+        """Whether any agent may connect without TLS; see `TlsPolicy` for older agents.
 
         False if a gossip key, `verify_incoming` or `verify_incoming_rpc` is set.
         """
