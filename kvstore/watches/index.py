@@ -5,9 +5,9 @@ directory of the key. Any other non-empty prefix ends in the middle of a name, a
 partial prefix. The index records the lengths of the partial prefixes in each directory. To match a
 key, the index truncates the key to each of those lengths and looks up the result.
 
-The watches that select every key in a directory are cached under the directory's number in the
-store's directory table. Finding those watches therefore usually costs one lookup, regardless of the
-number of watches. Ranges are kept in an interval tree.
+The prefix watches that select every key in a directory are cached under the directory's number in
+the store's directory table. Finding those watches therefore usually costs one lookup, regardless of
+the number of watches. Ranges are kept in an interval tree.
 """
 
 from __future__ import annotations
@@ -49,10 +49,11 @@ class WatchIndex(Generic[WatchT]):
             but `remember` requires the store's separator.
 
     Attributes:
-        remembered: For each directory, the cached watches that select all of its keys. Directory
-            number n is at position n + 1. The item is UNKNOWN if nothing is cached yet, and None if
-            the directory is too deep (see `remember`). Position 0 holds the watches on the empty
-            prefix, for keys without a directory. Call `forget` when directory numbers are reused.
+        remembered: For each directory, the cached prefix watches that select all of its keys.
+            Directory number n is at position n + 1. The item is UNKNOWN if nothing is cached yet,
+            and None if the directory is too deep (see `remember`). Position 0 holds the watches on
+            the empty prefix, for keys without a directory. Call `forget` when directory numbers are
+            reused.
         has_more: Whether the index holds any watch on an exact key, a partial prefix or a range. If
             so, callers must call `more` in addition to `remember`.
     """

@@ -89,7 +89,7 @@ class WatchSpec:
         progress_interval: The interval in seconds at which an idle watch reports a "progress"
             batch. A watch is idle if it has no pending events and has delivered none during the
             interval. The batch contains the revision up to which all changes were reported. The
-            interval must be positive; None disables progress batches.
+            interval must be positive; None disables these periodic batches.
         actor: The accessor ID of the ACL token whose permissions apply to the watch. Events for
             keys that the token may not read are omitted. None is the anonymous token, as in
             `Store.query`. `UNRESTRICTED` may read everything. Omitting the argument also means
@@ -216,7 +216,7 @@ class WatchBatch:
         kind: The type of the batch. "events" means that the batch contains changes. "progress"
             guarantees that every change up to `revision` was reported. "lost" means that the watch
             cannot report all changes, so the caller must read the watched keys again, at `revision`
-            or later. A watch is lost if its events were compacted before they were polled, or if
+            or later. A watch is lost if changes were compacted before the watch read them, or if
             `Watches.reset` replaced the store. A watch is also lost if `from_revision` was ahead of
             the store and `may_lag` was false. "closed" means that the watch's ACL token is unknown
             or has expired. If access control is enabled, a watch on hidden keys with the anonymous
@@ -226,7 +226,7 @@ class WatchBatch:
             the oldest revision that can be read. In a "closed" batch, `revision` is the store's
             current revision, and earlier changes may not have been reported.
         events: The events, in the order of the changes. The events of one revision are in the same
-            batch, unless `fragment` is set.
+            batch, unless `fragment` is set or the watch has the option `once`.
         more: Whether the caller should poll again, because the watch has queued changes or has not
             finished reading the history.
         fragment: Whether the last revision has too many events for one batch and continues in the

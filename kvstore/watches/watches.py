@@ -6,12 +6,12 @@ only a position in the store's change history plus a bounded queue of references
 blocking query is also called a wait.
 
 The guarantees are modelled on etcd's. Events are delivered in order and without duplicates, and no
-event is skipped unless the watch's options or permissions exclude it. If events were compacted
-before they were polled, the watch ends with a "lost" batch. A batch holds all events of each of its
-revisions. The exception is a revision with too many events, which is split into several batches;
-all but the last are marked as fragments. A watch can resume from any revision after the compaction
-boundary `Store.floor`. A progress notification guarantees that every change up to its revision has
-been reported.
+event is skipped unless the watch's options or permissions exclude it. If changes are compacted
+before a watch has queued them, the watch ends with a "lost" batch. A batch holds all events of each
+of its revisions. The exception is a revision with too many events, which is split into several
+batches; all but the last are marked as fragments. A watch can resume from any revision after the
+compaction boundary `Store.floor`. A progress notification guarantees that every change up to its
+revision has been reported.
 
 Time comes from the caller's monotonic clock, and is used only for progress notifications and wait
 timeouts.
@@ -370,7 +370,7 @@ class Watches:
             )
 
     def _check_own(self, change: Change) -> None:
-        """Raise ValueError if `change`, a command's last change, was made in a different store."""
+        """Raise ValueError if `change`, a command's last change, contradicts the history."""
         history = self._store.state.tree.history
         sequence = history.first_after(change[REVISION]) - 1
         if change[REVISION] > self._store.state.newest or (
@@ -559,7 +559,7 @@ class Watches:
     def _drop_stale(self) -> None:
         """Remove cancelled and superseded timers from the top of the timer heap.
 
-        If most timers in the heap are such stale timers, rebuild the heap without them.
+        If the heap is large and most of its timers are stale, rebuild the heap without them.
         """
         timers, armed = self._timers, self._armed
         if len(timers) > 2 * len(armed) + 64:
