@@ -119,7 +119,8 @@ def _check_intervals(operations: Sequence[RequestOp]) -> tuple[set[str], list[_R
     Return the keys that the branch puts and the ranges that the branch deletes.
 
     The `success` and `failure` branches of a nested transaction are mutually exclusive, so both may
-    put the same key.
+    put the same key. A nested transaction's puts are not checked against the deletions of later
+    nested transactions.
     """
     deleted = [
         bounds(op.key, op.range_end) for op in operations if isinstance(op, DeleteRangeRequest)

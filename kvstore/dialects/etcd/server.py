@@ -94,6 +94,9 @@ until compaction.
 class Etcd:
     """etcd's API on a new or an existing store.
 
+    Besides the errors that each method lists, a write raises `EtcdError` if the write exceeds a
+    limit or quota of the store.
+
     Args:
         store: An existing store, or None to create a store with `CONFIG`. If the store uses log
             indexes as revisions, the first write through an `Etcd` switches the store to
@@ -157,7 +160,7 @@ class Etcd:
         """Read keys at the current revision or an earlier one.
 
         Raises:
-            EtcdError: The key is empty, or the revision is compacted or in the future.
+            EtcdError: The key is empty or too large, or the revision is compacted or in the future.
         """
         return range_response(request, self.select(request), self.revision)
 
@@ -205,8 +208,8 @@ class Etcd:
         """Run a transaction.
 
         Raises:
-            EtcdError: The transaction is too large, writes a key twice, or has an operation that
-                fails. No operation took effect.
+            EtcdError: The transaction is malformed or too large, writes a key twice, or has an
+                operation that fails. No operation took effect.
         """
         requests.check(request, self.max_txn_ops, self.max_request_bytes)
         reads = requests.only_reads(request)

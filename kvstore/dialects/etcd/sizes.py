@@ -1,7 +1,8 @@
 """Computes the size of a request's protocol buffer encoding, to which etcd's size limits apply.
 
-Fields that have their default values are not sent. A field's tag takes one byte, because the field
-numbers are below 16. The only exception is `Compare.range_end`, whose tag takes two bytes.
+Fields that have their default values are normally not sent. A field's tag takes one byte, because
+the field numbers are below 16. The only exception is `Compare.range_end`, whose tag takes two
+bytes.
 
 Source: etcd api/etcdserverpb/rpc.proto, the encoding of protocol buffers.
 """

@@ -49,7 +49,7 @@ class _Watch:
 
     Attributes:
         id: The watch ID within the stream.
-        request: The request that created the watch.
+        request: The request that created the watch. `WatchStream.go_on` updates `start_revision`.
         created: The store's revision when the watch was created. Changes after this revision are
             reported in one response per revision. Changes up to this revision are reported in
             responses that may each cover several revisions.
@@ -61,7 +61,7 @@ class _Watch:
 
 
 class WatchHub:
-    """The watches of all streams on one store.
+    """The watches of a group of streams on one store.
 
     Args:
         store: The store to watch.
@@ -262,7 +262,7 @@ class WatchStream:
     def cancel(self, watch: int, *, is_denied: bool = False) -> None:
         """Cancel a watch, and queue a `canceled` response after the watch's unreported changes.
 
-        If the stream has no watch with this ID, no response is queued.
+        If the stream has no watch with this ID, no `canceled` response is queued.
 
         Args:
             watch: The watch ID.

@@ -10,8 +10,8 @@ This package (the ZooKeeper dialect) differs from ZooKeeper 3.8 in these ways:
 - there are no access control lists, `reconfig` or `whoAmI`;
 - only pings renew a session, whereas in ZooKeeper any request renews the session;
 - session IDs are derived from the log index, and sessions have no password;
-- sessions, containers and TTL nodes expire at the first `Zookeeper.tick` call at which they are
-  due, whereas ZooKeeper checks sessions once per `tickTime` and nodes once per minute;
+- by default, sessions, containers and TTL nodes expire at the first `Zookeeper.tick` call at which
+  they are due, whereas ZooKeeper checks sessions once per `tickTime` and nodes once per minute;
 - versions and sequence numbers keep increasing, whereas in ZooKeeper they overflow after 2**31 - 1;
 - if a transaction writes a node several times, each extra write increments the node's `version` as
   in ZooKeeper, but only up to a total of 524,287 extra writes in the node's lifetime;

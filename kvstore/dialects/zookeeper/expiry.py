@@ -77,6 +77,8 @@ class Expiry:
     def due(self, time: int, limit: int | None = None) -> list[str]:
         """Return the sorted paths of the container and TTL znodes that have expired at `time`.
 
+        The caller must delete these znodes, because later calls may not return them again.
+
         Args:
             time: The current time in milliseconds, on the same clock as the znodes' `mtime`.
             limit: The maximum number of paths, or None for no limit. The remaining paths are

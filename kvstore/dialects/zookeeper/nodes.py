@@ -1,7 +1,7 @@
 """How ZooKeeper's nodes are represented in the store.
 
-A node is stored as several keys, from which every field of ZooKeeper's stat can be derived. Because
-the stat is derived from the keys alone, it is also correct on replicas, in restored snapshots, and
+A node is stored as several keys, from which ZooKeeper's stat is derived. Because the stat is
+derived from the store alone, the stat is also available on replicas, in restored snapshots, and
 after the store has deleted a session's keys. For the node /a/b:
 
 - "/a/b", the data key, holds only the data, so that the store's other APIs, such as the etcd
@@ -200,7 +200,7 @@ def _birth(path: str) -> str:
 def read_node(store: Store, path: str) -> Node | None:
     """Return the node at a path, or None.
 
-    Complexity: O(log n), regardless of the number of children.
+    Complexity: O(log n), plus O(children) for a node more than 30 levels deep.
     """
     record = store.state.tree.records.get(path)
     if record is None or not is_path(path):
