@@ -112,7 +112,8 @@ class Events:
     def _is_for_us(self, event: dict[str, Any]) -> bool:
         """Return whether an event's node, service and tag filters all match this agent.
 
-        The service and tag filters must both match the same local service.
+        The service and tag filters must both match the same local service. A tag filter without a
+        service filter is ignored.
         """
         try:
             node, service, tag = (

@@ -1,7 +1,7 @@
 """Parses configuration files into dictionaries, which have the same structure for JSON and HCL.
 
-A repeated HCL block is parsed as a list of objects. For a setting that takes only one object, the
-objects in the list are merged.
+A repeated HCL block is parsed as a list of objects. For most settings that take only one object,
+the objects in the list are merged.
 
 Source: Consul agent/config/config.go (Parse), lib/patch_hcl.go.
 """

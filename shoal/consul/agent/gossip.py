@@ -43,7 +43,7 @@ class CatalogKeeper:
         self._twins: set[str] = set()
 
     def forget(self) -> None:
-        """Make the next call of `look` write every member to the catalog again.
+        """Make the next call of `look` treat every member as changed, and rewrite the catalog.
 
         The rewrite is needed because the catalog may have changed since this server last wrote to
         it, for example while another server was the leader.
@@ -52,7 +52,7 @@ class CatalogKeeper:
         self._twins.clear()
 
     async def look(self) -> None:
-        """Update the catalog for each member whose status, address or ID has changed."""
+        """Update the catalog for this datacenter's members whose status, address or ID changed."""
         for peer in self._node.known:
             state = peer.status, peer.address, peer.tags.get("id")
             if self._written.get(peer.name) == state or peer.tags.get("dc") != self._datacenter:

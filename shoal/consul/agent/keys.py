@@ -1,7 +1,7 @@
 """The supported settings, with their configuration keys and flags.
 
-The module `unsupported` lists Consul's other settings. A name that neither module lists is
-rejected.
+The module `unsupported` lists Consul's other settings. The module `configuration` handles a few
+more names, such as `watches` and `-dev`, and rejects unknown names.
 """
 
 from __future__ import annotations

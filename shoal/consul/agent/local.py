@@ -128,8 +128,8 @@ class LocalState:
             nothing is saved.
         keeps_output: Whether the output of checks is stored; if false, the output is replaced by
             "".
-        changed: A dictionary whose keys identify the services and checks that were changed or
-            removed since `Sync` last cleared the dictionary.
+        changed: A dictionary whose keys identify the services and checks that `Sync` may need to
+            update in the catalog, such as those that were changed or removed.
     """
 
     def __init__(self, node: str, on_change: Callable[[], None]) -> None:
