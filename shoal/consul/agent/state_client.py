@@ -1,8 +1,8 @@
 """An agent's client for the replicated state: reads, writes and blocking queries.
 
-A server reads its own replica. Unless the read is `stale`, the server first waits until the replica
-is known to be up to date (see `read_barrier`). A client agent queries a server. Writes go through
-the leader's Raft log, and each write is applied at most once.
+For its own datacenter, a server reads its local replica. Unless the read is `stale`, the server
+first waits until the replica is known to be up to date (see `read_barrier`). A client agent queries
+a server. Writes go through the leader's Raft log, and each write is applied at most once.
 """
 
 from __future__ import annotations

@@ -189,7 +189,7 @@ class Checks:
                 await reported.wait()
 
     async def _follow(self, check: LocalCheck) -> None:
-        """Run an alias check: copy the status of another service or of a node."""
+        """Run an alias check: copy the combined status of the checks of a service or a node."""
         node = check.definition.get("AliasNode", "")
         if node:
             await self._follow_elsewhere(check, node)
