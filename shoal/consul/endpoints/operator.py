@@ -141,7 +141,7 @@ def _health(agent: Agent, server: Server, known: Consensus) -> dict[str, Any]:
 
 @route("GET", "/v1/operator/autopilot/health")
 async def autopilot_health(agent: Agent, request: Request) -> Response:
-    """Return the health of the servers."""
+    """Return the health of the local datacenter's servers."""
     await agent.read(request, autopilot.allowed)
     known = await consensus(agent)
     servers = [
@@ -160,7 +160,7 @@ async def autopilot_health(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/operator/autopilot/state")
 async def autopilot_state(agent: Agent, request: Request) -> Response:
-    """Return the health of the servers with their roles and metadata."""
+    """Return the health of the local datacenter's servers with their roles and metadata."""
     await agent.read(request, autopilot.allowed)
     known = await consensus(agent)
     metas = await agent.node_metas()

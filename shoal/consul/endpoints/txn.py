@@ -82,7 +82,10 @@ def _answer(body: dict[str, Any], reply: Reply | None, status: int) -> Response:
 
 
 def _steps(agent: Agent, request: Request) -> list[transactions.Step]:
-    """Return the operations in a request body, omitting empty operations."""
+    """Return the operations in a request body, omitting empty operations.
+
+    If an operation has several kinds, such as both `KV` and `Node`, only one kind is used.
+    """
     try:
         operations = _operations(load(request.body))
     except Malformed as error:

@@ -44,7 +44,7 @@ async def fetch(
         body: The value to send as JSON; None for a GET request.
 
     Raises:
-        ConsulError: The URL is not HTTP or HTTPS, the server does not respond, the status is not
+        ConsulError: The URL is not HTTP or HTTPS, the request fails, the status is not
             200 or 201, or the response is not JSON.
     """
     if urlsplit(url).scheme not in {"http", "https"}:
@@ -84,6 +84,8 @@ class KeySets:
 
     async def keys(self, settings: Settings, token: str) -> list[Any]:
         """Return the public keys that may verify the signature of the JWT `token`.
+
+        The issuer is contacted at most once in `PAUSE` seconds, so the result may be empty.
 
         Raises:
             ConsulError: The keys cannot be fetched from the issuer, or the token is

@@ -83,7 +83,7 @@ class LoginService:
     def wrap_relay(self, others: Relay | None) -> Relay:
         """Return a handler for the requests that client agents forward to this server.
 
-        The handler executes logins, and passes all other requests to the handler `others`.
+        The handler executes logins, and passes other requests to `others`, if that is not None.
         """
 
         async def answer(data: bytes) -> Answer:

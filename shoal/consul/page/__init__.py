@@ -49,7 +49,7 @@ def _contents() -> dict[str, Response]:
 
 
 def answer(path: str, method: str) -> Response:
-    """Return the HTTP response for a static file under `/ui/`; 404 if there is no such file."""
+    """Return the response for a static file under `/ui/`, or an error response (404 or 405)."""
     if method not in {"GET", "HEAD"}:
         return empty(405, headers={"Allow": "GET,HEAD"})
     return _contents().get(path) or empty(404)
