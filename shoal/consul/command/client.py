@@ -130,7 +130,7 @@ class Client:
         return self.ask("GET", path, None, options).json
 
     def put(self, path: str, value: Any = None, **options: str) -> Any:
-        """Send `value` as JSON with PUT; return the decoded response, or None for an empty body."""
+        """Send a PUT with `value`, if any, as JSON; return the decoded response, if any."""
         body = None if value is None else json.dumps(value).encode()
         answer = self.ask("PUT", path, body, options)
         return answer.json if answer.body.strip() else None

@@ -36,7 +36,7 @@ _VERSION: Final = 1
 
 
 def debug(line: Line) -> int:
-    """Capture the agent's diagnostic data, and write the data to an archive."""
+    """Capture the agent's diagnostic data, and write the data to an archive or a directory."""
     if line.rest:
         raise CommandError("debug: Too many arguments provided, expected 0")
     duration, interval = line.seconds("duration", "2m"), line.seconds("interval", "30s")

@@ -45,7 +45,7 @@ class Progress:
     codes: dict[str, int] = field(factory=dict)
 
     def take(self, prefix: str, entries: list[Mapping[str, Any]]) -> bool:
-        """Record and print the new KV entries of a job; return whether any entry was new.
+        """Record a job's new KV entries and print the results; return whether any entry was new.
 
         The nodes write their acknowledgements, output and exit codes under `prefix`, the job's KV
         prefix.

@@ -21,7 +21,7 @@ def _path(key: str) -> str:
 
 
 def _key(line: Line, *, may_lack: bool = False) -> str:
-    """Return the KEY argument, with any leading slash removed.
+    """Return the KEY argument, with one leading slash removed if present.
 
     If the argument is missing and `may_lack` is true, return "".
     """

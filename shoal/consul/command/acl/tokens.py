@@ -26,7 +26,7 @@ _MERGED: Final = {
 
 
 def bootstrap(line: Line) -> int:
-    """Bootstrap the ACL system by creating the first token."""
+    """Bootstrap the ACL system by creating a management token."""
     return show(line, line.client.put("/v1/acl/bootstrap"), describe_token)
 
 
