@@ -207,7 +207,7 @@ def _state(agent: Agent) -> Iterator[Family]:
 
 
 async def _autopilot(agent: Agent) -> list[Family]:
-    """Return the autopilot health metrics; as in Consul 1.9, they are NaN except on the leader."""
+    """Return the autopilot health metrics, which are NaN except on the leader."""
     healthy = tolerance = nan
     if agent.node.leads:
         known = await consensus(agent)

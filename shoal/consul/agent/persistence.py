@@ -101,7 +101,8 @@ class PersistedState:
         Definitions in configuration files may replace these registrations afterwards.
 
         If `allow_scripts` is false, script checks that were registered over HTTP are deleted from
-        disk instead of being restored.
+        disk instead of being restored. Checks that were registered over HTTP for a service that was
+        not saved are always deleted. So are expired results of checks from configuration files.
         """
         for content in _read(self._services, "Record", "Token"):
             service = LocalService(content["Record"], content["Token"])

@@ -90,7 +90,7 @@ class LeaseReads:
         self._declined_at = -inf
 
     def is_held(self) -> bool:
-        """Return whether this server holds the leader lease, and may read its replica now."""
+        """Return whether this server may read its replica now; see `ConsulNode.lease_index`."""
         return self._node.lease_index() is not None
 
     async def is_up_to_date(self) -> bool:
@@ -135,8 +135,8 @@ class LeaseReads:
     def _payload(self, response: bytes) -> bytes | None:
         """Return the encoded result in a server's response to a lease read.
 
-        Return None, and suspend lease reads for `_BACKOFF` seconds, if the server holds no lease or
-        runs Shoal 0.2, which does not support lease reads.
+        Return None, and suspend lease reads for `_BACKOFF` seconds, if `response` has no result.
+        For example, the server may hold no lease, or may run Shoal 0.2, which has no lease reads.
         """
         if response.startswith(LEASED):
             return response[len(LEASED) :]

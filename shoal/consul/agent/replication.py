@@ -66,7 +66,10 @@ class Replication:
     _complaint: str = ""
 
     async def run(self) -> None:
-        """Replicate ACL changes whenever this server is the leader, until cancelled."""
+        """Replicate ACL changes whenever this server is the leader, until cancelled.
+
+        Replication starts only when `ConsulReplica.covers_records` is true.
+        """
         while True:
             replica = self.node.replica_here
             if not self.node.leads or replica is None or not replica.covers_records:

@@ -55,7 +55,7 @@ class Consensus:
 
     @property
     def leader(self) -> str:
-        """The address of the leader, "" if there is none."""
+        """The address of the leader; "" if the leader or its address is unknown."""
         return next((server.address for server in self.servers if server.leads), "")
 
     @property

@@ -82,7 +82,7 @@ class Settings:
         enable_local_script_checks: Whether configuration files may define script checks.
         disable_remote_exec: Whether to ignore jobs of `consul exec`.
         discard_check_output: Whether check output is discarded.
-        check_output_max_size: The maximum size of a check's stored output, in bytes.
+        check_output_max_size: The size in bytes at which a check's output is truncated.
         check_update_interval: The average delay in seconds before a check's new output is written
             to the catalog, if the check's status is unchanged.
         session_ttl_min: The minimum TTL of a session, in seconds.
@@ -117,10 +117,9 @@ class Settings:
         verify_outgoing: Whether this agent requires TLS and a valid certificate from servers.
         verify_server_hostname: Whether a server's certificate must be valid for the name
             `server.DATACENTER.DOMAIN`.
-        tls_min_version: The lowest TLS version for HTTPS: "tls10", "tls11", "tls12" or "tls13". TLS
-            connections between agents always use TLS 1.3.
-        tls_cipher_suites: The cipher suites that HTTPS allows with TLS 1.2 and below; () for the
-            default.
+        tls_min_version: The lowest TLS version for HTTPS: "tls12" or "tls13". The values "tls10"
+            and "tls11" mean "tls12". TLS connections between agents always use TLS 1.3.
+        tls_cipher_suites: The cipher suites that HTTPS allows with TLS 1.2; () for the default.
         services: The services that configuration files define.
         checks: The checks that configuration files define.
         prometheus_retention_time: If 0, metrics are not served in the Prometheus format.
