@@ -18,10 +18,12 @@ _STOPPING: Final = frozenset({signal.SIGINT, signal.SIGTERM})
 def ended_by_signals(code: int) -> Iterator[None]:
     """Raise `SystemExit` on SIGINT, SIGTERM or SIGHUP, so that the `with` block can clean up.
 
+    An ignored signal stays ignored. Outside the main thread, this context manager has no effect.
+
     Args:
         code: The exit code after SIGINT or SIGTERM. A command that may run as a service should pass
-            0, because systemd treats any other code as a failure. After SIGHUP, the exit code is
-            129.
+            0, because by default systemd treats any other code as a failure. After SIGHUP, the exit
+            code is 129.
     """
     if threading.current_thread() is not threading.main_thread():
         yield  # only the main thread can handle signals

@@ -13,7 +13,7 @@ from shoal.consul.templates.running import Runner, read_job
 
 
 def template(line: Line) -> int:
-    """Write files from templates, and keep them up to date."""
+    """Write files from templates, and keep them up to date unless `-once` is given."""
     jobs = [read_job(text) for text in (*line.values.get("template", ()), *line.rest)]
     if not jobs:
         raise CommandError(

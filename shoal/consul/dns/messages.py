@@ -183,7 +183,7 @@ def _options(question: Question, answer: Answer) -> bytes:
 
 
 class _Writer:
-    """Encodes a message; with `compress`, a repeated name becomes a compression pointer."""
+    """Encodes a message; with `compress`, most repeated names become compression pointers."""
 
     def __init__(self, *, compress: bool) -> None:
         self.out = bytearray()
@@ -263,7 +263,10 @@ def _packed(address: str) -> bytes:
 
 @lru_cache(maxsize=4096)
 def _is_writable(record: Record) -> bool:
-    """Return whether a record's names fit DNS's size limits, which a long node name can exceed."""
+    """Return whether a record's names fit DNS's size limits, which a long node name can exceed.
+
+    TXT records are not checked.
+    """
     names = record.name, *(field for field in record.data if isinstance(field, str))
     return record.type == "TXT" or all(map(_is_name, names))
 

@@ -101,7 +101,7 @@ class Resolver:
     async def _find(self, name: str, kind: str, target: Target, hops: int) -> Answer | None:
         """Return the answer for a node, service, prepared query or address.
 
-        Return None if the name is unknown, or if the service or query has no healthy instances.
+        None stands for NXDOMAIN, for example if the service or query has no healthy instances.
         """
         match target.kind:
             case Kind.NODE:
@@ -157,7 +157,7 @@ class Resolver:
         return evolve(answer, for_subnet=True)
 
     async def _reverse(self, name: str, address: str) -> Answer | None:
-        """Return the PTR answer for an address; None if no node or service has that address."""
+        """Return the PTR answer for an address; None if no readable node or service has it."""
         owner = await self._recall("", names.owner, address) if address else None
         if owner is None:
             return None

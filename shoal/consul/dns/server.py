@@ -50,7 +50,7 @@ class DnsServer(asyncio.DatagramProtocol):
         """Start listening, and return the bound address.
 
         Raises:
-            OSError: The port is in use.
+            OSError: The address cannot be bound, for example because the port is in use.
         """
         loop = asyncio.get_running_loop()
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
@@ -83,14 +83,14 @@ class DnsServer(asyncio.DatagramProtocol):
     # --- datagrams
 
     def datagram_received(self, data: bytes, source: tuple[str, int]) -> None:
-        """Respond to a datagram that contains a DNS query (asyncio calls this)."""
+        """Respond to a DNS query, unless too many queries are pending (asyncio calls this)."""
         if len(self._open) < _OPEN_MAX:
             task = asyncio.get_running_loop().create_task(self._reply(data, source))
             self._open.add(task)
             task.add_done_callback(self._open.discard)
 
     def error_received(self, error: Exception) -> None:
-        """Ignore a socket error, which means that a client is unreachable (asyncio calls this)."""
+        """Ignore a socket error, such as an unreachable client (asyncio calls this)."""
 
     async def _reply(self, data: bytes, source: tuple[str, int]) -> None:
         answer = await self._answer(data, is_tcp=False)

@@ -75,7 +75,7 @@ async def self_(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/members")
 async def members(agent: Agent, request: Request) -> Response:
-    """List the members of the LAN gossip pool or, with `?wan=1`, of the WAN gossip pool."""
+    """List the members that the token may read, from the LAN pool or (`?wan=1`) the WAN pool."""
     wan, segment = is_on(request, "wan"), request.get("segment")
     if segment and wan:
         refuse(400, "Cannot provide a segment with wan=true")

@@ -26,7 +26,7 @@ _UPDATE: Final = Shape("checkUpdate", {"Status": TEXT, "Output": TEXT})
 
 @route("GET", "/v1/agent/checks")
 async def checks(agent: Agent, request: Request) -> Response:
-    """Return this agent's health checks, keyed by check ID."""
+    """Return this agent's health checks that the token may read, keyed by check ID."""
     access = await agent.access(request)
     found = [
         check.record

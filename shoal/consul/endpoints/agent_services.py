@@ -95,7 +95,7 @@ async def maintenance(agent: Agent, request: Request) -> Response:
 
 @route("GET", "/v1/agent/services")
 async def services(agent: Agent, request: Request) -> Response:
-    """Return the services that are registered at this agent, keyed by service ID."""
+    """Return this agent's services that the token may read, keyed by service ID."""
     access = await agent.access(request)
     found = [
         service.record
