@@ -29,12 +29,12 @@ class DnsConfig:
         node_ttl: Seconds for which clients may cache answers about nodes.
         service_ttl: The TTL in seconds of answers about services. Each key is a service name, a
             prefix followed by `*`, or `*` alone.
-        only_passing: Whether answers omit instances that have a check in the warning state.
-            Instances with a critical check are always omitted.
+        only_passing: Whether service lookups omit instances that have a check in the warning state,
+            in addition to instances with a critical check. Prepared queries ignore this setting.
         enable_truncate: Whether the TC flag is set in a truncated answer. A truncated answer with a
             CNAME record has the flag regardless of this setting.
-        udp_answer_limit: The maximum number of records in a UDP answer to a client without
-            EDNS. Answers with a CNAME record are exempt.
+        udp_answer_limit: The maximum number of records in a UDP answer to a client that accepts
+            only 512 bytes, such as a client without EDNS. Answers with a CNAME record are exempt.
         a_record_limit: The maximum number of instance IP addresses in an answer about a service; 0
             for no limit. SRV answers are not limited by this setting.
         disable_compression: Whether DNS name compression is disabled.

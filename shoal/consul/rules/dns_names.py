@@ -1,7 +1,7 @@
 """Parses DNS names into lookups of nodes, services, prepared queries and addresses.
 
-A name consists of one of the following forms, followed by the Consul domain. DC is a datacenter,
-and HEX is an IP address in hexadecimal.
+Except for reverse lookups, a name consists of one of the following forms, followed by the Consul
+domain. DC is a datacenter, and HEX is an IP address in hexadecimal.
 
 NODE.node[.DC]              the name of a node may contain dots
 [TAG.]NAME.service[.DC]     a tag may also contain dots

@@ -67,7 +67,7 @@ def read_rules(
             an invalid `intentions` level. Stored policies may contain such rules.
 
     Raises:
-        BadRules: `text` is neither HCL nor JSON, or a rule has an unknown level.
+        BadRules: `text` is neither HCL nor JSON, or a rule has an invalid level.
         GrantsNothing: `is_new` is true, and a rule lacks its block or has an invalid `intentions`
             level.
 
@@ -104,7 +104,7 @@ def read_rules(
 
 
 def _check_intentions(form: str, labels: tuple[Item, ...]) -> None:
-    """Reject a service rule whose `intentions` permission has an unknown level."""
+    """Reject a service rule whose `intentions` permission has an invalid level."""
     for label in labels:
         given = {item.name.lower(): item.value for item in fields(label.value) or ()}
         word, level = given.get("intentions", ""), _level(given.get("intentions"), capitals=True)

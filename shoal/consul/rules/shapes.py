@@ -53,7 +53,7 @@ def load(body: bytes) -> Any:
     """Return the first JSON value in `body`, and ignore any trailing data.
 
     Raises:
-        Malformed: `body` does not begin with a JSON value.
+        Malformed: `body` is not UTF-8, or does not begin with a JSON value.
     """
     try:
         text = body.decode()
@@ -168,7 +168,10 @@ def duration(value: Any, field: str) -> int:
 
 
 def moment(value: Any, field: str) -> float:
-    """Read an RFC 3339 time as seconds since 1970; Go's zero time ("not set") becomes 0."""
+    """Read an RFC 3339 time as seconds since 1970.
+
+    An earlier time, such as Go's zero time ("not set"), becomes 0.
+    """
     text = TEXT(value, field)
     if _TIME.fullmatch(text):
         with suppress(ValueError):
