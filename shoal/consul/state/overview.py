@@ -55,7 +55,8 @@ def _whole(state: Reader, record: Record) -> Record:
 def services(state: Reader, datacenter: str) -> Found:
     """Return a summary of each service that the request may read.
 
-    A summary includes the numbers of passing, warning and critical checks.
+    A summary includes the numbers of passing, warning and critical checks. Instances on nodes that
+    the request may not read are skipped.
     """
     shown: dict[str, Record] = {}
     for node in state.records("nodes"):

@@ -61,7 +61,7 @@ def put_policy(state: Draft, policy: Record, is_new: bool) -> Record:
 
 
 def delete_policy(state: Draft, id_: str) -> bool:
-    """Delete a policy; an unknown ID is ignored."""
+    """Delete a policy; a well-formed but unknown ID is ignored."""
     need(state.access, "acl", "", WRITE)
     if id_ == GLOBAL_MANAGEMENT:
         _refuse("Delete operation not permitted on the builtin global-management policy")
@@ -139,7 +139,7 @@ def put_role(state: Draft, role: Record, is_new: bool) -> Record:
 
 
 def delete_role(state: Draft, id_: str) -> bool:
-    """Delete a role; an unknown ID is ignored."""
+    """Delete a role; a well-formed but unknown ID is ignored."""
     need(state.access, "acl", "", WRITE)
     check_id(id_, "role")
     check_home(state, "roles", id_)

@@ -113,7 +113,7 @@ def _clash(one: Record, other: Record) -> bool:
 
 
 def _fault(query: Record) -> str | None:
-    """Return the error message for an invalid query; None for a valid query."""
+    """Return the error message for an invalid query, or None; `_put` makes further checks."""
     service, nearest = query["Service"], query["Service"]["Failover"]["NearestN"]
     if not query["Name"] and not query["Template"]["Type"] and not query["Session"]:
         return "Must be bound to a session"
@@ -278,8 +278,8 @@ def _may(access: Access, record: Record, level: int) -> bool:
 def _has_name(record: Record) -> bool:
     """Return whether a prepared query has a name or is a template.
 
-    ACL `query` rules apply only to such queries. Any other query is accessible to every client that
-    knows the query's ID.
+    ACL `query` rules apply only to such queries. Any other query can be read, executed and changed
+    by every client that knows the query's ID.
     """
     return bool(record["Name"] or record["Template"]["Type"])
 

@@ -387,7 +387,7 @@ def _check_asked(call: Call, access: Access) -> None:
     """Reject a call whose function has not checked any ACL permission.
 
     This is a safeguard against a state function that omits its permission check by mistake. The
-    functions in `UNASKED` are exempt.
+    functions in `UNASKED` are exempt. Nothing is checked unless `access` is an `Asked` object.
 
     Raises:
         ConsulError: The call should have checked a permission, but did not.
