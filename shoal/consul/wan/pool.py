@@ -1,7 +1,8 @@
 """The WAN pool of all datacenters' servers, and the clients for requests to other datacenters.
 
-Every server is a member under the name `NODE.DATACENTER`, and announces its RPC port in its gossip
-tags. A request for another datacenter therefore goes directly to one of that datacenter's servers.
+Each server with a WAN port is a member under the name `NODE.DATACENTER`, and announces its RPC port
+in its gossip tags. A server therefore sends a request for another datacenter directly to one of
+that datacenter's servers.
 """
 
 from __future__ import annotations
@@ -70,7 +71,7 @@ class WanPool:
         """Start WAN gossip, and return the port that the gossip sockets are bound to.
 
         Raises:
-            CannotStart: The port is in use.
+            CannotStart: The member cannot start, for example because the port is in use.
         """
         await self._member.start()
         return int(self._member.address[1])

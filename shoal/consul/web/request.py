@@ -39,8 +39,8 @@ class Reading:
     Attributes:
         consistency: "leader" (the default mode), "consistent" or "stale".
         index: The `X-Consul-Index` of an earlier response. The read blocks until the result's index
-            is higher, or until about `wait` seconds have passed. With 0, the read returns
-            immediately.
+            is higher, or until about `wait` seconds have passed. An index that decreases also ends
+            the wait. With 0, the read does not wait for a change.
         wait: The time to wait for a change, in seconds, before random jitter is added.
         max_stale: For a stale read on a server, the maximum time in seconds since the server's last
             contact with the leader; None for no limit. If the last contact is older, the read uses

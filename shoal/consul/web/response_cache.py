@@ -1,4 +1,4 @@
-"""Caches the JSON bodies of reads, so that an unchanged result is built and encoded only once.
+"""Caches the JSON bodies of reads, so that an unchanged result is normally encoded only once.
 
 A cached read differs from an uncached read only in the last step. The consistency check, the token
 check and the wait of a blocking query all run first. The cached body is then used if the replicated

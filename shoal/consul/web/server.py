@@ -115,7 +115,7 @@ class HttpServer:
 
         Raises:
             ConfigurationError: The TLS settings or certificates are invalid.
-            OSError: A port is in use.
+            OSError: An address cannot be bound, for example because the port is in use.
         """
         settings = self._agent.settings
         headers_max = settings.http_max_header_bytes
