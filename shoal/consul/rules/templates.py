@@ -37,7 +37,7 @@ def check_template(query: Mapping[str, Any]) -> None:
 
 
 def render(query: Mapping[str, Any], name: str) -> dict[str, Any]:
-    """Return the template `query` with its variables filled in for the requested `name`.
+    """Return the template `query` with the variables in its `Service` filled in for `name`.
 
     `name` must begin with the query's name.
 

@@ -10,7 +10,7 @@ _PASSWORD: Final = re.compile(r"(^\w+://[^/?#@:]*:)[^/?#]*@")
 
 
 def without_password(text: str) -> str:
-    """Return a URL with its password replaced by `***`; return any other string unchanged.
+    """Replace the password with `***` if `text` begins like `http://user:password@`.
 
     >>> without_password("http://user:secret@web/"), without_password("a:b@web")
     ('http://user:***@web/', 'a:b@web')
@@ -19,7 +19,7 @@ def without_password(text: str) -> str:
 
 
 def check_uuid(text: str) -> str | None:
-    """Return Consul's error message if `text` is not a UUID, and otherwise None.
+    """Return Consul's error message if `text` fails a lenient UUID check, and otherwise None.
 
     >>> check_uuid("nonsense")
     'index error: UUID must be 36 characters'

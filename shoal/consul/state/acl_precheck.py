@@ -2,8 +2,8 @@
 
 Older servers do not check the permission for every record that a write changes. All servers must
 apply a log entry identically. Until the last server is upgraded, all servers therefore apply log
-entries without these per-record checks. During the upgrade, an upgraded server first runs each
-write that it receives as a dry run with the per-record checks. The server rejects a forbidden write
+entries without these per-record checks. During the upgrade, an upgraded server first runs writes
+from its own HTTP API as a dry run with the per-record checks. The server rejects a forbidden write
 instead of sending the write to the leader.
 """
 
@@ -33,7 +33,7 @@ def is_needed(replica: ConsulReplica, token: str) -> bool:
 def refusal(replica: ConsulReplica, call: Call) -> Any:
     """Run a write as a dry run, and return None if the write may proceed.
 
-    If the write is a transaction that fails, return the transaction's response instead.
+    If the write is a transaction that fails before its commit, return its response instead.
 
     Raises:
         ConsulError: The token lacks a permission.

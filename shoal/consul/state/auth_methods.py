@@ -146,7 +146,7 @@ def put_rule(state: Draft, rule: Record, is_new: bool) -> Record:
 
 
 def delete_rule(state: Draft, id_: str) -> bool:
-    """Delete a binding rule; an unknown ID is ignored."""
+    """Delete a binding rule; an unknown UUID is ignored."""
     _need_write(state)
     check_id(id_, "binding rule")
     if state.delete(_RULES, id_):

@@ -235,7 +235,8 @@ def service(state: Reader, name: str, tags: list[str], meta: dict[str, str], nea
     """Return the instances of the service `name`, each with the fields of its node.
 
     An instance must have all `tags`, and its node must have all the metadata in `meta`. If `near`
-    names a node, instances are sorted by estimated round-trip time from that node.
+    names a node, instances are sorted by estimated round-trip time from that node. Instances that
+    the request may not read are omitted.
     """
     index, watch = service_index(state, name, "nodes", "services")
     shown = [
@@ -252,7 +253,8 @@ def service(state: Reader, name: str, tags: list[str], meta: dict[str, str], nea
 def node(state: Reader, name: str) -> Found:
     """Return `[node, services]` for the node `name`.
 
-    The result is None if the node is unknown, or if the request may not read the node.
+    The result is None if the node is unknown, or if the request may not read the node. Services
+    that the request may not read are omitted.
     """
     record = find_node(state, name)
     if record is None or not state.access.allows("node", record["Node"], READ):
@@ -268,7 +270,8 @@ def node(state: Reader, name: str) -> Found:
 def holdings(state: Reader, name: str) -> Found:
     """Return the node `name` with its services and checks, in their stored form.
 
-    The `consul` service and the `serfHealth` check are omitted, because the leader writes them.
+    The `consul` service and the `serfHealth` check are omitted, because the leader writes them. The
+    result is None if the node is unknown, or if the request may not read the node.
 
     A service and its checks are included only if the token has `service:read` for the service, or
     `node:write` for the node. `node:write` is sufficient because an agent's token has that

@@ -71,8 +71,8 @@ class Draft(Reader):
             record: The record.
             table: The record's table.
             names: The components of the record's primary key, such as a node name and a service ID.
-            owner: The session that owns the record; "" for none. The record is deleted when the
-                session ends.
+            owner: The session that owns the record; "" keeps the current owner, if any. The record
+                is deleted when the session ends.
             is_change: Whether the record gets a new `ModifyIndex` even if its content is unchanged.
         """
         key, data = path(table, *names), encode(record)

@@ -30,7 +30,7 @@ def node(state: Reader, name: str) -> Found:
 
 
 def checks(state: Reader, name: str, meta: dict[str, str], near: str) -> Found:
-    """Return the health checks of the service `name`, on nodes whose metadata contains `meta`."""
+    """Return the readable checks of the service `name` on nodes with the metadata `meta`."""
     checks_at = cache(partial(checks_by_service, state))
     shown = [
         tagged(check)
@@ -62,7 +62,7 @@ def status(state: Reader, wanted: str, meta: dict[str, str], near: str) -> Found
 
 
 def service(state: Reader, name: str, tags: list[str], meta: dict[str, str], near: str) -> Found:
-    """Return the instances of a service, each with its node, node checks and service checks."""
+    """Return the result of `instances` in the response format, sorted by distance from `near`."""
     index, watch = service_index(state, name, "nodes", "services", "checks")
     shown = [
         entry | {"Service": tagged(entry["Service"]), "Checks": [*map(tagged, entry["Checks"])]}
