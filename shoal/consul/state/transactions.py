@@ -178,9 +178,9 @@ def _describe(pair: KVPair) -> Record:
 def _refused_before(state: Reader, steps: list[Step]) -> dict[int, str]:
     """Return the errors that are detected before a transaction runs, by operation number.
 
-    An operation fails at this stage if it lacks a key or name, has an invalid ID or address, lacks
-    a permission, or locks a key that is under a lock delay. The read permission for `get` and
-    `get-tree` is checked later.
+    An operation fails at this stage if it lacks a required key or name, has an invalid ID or
+    address, lacks a permission, or locks a key that is under a lock delay. The read permission for
+    `get` and `get-tree` is checked later.
     """
     errors = {}
     for place, (kind, what) in enumerate(steps):

@@ -45,7 +45,7 @@ class WanClient:
         self._requests: dict[str, StoreClient] = {}
 
     async def refresh(self) -> None:
-        """Update the datacenters and their servers by querying a local server."""
+        """Update the datacenters and their servers from a local server, ignoring a failure."""
         with suppress(ShoalError):  # keep the last known datacenters
             answer = await self._node.requests.read(
                 msgpack.packb(("known",)), kind=RequestKind.RELAY
