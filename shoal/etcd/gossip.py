@@ -49,7 +49,7 @@ def known_key(directory: Path) -> bytes | None:
     """Return the gossip key saved in `directory`, or None if no key has been saved.
 
     Raises:
-        CannotStart: The file is damaged.
+        CannotStart: The file is damaged or unreadable.
     """
     if not (directory / NAME).exists():
         return None

@@ -34,7 +34,7 @@ def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> d
     """Return the settings from the command line, environment or file, keyed by flag name.
 
     Raises:
-        ConfigurationError: The command line or the file is malformed.
+        ConfigurationError: The command line is malformed, or the file is unreadable or malformed.
     """
     flags = _flags(arguments)
     if path := flags.pop("config-file", environment.get("ETCD_CONFIG_FILE", "")):
@@ -72,7 +72,10 @@ def effective(given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]
 
 
 def unknown_variables(environment: Mapping[str, str]) -> str:
-    """Return the `ETCD_...` variables that match no setting, as a comma-separated string."""
+    """Return the `ETCD_...` variables that match no setting, as a comma-separated string.
+
+    Variables that match `_OTHERS`, such as the variables that Kubernetes sets, are omitted.
+    """
     known = {_variable(prefix + name) for name in SETTINGS for prefix in (_EXPERIMENTAL, "")}
     return ", ".join(
         name

@@ -61,7 +61,7 @@ UNREAD_MAX: Final = 10_000
 
 
 class ConnectionFailed(Exception):
-    """The client violated the protocol."""
+    """The client violated the protocol or exceeded a limit of the server."""
 
     def __init__(self, code: Error, reason: str) -> None:
         super().__init__(reason)

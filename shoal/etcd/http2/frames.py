@@ -38,7 +38,7 @@ SETTING: Final = Struct(">HI")
 
 
 class Error(IntEnum):
-    """The HTTP/2 error codes that RST_STREAM and GOAWAY frames carry."""
+    """The HTTP/2 error codes that this server uses in RST_STREAM and GOAWAY frames."""
 
     NO_ERROR = 0x0
     PROTOCOL_ERROR = 0x1
