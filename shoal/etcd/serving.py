@@ -147,7 +147,7 @@ class Server(FrontendServer):
 
     @property
     def place(self) -> tuple[str, int]:
-        """The first address at which the server serves clients."""
+        """The first TCP address at which the server serves clients."""
         return self.addresses[0]
 
     def _begin_services(
@@ -278,7 +278,7 @@ def _announced(urls: Sequence[Url], addresses: Sequence[tuple[str, int]]) -> str
     """Return the URLs as one comma-separated string, for a gossip tag.
 
     Each URL with port 0 is replaced by a URL with the same scheme and the next bound address in
-    `addresses`.
+    `addresses`, if an address is left.
     """
     chosen = iter(addresses)
 

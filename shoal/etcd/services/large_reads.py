@@ -42,7 +42,7 @@ _RESPONSES, _RESPONSE_RANGE, _COUNT = b"\x1a", b"\x0a", b"\x20"
 
 
 def is_large(backend: Backend, request: Any) -> bool:
-    """Estimate whether a `RangeRequest` reads more than `KEYS_MAX` keys."""
+    """Estimate whether a `RangeRequest` may have to read more than `KEYS_MAX` keys."""
     if not request.range_end or request.count_only:
         return False
     has_low_limit = 0 < request.limit <= KEYS_MAX

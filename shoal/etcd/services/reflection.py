@@ -72,7 +72,7 @@ class Reflection:
         return {"file_descriptor_response": pb.FileDescriptorResponse(file_descriptor_proto=files)}
 
     def _file_of(self, symbol: str) -> str:
-        """Return the name of the `.proto` file that defines `symbol`, or "" if there is none."""
+        """Return the `.proto` file name of `symbol` or its nearest known parent; "" if none."""
         while symbol and symbol not in self._symbols:
             symbol = symbol.rpartition(".")[0]
         return self._symbols.get(symbol, "")

@@ -40,7 +40,7 @@ class Watching:
 
     @property
     def stream_count(self) -> int:
-        """The number of open streams."""
+        """The number of open streams, including the server's internal streams."""
         return len(self._wakeups)
 
     async def pass_time(self, interval: float) -> None:
