@@ -88,8 +88,8 @@ class Settings:
             servers' key-value data; 0 disables the checks.
         cors: The origins from which browsers may send cross-origin (CORS) requests. An empty set
             allows all origins.
-        host_whitelist: The allowed `Host` headers of requests without TLS. An empty set allows all
-            hosts.
+        host_whitelist: The allowed `Host` headers of HTTP/1 requests without TLS. An empty set
+            allows all hosts.
         warnings: Messages about settings that are ignored or only partly applied.
         profile: The gossip timing profile, which sets probe intervals and timeouts.
     """
@@ -255,7 +255,7 @@ def _check_membership(
 def _warnings(
     ignored: Mapping[str, str], request_bytes: int, jwt: JwtOptions | None
 ) -> Iterator[str]:
-    """Yield a warning for each setting that is ignored or only partly applied."""
+    """Yield warnings about settings that are ignored or only partly applied."""
     for name, reason in ignored.items():
         yield f"--{name} has no effect: {reason}"
     if request_bytes > REQUEST_BYTES_MAX:

@@ -3,7 +3,7 @@
 The numbers in parentheses are field sizes in bytes.
 
 - Every page starts with a header: the page number (8), flags (2), the number of elements (2) and
-  the number of overflow pages (4).
+  the number of overflow pages (4). Overflow pages continue the page, without another header.
 - A meta page contains a magic number (4), the version (4), the page size (4), flags (4), the root
   bucket's page number (8) and sequence number (8), the freelist's page number (8), the number of
   pages (8) and the transaction ID (8). An FNV-1a checksum (8) of these fields follows.

@@ -5,7 +5,7 @@ starts, the leader replicates the state from its own staging file to the other s
 may become the leader, so run the command for every server.
 
 A server with a staging file does not serve clients until the state has been replicated. A leader
-without a staging file starts with an empty store. If that leader accepts a write, each server with
+without a staging file starts with an empty store. If that leader writes a key, each server with
 a staging file keeps the file and refuses to start.
 """
 
@@ -85,7 +85,7 @@ def prepare(snapshot: Path, directory: Path, *, bump_revision: int = 0) -> str:
 
     Raises:
         NotASnapshot: The file is damaged, or is not a snapshot.
-        ValueError: `bump_revision` is too large.
+        ValueError: `bump_revision` is negative or too large.
         FileExistsError: The directory already contains data.
         OSError: A file can't be read or written.
     """
@@ -158,7 +158,7 @@ async def restore(backend: Backend, directory: Path, report: Callable[[str], Non
 
 
 def _is_new(backend: Backend) -> bool:
-    """Return whether the cluster still has its initial, empty state.
+    """Return whether the cluster has neither written a key nor imported a state.
 
     Revision 1 does not prove that the state is new, because a restored snapshot without keys can
     also have revision 1. This function therefore also checks the applied index, which `prepare`

@@ -1,6 +1,6 @@
 """The key and lease operations, each of which runs on a server's local replica.
 
-See `Operation` in `state.py` for the arguments and the result of each function.
+See `Operation` in `state.py` for the arguments and the result of each operation.
 """
 
 from __future__ import annotations

@@ -83,7 +83,7 @@ class Records:
         self._size = 0
 
     def clear(self) -> None:
-        """Clear the cache, because the store was replaced."""
+        """Clear the cache, for example because the store was replaced."""
         self._kept.clear()
         self._size = 0
 
