@@ -125,7 +125,7 @@ class Settings:
             server stops reading from each connection that has a queued request.
         packet: The maximum size of a request, in bytes.
         keepalive: Whether client connections use TCP keepalive.
-        words: The allowed four-letter commands.
+        words: The allowed four-letter commands; "*" allows all commands.
         number: The server's ID, from the file `myid`. If a standalone server has no such file, its
             ID is the N of its only `server.N` line. Without `server.N` lines, the ID is 0.
         members: The servers of the ensemble, by the N of their `server.N` lines; empty for a

@@ -35,6 +35,8 @@ class ConfigurationError(CannotStart):
 def read_properties(text: str) -> dict[str, str]:
     r"""Return the keys and values of a Java properties file.
 
+    Escape sequences such as `\t` and `\uXXXX` are not decoded; the backslash is only removed.
+
     >>> read_properties("# a \\\ntickTime = 2000\r\nserver.1=a:2888:\\\n  3888")
     {'tickTime': '2000', 'server.1': 'a:2888:3888'}
     """

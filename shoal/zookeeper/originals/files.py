@@ -1,5 +1,7 @@
 """Reads and verifies the snapshots and transaction logs of Apache ZooKeeper 3.4 to 3.9.
 
+Snapshots that are compressed with Snappy are not supported.
+
 Source: ZooKeeper FileSnap.java, SnapStream.java, FileTxnLog.java, FileTxnSnapLog.java.
 """
 
@@ -28,7 +30,7 @@ _NAME: Final = re.compile(r"(snapshot|log)\.([0-9a-f]+)(\.gz|\.snappy)?")
 
 
 class NotReadable(ValueError):
-    """The files are not ZooKeeper's, or are damaged or incomplete."""
+    """ZooKeeper's files cannot be imported, for example because they are damaged or incomplete."""
 
 
 @define
@@ -67,12 +69,13 @@ def read_directories(
 
     Args:
         directories: The `dataDir`, followed by the `dataLogDir` if there is one.
-        snapshot_only: Whether to accept a snapshot without any transaction log.
+        snapshot_only: Whether to continue if the snapshot needs a transaction log but none exists.
         skip_digest: Whether to accept a tree whose digest differs from the digest that ZooKeeper
             recorded.
 
     Raises:
-        NotReadable: There is no data, or it is damaged or incomplete.
+        NotReadable: The data is missing, ambiguous, damaged, incomplete or in an unsupported
+            format.
         OSError: A file cannot be read.
     """
     snapshots, logs = find_files(directories, "snapshot"), find_files(directories, "log")

@@ -54,7 +54,7 @@ async def import_directory(
         skip_digest: See `read_directories`.
 
     Raises:
-        CannotStart: The server already has data, or ZooKeeper's files are damaged or incomplete.
+        CannotStart: The server already has data, or ZooKeeper's files cannot be imported.
     """
     target = settings.state_directory
     if target.exists():
