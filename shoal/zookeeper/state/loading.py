@@ -22,7 +22,8 @@ from shoal.zookeeper.wire.requests import OPEN, REQUEST_SIZE_LIMIT, Acl, Entry
 def encode_tree(nodes: Iterable[tuple[str, Node, Acl]], zxid: int) -> bytes:
     """Serialise znodes and their ACLs as a replica state whose last applied zxid is `zxid`.
 
-    `nodes` must not contain ephemeral znodes. Each znode's stat is preserved exactly.
+    `nodes` must not contain ephemeral znodes. Each znode keeps its stat, within the limits that
+    `kvstore.dialects.zookeeper` lists.
     """
     empty = Store(evolve(CONFIG, value_size_max=REQUEST_SIZE_LIMIT))
     lists = AccessLists(empty)

@@ -211,8 +211,8 @@ def _missed(node: Node | None, kind: int, seen: int) -> EventType | None:
 def _set_watches(asker: Asker, reader: Reader) -> bytes:
     """Restore the watches of a reconnected client.
 
-    A one-time watch that missed an event fires immediately. Missed events are not sent for
-    persistent watches.
+    A one-time watch fires immediately if the znode's current state shows a missed event. Missed
+    events are not sent for persistent watches.
     """
     seen = reader.long()
     watches = asker.replica.zookeeper.watches

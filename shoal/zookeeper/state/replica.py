@@ -1,8 +1,9 @@
 """One server's replica of the znode tree, which is updated by applying Raft log entries.
 
-The payload of a log entry is the prefix byte `REQUEST`, followed by a msgpack array that holds the
-entry type and the entry's fields. A snapshot has three parts: the length of the header (8 bytes),
-the header in msgpack, and the snapshot of `FrontendReplica`.
+The payload of a log entry is a `kvstore` command or a request. A request is the prefix byte
+`REQUEST`, followed by a msgpack array that holds the entry type and the entry's fields. A snapshot
+has three parts: the length of the header (8 bytes), the header in msgpack, and the snapshot of
+`FrontendReplica`.
 
 All servers must apply an entry identically, even during a rolling upgrade, and an old log must
 replay with the original results. The replicated state therefore has a format version. The version
@@ -201,7 +202,10 @@ class ZookeeperReplica(FrontendReplica):
         return lambda session: allows(acl, READ, self.identities_of(session))
 
     def has_moved(self, session: int, connected_at: int) -> bool:
-        """Return whether a session has reconnected after the zxid `connected_at`."""
+        """Return whether a session has reconnected after the zxid `connected_at`.
+
+        State format version 1 does not record reconnections, so the result is then False.
+        """
         return self._moved_at.get(session, 0) > connected_at
 
     # --- the log
