@@ -16,7 +16,7 @@ from shoal.etcd.state.users import Users, refused
 
 
 def _change(change: Callable[[Users, Any], None]) -> Operation:
-    """Wrap `change`, which modifies users or roles, as an operation with an empty response."""
+    """Wrap `change`, which modifies the `Users` object, as an operation with an empty response."""
 
     def operate(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
         change(state.users, message)

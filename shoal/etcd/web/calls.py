@@ -202,7 +202,10 @@ class Call:
         self._fail(error)
 
     def _ended(self, task: asyncio.Future[Any] | PendingRequest[Any]) -> None:
-        """End the gRPC call by sending the result or the error of the finished handler `task`."""
+        """End the gRPC call by sending the result or the error of the finished handler `task`.
+
+        Nothing is sent if `task` was cancelled.
+        """
         if task.cancelled():
             return
         error = task.exception()
@@ -259,7 +262,7 @@ Respond: TypeAlias = Callable[[bytes, Caller], Awaitable[bytes]]
 
 @frozen
 class Method:
-    """A method of a service; exactly one of `respond` and `stream` is set.
+    """A method of a service; at most one of `respond` and `stream` is set.
 
     Attributes:
         path: The method's path, such as `/etcdserverpb.KV/Range`.
