@@ -3,5 +3,5 @@
 `connection` handles one client's requests, using `authentication` and the `audit` log. `sessions`
 tracks all clients, `writes` replicates their write requests, and `freshness` delays reads that
 would miss a recent write. The four-letter commands (`words`) and the admin server (`pages`) report
-the same metrics (`figures`). `traffic` counts packets and latencies.
+the server's metrics (`figures`). `traffic` counts packets and latencies.
 """

@@ -36,7 +36,7 @@ def audit(
 ) -> None:
     """Write one audit log line for each change in a client's write request.
 
-    The `check` operations of a multi, and malformed requests, are not logged.
+    The `check` operations of a multi are not logged, and a malformed request may be skipped.
 
     `request` is the opcode and the body of the request. `code` is the ZooKeeper error code, 0
     for success, or None if the outcome is unknown and the request may have been applied.

@@ -203,7 +203,8 @@ class Connection(asyncio.Protocol):
     def _handle_invalid_size(self, field: bytes, size: int) -> None:
         """Close the connection after receiving a packet size that is out of range.
 
-        If the four bytes of the size field are a four-letter command, respond to the command first.
+        If the connection's first four bytes are a four-letter command, respond to the command
+        first.
         """
         if self._client is None and self._work is None and not self._queue and field.isalpha():
             self._output += self._answer_word(field.decode()).encode()

@@ -137,7 +137,7 @@ class Sessions:
 
     @property
     def traffic(self) -> Traffic:
-        """The combined statistics of open and closed connections. Complexity: O(connections)."""
+        """The combined statistics of `clients` and `past`. Complexity: O(connections)."""
         return total((self.past, *(client.traffic for client in self.clients.values())))
 
     def watchers(self) -> dict[str, list[int]]:
@@ -150,7 +150,7 @@ class Sessions:
 
     @property
     def is_serving(self) -> bool:
-        """Whether the server has a leader, or had one in the last `LEADERLESS` seconds."""
+        """Whether the server serves clients; false after `LEADERLESS` seconds without a leader."""
         return self._has_leader or self._loop.time() - self._had_leader_at < LEADERLESS
 
     @property
@@ -159,7 +159,7 @@ class Sessions:
 
     @property
     def accepts_handshakes(self) -> bool:
-        """Whether the server accepts handshakes: true if it has a leader or is standalone."""
+        """Whether the server accepts handshakes; a server of an ensemble needs a leader."""
         return self._has_leader or not self._settings.members
 
     @property
@@ -225,7 +225,10 @@ class Sessions:
         return Grant(session, timeout, zxid) if timeout else None
 
     async def close(self, grant: Grant) -> None:
-        """Close the session of `grant`, unless it has since moved to a newer connection."""
+        """Close the session of `grant`, unless it has since moved to a newer connection.
+
+        At format version 1, the session is closed even if it has moved.
+        """
         fence = [grant.connected_at] if self.copy.version > 1 else []
         await self.node.run(CLOSE, grant.session, *fence)
 

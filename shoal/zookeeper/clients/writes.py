@@ -45,8 +45,8 @@ class Grant(NamedTuple):
     Attributes:
         session: The session's ID.
         timeout: The session timeout in milliseconds.
-        connected_at: The zxid of the handshake. This zxid is a fencing token: the connection's
-            writes fail once the session has completed a later handshake.
+        connected_at: The zxid of the handshake. From format version 2, this zxid is a fencing
+            token: the connection's writes fail once the session has completed a later handshake.
     """
 
     session: int
