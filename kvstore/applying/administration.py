@@ -175,7 +175,7 @@ def _drop(
 
 
 def _change_fault(old: Config, new: Config) -> Refusal | None:
-    """Return a refusal if the configuration cannot change from `old` to `new`; otherwise None."""
+    """Return a refusal if `new` has an unacceptable `feature_level` or `counted_from`, or None."""
     if new.feature_level > FEATURE_LEVEL:
         return Unsupported("feature_level", f"this build has {FEATURE_LEVEL}")
     if new.feature_level < old.feature_level:

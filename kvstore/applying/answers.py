@@ -94,7 +94,7 @@ def within(result: Result, answer_max: int) -> Result:
 
 
 def _first_errors(errors: tuple[TxnError, ...], limit: int) -> tuple[TxnError, ...]:
-    """Return as many of the leading errors as fit in `limit` bytes when encoded.
+    """Return as many of the leading errors as are certain to fit in `limit` bytes when encoded.
 
     The first error is always included; if it does not fit, its refusal may be replaced by
     `TooLarge`.
@@ -109,7 +109,7 @@ def _first_errors(errors: tuple[TxnError, ...], limit: int) -> tuple[TxnError, .
 
 
 def _short(refusal: Refusal, limit: int) -> Refusal:
-    """Return `refusal` if its encoding fits in `limit` bytes.
+    """Return `refusal` if its encoding is certain to fit in `limit` bytes.
 
     Otherwise, return a `TooLarge` that contains the error code of `refusal`.
     """

@@ -1,7 +1,7 @@
 """`Draft`, which tracks a transaction's uncommitted writes so that they can be rolled back.
 
 Operations modify the state in place, so that later operations see their effects. The draft saves
-the original record of each modified key. A commit records one change for each modified key, and a
+the original record of each modified key. A commit records at most one change for each key, and a
 rollback restores every key. Writing in place is cheaper than working on a copy, because most
 transactions succeed.
 """

@@ -367,7 +367,10 @@ def _filter_and_sort(records: list[Record], command: Range) -> list[Record]:
 
 
 def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
-    """Return the records that fit in `limit` and `max_bytes`, and whether any were omitted."""
+    """Return the records that fit in `limit` and `max_bytes`, and whether any were omitted.
+
+    `max_bytes` never excludes the first record.
+    """
     limit, max_bytes = command.limit, command.max_bytes
     fit = len(records) if limit is None else min(limit, len(records))
     if max_bytes is not None:
@@ -405,7 +408,7 @@ def _fold(
     A name is a key, truncated after the first `separator` that follows `prefix`. Keys with the same
     truncated name form a group, which is listed once.
 
-    The keys within a group are not visited: the search continues at the first key after the group.
+    A large group is not read in full: the search continues at the first key after the group.
 
     Complexity: O(names log n).
     """
