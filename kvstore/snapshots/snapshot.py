@@ -7,8 +7,9 @@ module `frames` defines. A snapshot has three parts:
 1. The header frame contains (name, value) pairs, sorted by name.
 2. Each following frame contains concatenated rows of one section. The sections are in the order of
    `SECTIONS`.
-3. The footer frame contains (name, value) pairs. The pairs give the number of rows in each section,
-   the size of the stream before the footer ("bytes"), and the state's digest ("digest").
+3. The footer frame contains (name, value) pairs. The pairs give the number of rows in each
+   non-empty section, the size of the stream before the footer ("bytes"), and the state's digest
+   ("digest").
 
 Two replicas that have applied the same log index write byte-identical uncompressed snapshots,
 because rows have a canonical order and frame boundaries depend only on the sizes of the rows. A
@@ -316,8 +317,8 @@ class SnapshotReader(Generic[Restored]):
         """The digest of the source state, as returned by `Store.digest`.
 
         The value is None until the footer has been read. The value is also None for snapshots
-        without a digest: snapshots of minor version 0, and incremental snapshots written by Shoal
-        0.1.
+        without a digest, such as snapshots of minor version 0 and incremental snapshots written by
+        Shoal 0.1.
         """
         return self._digest
 
