@@ -5,7 +5,7 @@ and results, and by `kvstore.snapshots` for snapshots. This module imports neith
 `kvstore.snapshots`.
 
 A value is encoded as an array of its fields in a fixed order. Trailing fields that have their
-default values are omitted. Omitting them keeps simple commands small. The decoder fills in the
+default values can be omitted. Omitting them keeps simple commands small. The decoder fills in the
 defaults, so a new release can append a field and still decode older messages.
 """
 
@@ -123,7 +123,7 @@ class Form(Generic[Value]):
         return fields[: next(foreign, len(self._fields))]
 
     def write(self, value: Value, depth: int = 0) -> Sequence[object]:
-        """Return the fields of `value` as a sequence for msgpack, without trailing default values.
+        """Return the fields of `value` as a sequence for msgpack; trailing defaults may be omitted.
 
         Raises:
             TypeError: A field has an invalid type.

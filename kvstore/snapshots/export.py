@@ -40,7 +40,8 @@ its last change. The "sequences" section is unrelated, and holds the counters fo
 
 Rows consist of str, bytes, int, None and tuples (except for policies, roles and tokens).
 `View.header` is a flat dict of str to int, str, bool or None. The header contains the names in
-`HEADER`, and the configuration's fields with the prefix "config.".
+`HEADER`, and the configuration's fields as `config_scalars` returns them, with the prefix
+"config.".
 
 An incremental export, `batches(since=index)`, has no entries and no directories, and only the
 changes after `index`; the other sections are complete. In importing.py, `Importer` builds a state
@@ -173,7 +174,7 @@ class View:
 
     @property
     def header(self) -> dict[str, Scalar]:
-        """The values named in `HEADER`, and the configuration's fields prefixed with "config."."""
+        """The values named in `HEADER`, and the configuration's fields from `config_scalars`."""
         return {**self._numbers, **config_scalars(self._config)}
 
     def batches(self, since: int | None = None) -> Iterator[Batch]:
