@@ -134,9 +134,9 @@ class Store:
             actor: The accessor ID of the token whose permissions apply; None for the anonymous
                 token. Ignored while access control is disabled.
             answer_max: A limit on the estimated size of the result in bytes, or None for no limit.
-                The encoded result can be larger than the estimate. A successful result over the
-                limit is replaced by `AnswerTooLarge`, but the command still takes effect. A refusal
-                over the limit is shortened.
+                The encoded result can be larger than the estimate. A successful result whose keys
+                and values exceed the limit is replaced by `AnswerTooLarge`, but the command still
+                takes effect. A refusal over the limit is shortened.
 
         Returns:
             An `Applied` object with the command's result and the changes that it made to keys.
@@ -244,7 +244,7 @@ class Store:
             answer_max: A limit on the estimated size of the result in bytes, as for `apply`.
 
         Returns:
-            The result that `apply` would return; `Malformed` for a command that may write.
+            The command's result; `Malformed` for a command that may write.
 
         Raises:
             TypeError: `command` is not a command, or an argument or a field has the wrong type.
@@ -432,8 +432,8 @@ class Store:
         `floor`. Otherwise the result may be an estimate that is at most `max(floor, 1)`. Compaction
         and changes to keys outside the prefix can increase this estimate.
 
-        Complexity: O(1) for "" and for prefixes that end with the separator and have at most
-        `kvstore.state.directories.LEVELS_MAX` levels; otherwise O(keys below the prefix).
+        Complexity: normally O(1) for "" and for prefixes that end with the separator and have at
+        most `kvstore.state.directories.LEVELS_MAX` levels; otherwise O(keys below the prefix).
         """
         check_text("prefix", prefix)
         tree = self._state.tree
@@ -453,7 +453,7 @@ class Store:
 
     @property
     def applied_index(self) -> int:
-        """The log index of the last applied command, or 0 if no command has been applied."""
+        """The log index of the last applied command; initially 0. `skip_to` can increase it."""
         return self._state.applied
 
     @property

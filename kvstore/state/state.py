@@ -171,7 +171,7 @@ class State:
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
         """Return (key, deletion revision) for the keys in a range that were deleted after `since`.
 
-        Keys that were created again after their deletion are omitted. The pairs are in key order.
+        Compacted deletions and recreated keys are omitted. The pairs are in key order.
         """
         return self.tree.deleted_between(low, high, since)
 
@@ -294,7 +294,7 @@ class State:
         return session if key is None or (session is not None and session < key) else key
 
     def trim_history(self) -> list[Change]:
-        """Compact the change history to its configured limit, and free some compacted changes.
+        """Compact the history if it is well over its limit, and free some compacted changes.
 
         Returns:
             The changes that were freed.

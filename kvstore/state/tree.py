@@ -316,7 +316,7 @@ class Tree:
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
         """Return (key, deletion revision) for the keys in a range that were deleted after `since`.
 
-        Keys that were created again after their deletion are omitted. The pairs are in key order.
+        Compacted deletions and recreated keys are omitted. The pairs are in key order.
 
         Complexity: O(tombstones in the range).
         """
