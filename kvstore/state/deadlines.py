@@ -37,7 +37,7 @@ class Deadlines:
     def arm(self, name: str, now: int, after: int) -> int:
         """Set the deadline of `name` to `now + after` milliseconds, and return the deadline.
 
-        Complexity: O(log n), amortised.
+        The deadline is capped at `INTEGER_MAX`. Complexity: O(log n), amortised.
         """
         deadline = now + after
         if deadline > INTEGER_MAX:  # noqa: PLR1730 (`min` takes three times as long)

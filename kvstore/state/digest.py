@@ -104,6 +104,8 @@ class EntriesDigest:
     def add(self, changes: Iterable[Change], first: int) -> None:
         """Update the sum of the entries' hashes with the changes that the sum does not yet include.
 
+        The call has no effect unless `is_tracking` is true.
+
         Args:
             changes: The changes, in order.
             first: The sequence number of the first change.

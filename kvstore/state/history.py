@@ -6,9 +6,9 @@ number of the change that wrote the record, and each change contains the key's p
 key's history is therefore found by following these references back from the key's current record.
 
 The floor is the oldest revision that can be read. The floor is part of the replicated state, and
-rises when the history exceeds its configured size or age, or when a `Compact` command is applied.
-Changes at or below the floor are freed later, in batches, once no view needs them. Replicas may
-free changes at different times, because freeing affects no command's result.
+rises, for example, when the history exceeds its configured size or age, or when a `Compact` command
+is applied. Changes at or below the floor are freed later, in batches, once no view needs them.
+Replicas may free changes at different times, because freeing affects no command's result.
 """
 
 from __future__ import annotations
@@ -149,9 +149,9 @@ class History:
     # --- the floor
 
     def configure(self, limit: int | None, age: int | None) -> None:
-        """Set the maximum number of retained changes, and their maximum age in milliseconds.
+        """Set the limits on the number of retained changes and on their age in milliseconds.
 
-        For either argument, None means no limit.
+        Both limits are approximate. For either argument, None means no limit.
         """
         self._limit, self._age = limit, age
         if age is None:
