@@ -2,9 +2,9 @@
 
 A client that does not learn the outcome of a proposal must retry it, so the command may appear in
 the log twice. Each command therefore carries a session ID and a serial number. The command's
-response is stored until the client acknowledges the response, and a duplicate of the command
-returns the stored response instead of being executed. The session table is replicated state: only
-log entries change it, and snapshots include it.
+response is stored until the client acknowledges the response or the session ends. A duplicate of
+the command returns the stored response instead of being executed. The session table is replicated
+state: only log entries change it, and snapshots include it.
 
 `Session` is the client side, and `Sessions` is a replica's table. Neither class depends on `Raft`:
 a session request is an ordinary payload of a log entry.

@@ -142,7 +142,7 @@ class Sessions:
 
         Raises:
             ValueError: `executed` was not called after the previous `Execute`, or `index` is below
-                1, or the entry at `index` has already registered a session.
+                1, or an open session has the ID `index`.
         """
         if self._executing is not None:
             raise _unreported(self._executing)

@@ -43,7 +43,7 @@ def request_entry(request: bytes, milliseconds: int) -> bytes:
 
 
 def entry_time(entry: bytes) -> int:
-    """Return the timestamp that the proposer stored in a request entry, in milliseconds."""
+    """Return a request entry's time field: milliseconds, or possibly a nonce for `Register`."""
     return int.from_bytes(entry[1:_REQUEST_OFFSET], "big")
 
 
@@ -51,7 +51,7 @@ def read_header(data: SnapshotData) -> tuple[int, Sessions, int]:
     """Return a snapshot's index, its session table, and the offset of the application's data.
 
     Raises:
-        ValueError: `data` is not a valid snapshot with the format version `VERSION`.
+        ValueError: `data` does not begin with a valid header of the format version `VERSION`.
     """
     if len(data) < 2 * _WORD or data[0] != VERSION:
         raise ValueError(

@@ -58,7 +58,7 @@ class ObjectReplica(Replica):
             is None while no `ObjectService` exists, as during startup and recovery. `schedule` then
             runs each callback immediately.
         in_use: The names of the objects that have received at least one command.
-        unchecked: The names of the objects that have received commands since the servers last
+        unchecked: The names of the objects that may have received commands since the servers last
             compared the objects' checksums.
     """
 
@@ -154,7 +154,7 @@ class ObjectReplica(Replica):
     def snapshot_cost(self) -> int:
         """An estimate of the work needed to write a snapshot, measured in keys.
 
-        Every `_BYTES_PER_KEY` bytes of object state count as one key.
+        Every `_BYTES_PER_KEY` bytes of object state in the last snapshot count as one key.
         """
         return super().snapshot_cost + self._size // _BYTES_PER_KEY
 

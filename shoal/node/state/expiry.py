@@ -74,8 +74,7 @@ class ExpiryProposer:
     def propose(self, command: Command, now: float) -> None:
         """Propose a store command that belongs to no client session.
 
-        A dropped proposal is ignored, because the next leader proposes its own `Rebase` and `Tick`
-        entries.
+        A dropped proposal is ignored. The next leader proposes its own `Rebase` and `Tick` entries.
         """
         with suppress(ProposalDropped):
             self._machine.propose_internal(encode_command(command, now=milliseconds(now)), now)

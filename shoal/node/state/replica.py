@@ -202,10 +202,11 @@ class Replica(SessionState):
     # --- internals
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
-        """Execute a command, and return the encoded result.
+        """Execute a command, and return the encoded result, or b"" if the result is too large.
 
         The store uses `milliseconds`, the timestamp of the log entry, as the current time. If
-        `milliseconds` is None, the store uses the timestamp inside the command.
+        `milliseconds` is None, the store uses the timestamp inside the command. A timestamp above
+        `TIME_MAX` is ignored.
         """
         store = self.store
         # After `skip_to` the store's index is ahead of the log index.
