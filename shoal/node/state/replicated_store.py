@@ -211,10 +211,10 @@ class ReplicatedStore:
         """Propose an entry that makes the servers record the last membership change as committed.
 
         Call this method on the leader, after the change is committed. Servers persist the commit
-        index only together with the next entry. Without an additional entry, servers that restart
-        after a cluster-wide power failure would not know that the change was committed. An election
-        would then still need a majority of the old configuration. That majority may be
-        unattainable, because the disks of the old voters may no longer exist.
+        index only together with other data, such as the next entry. Without an additional entry,
+        servers that restart after a cluster-wide power failure might not know that the change was
+        committed. An election would then still need a majority of the old configuration. That
+        majority may be unattainable, because the disks of the old voters may no longer exist.
 
         Returns:
             Whether the additional entry was accepted.
