@@ -224,7 +224,7 @@ class SharedNames:
     def is_worn(self) -> bool:
         """Whether the list has stored too many names that are not in the shared directory.
 
-        The limit is 64 plus a quarter of the list's length. The limit estimates the point at which
-        a plain list of names would use no more memory.
+        The limit is 64 plus a quarter of the list's length. Above the limit, sharing saves little
+        memory, so the member table switches to a plain list (`OwnNames`).
         """
         return len(self._others) > 64 + len(self._numbers) // 4

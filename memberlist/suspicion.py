@@ -95,7 +95,7 @@ class Suspicion:
         expected: The number of confirmations that reduces the timeout to `minimum` (K in the
             Lifeguard paper). The number becomes 0 if a peer declares the suspect dead before the
             suspect has had time to refute the suspicion (see `condemn`).
-        minimum: The shortest timeout in seconds. `maximum` is the timeout without confirmations.
+        minimum: The shortest timeout in seconds. `maximum` is the longest timeout.
         probe: The failed local probe that started the suspicion, or None if a peer's message
             started the suspicion.
     """
@@ -136,9 +136,9 @@ class Suspicion:
         return self.since + self.timeout
 
     def confirm(self, name: str) -> bool:
-        """Record that the member `name` confirms the suspicion; return whether the timeout shrinks.
+        """Record that the member `name` confirms the suspicion; return whether it was counted.
 
-        Only a confirmation that shortens the timeout is gossiped further. A confirmation has no
+        Only a confirmation that was counted is gossiped further. A confirmation has no
         effect if it comes from `suspected_by` or from a member that has already confirmed, or if
         `expected` confirmations have already arrived.
         """

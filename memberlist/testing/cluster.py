@@ -70,7 +70,8 @@ class Detection:
         since: When the member crashed, in seconds on the cluster's clock.
         suspected: When the crashed member was first suspected, or None.
         failed: When the crashed member was first reported dead, or None.
-        everybody: When all running members had reported the failure, or None.
+        everybody: When all running members had reported the failure, or None. The value is
+            unreliable if another member crashes or starts in the meantime.
         informed: Maps the name of each member that reported the failure to the time of its report,
             earliest first.
     """
@@ -355,7 +356,8 @@ class Cluster(Network):
     def call(self, name: str, method: str, *args: Any, **options: Any) -> Any:
         """Call an input method of a member; return its result, or None if the member is paused.
 
-        A call to a paused member is buffered, and is made when the member resumes.
+        A call to a paused member is buffered, and is made when the member resumes. The call is lost
+        if the member's buffer is full.
 
         Raises:
             ValueError: No member with that name is running.
