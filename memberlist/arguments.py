@@ -110,7 +110,7 @@ def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
 
 
 def check_source(source: Address) -> None:
-    """Raise `TypeError` unless `source`, to which responses are sent, is an address tuple."""
+    """Raise `TypeError` unless `source`, to which responses are sent, is a tuple."""
     if not isinstance(source, tuple):
         raise TypeError(f"source must be an address (host, port), not {source!r}")
 
@@ -161,8 +161,8 @@ def check_known(node: Node) -> Node:
 
     The record's name, incarnation, metadata and versions must be within the protocol's limits.
 
-    The IP is returned in canonical form, as in `check_address`. A record is checked only once, even
-    if it is passed to many state machines.
+    The IP is returned in canonical form, as in `check_address`. The returned record is not checked
+    again, even if it is passed to many state machines.
     """
     if not isinstance(node, Node):
         raise TypeError(f"a known member must be a Node, not {type(node).__name__}")

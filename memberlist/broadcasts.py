@@ -3,7 +3,7 @@
 This module decides the order in which broadcasts are sent, replaces a broadcast with a newer one
 that has the same key, and drops a broadcast at the retransmit limit. The module does not encode
 packets, choose receivers or use timers. A queue's `take` method selects the messages for one packet
-in O(messages returned), regardless of the queue's length. To achieve that cost, broadcasts with the
+without sorting the queue. For that purpose, broadcasts with the
 same transmit count are grouped into a tier. Within a tier, `BroadcastQueue` also groups broadcasts
 of the same size into a bucket. Each bucket is a stack.
 
