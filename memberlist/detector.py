@@ -339,7 +339,7 @@ class FailureDetector:
         self._tick_timer = core.timers.move(probe.timer, at, self._on_tick)
 
     def _ask_helpers(self, probe: Probe) -> None:
-        """After the direct ping has timed out, send indirect pings and, if enabled, a TCP ping."""
+        """After the direct ping has timed out, send indirect pings and possibly a TCP ping."""
         core = self._core
         config = core.config
         probe.deadline = probe.sent_at + config.probe_interval * (probe.health + 1)

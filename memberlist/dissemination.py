@@ -118,7 +118,10 @@ class Dissemination:
         self.wake()
 
     def announce_newcomers(self, nodes: Iterable[Node]) -> None:
-        """Queue an alive message for each of `nodes`, which must have no queued broadcast yet."""
+        """Queue an alive message for each of `nodes`, which must have no queued broadcast yet.
+
+        As in `announce`, a message that is too large for a packet is dropped.
+        """
         fitting = []
         for node in nodes:
             message = node.wire or encode_alive(node)

@@ -537,7 +537,10 @@ class Exchanges:
         self._fail(stream, reason)
 
     def _local_state(self, *, join: bool) -> bytes:
-        """Return a push/pull message with the member table and the application state."""
+        """Return a push/pull message with the member table and the application state.
+
+        Application state that exceeds `user_state_size_max` is omitted.
+        """
         state = self._user_state(join)
         if len(state) > self._core.config.user_state_size_max:
             self._core.stats.reject("user-state-too-large")
