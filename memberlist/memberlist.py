@@ -356,8 +356,8 @@ class Memberlist:
     def receive_datagram(self, data: bytes, source: Address, now: float) -> None:
         """Process one UDP packet, which may contain any bytes.
 
-        Outputs: an ack if the packet contains a ping, events for the accepted updates, and one
-        `PacketRejected` for each malformed part.
+        Outputs: an ack if the packet contains a ping for this member, events for the accepted
+        updates, and `PacketRejected` for malformed data.
 
         Raises:
             TypeError: `data` is not `bytes`, or `source` is not an address.
@@ -541,7 +541,7 @@ class Memberlist:
 
         Returns:
             Whether the member was forgotten. The result is False for an unknown member. It is also
-            False for an alive or suspect member, because that member's next packet would add it
+            False for an alive or suspect member, because a later push/pull would add that member
             again.
         """
         check_text(name, "name")

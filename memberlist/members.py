@@ -168,7 +168,7 @@ class MemberTable:
         return found
 
     def remove(self, name: str) -> None:
-        """Remove a member; its name stays in the probe order until `next_probe` reaches it."""
+        """Remove a member; its name may stay in the probe order until `next_probe` reaches it."""
         node = self.get(name)
         assert node is not None
         self._uncount(node)
