@@ -30,6 +30,8 @@ from memberlist.wire.packet import decode_compound
 def describe(value: Any) -> str:
     """Format a state machine's output as one line of text that is the same in every run.
 
+    A value of an unknown type is formatted with `str`, whose result may differ between runs.
+
     >>> describe(SendDatagram(("10.0.0.2", 7946), bytes.fromhex("0b81a55365714e6f4e")))
     'SendDatagram 10.0.0.2:7946 [Nack sequence=78]'
     """
@@ -50,7 +52,7 @@ def _words(value: Any) -> str:
 
 
 def _value(value: Any) -> str:  # noqa: PLR0911 - one line a type
-    """Format one value as a short string that is the same in every run."""
+    """Format one value in a short form, or with `str` if the type has no short form."""
     match value:
         case Node():
             host, port = value.address

@@ -1,7 +1,7 @@
 """The safety invariants of a simulated cluster.
 
-A simulation checks these invariants incrementally as it runs, so the checks of one input cost the
-same with ten members as with ten thousand. The exception is the O(n) call of a state machine's
+A simulation checks these invariants incrementally as it runs, so the checks of one output cost
+the same with ten members as with ten thousand. The exception is the O(n) call of a state machine's
 `check_invariants`. The `every` argument of `Invariants` sets how often that call is made. Only the
 simulator uses this module. The checks do not depend on how links, faults and scheduling are
 simulated.

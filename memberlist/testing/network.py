@@ -59,7 +59,7 @@ class Network:
             `rng`.
         now: Virtual seconds since the start.
         machines: The running state machines by name, including paused state machines.
-        latency: Minimum and maximum time in seconds that a packet takes.
+        latency: Minimum and maximum time in seconds that a packet takes, without extra delays.
         buffer: Maximum number of inputs buffered for a paused state machine. Further inputs are
             dropped, as when a socket's buffer is full. This limit does not apply to calls queued
             with `held(..., lossy=False)`.
@@ -150,7 +150,7 @@ class Network:
         """Change the conditions of all links from now on; None leaves a condition as it is.
 
         Args:
-            latency: Minimum and maximum time in seconds from sending to arrival.
+            latency: Minimum and maximum time in seconds that a packet takes, without extra delays.
             loss: Probability that a packet is lost.
             duplication: Probability that a packet arrives twice.
             reordering: Probability that a packet gets an extra delay of up to nine times the
@@ -325,8 +325,8 @@ class Network:
     def give(self, name: str, method: str, args: tuple[Any, ...], **options: Any) -> Any:
         """Call an input method of the node `name`, handle the outputs, and return the result.
 
-        If the state machine is paused, the call is buffered. The result is None if the state
-        machine is paused or is not running.
+        If the state machine is paused, the call is buffered, or dropped if the buffer is full. The
+        result is None if the state machine is paused or is not running.
         """
         if self._held and self.held(name, lambda: self.give(name, method, args, **options)):
             return None

@@ -15,7 +15,7 @@ or "" for the whole cluster) and `kind`:
 | `healed` | all links are restored | |
 | `message` | the node sends a message | `to`, `type`, `arrives` (time; None if lost), and others |
 | `event` | the node's state machine emits an event | `type`, the event's fields |
-| `state` | the node's state changes | the fields that changed |
+| `state` | the node's state changes | at least the fields that changed |
 | `broken` | an invariant is violated | `rule`, `why` |
 """
 
