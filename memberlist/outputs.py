@@ -129,7 +129,8 @@ class Evidence:
             the local member's name if a local probe, or a record in a push/pull, started the
             suspicion.
         confirmed_by: The names of the members that confirmed the suspicion independently, in the
-            order in which the confirmations arrived.
+            order in which the confirmations arrived. Confirmations are no longer recorded once the
+            timeout has reached its minimum.
         since: When the suspicion began locally, in seconds on the caller's clock.
         timeout: The time allowed for a refutation, in seconds from `since`. Later confirmations may
             shorten the timeout.
@@ -150,7 +151,7 @@ class Evidence:
 class BroadcastOutcome(Enum):
     """Why a broadcast of application data was removed from the gossip queue.
 
-    `SENT` means that the broadcast was sent the maximum number of times (the retransmit limit).
+    `SENT` means that the broadcast was sent at least as often as the retransmit limit specifies.
     `SUPERSEDED` means that a newer broadcast with the same key and priority replaced it. `DROPPED`
     means that the broadcast was cancelled, or was still queued when the local member left the
     cluster.
@@ -166,7 +167,8 @@ class SeedOutcome:
     """The result of contacting one of the addresses (seeds) that were passed to `join`.
 
     Attributes:
-        seed: The seed's address, as it was passed to `Memberlist.join`.
+        seed: The seed's address, as it was passed to `Memberlist.join`; `(name, 0)` if a member's
+            name was passed.
         joined: Whether a full state exchange with the seed succeeded.
         reason: Empty if `joined`; otherwise the reason for the failure (`unreachable`, `timeout`,
             `closed`, the peer's error message, ...).
@@ -393,11 +395,11 @@ class AddressUnreachable:
 
 @frozen
 class JoinFinished:
-    """A call of `Memberlist.join` has finished trying all of its seed addresses.
+    """A call of `Memberlist.join` has finished, and each of its seed addresses has an outcome.
 
     Attributes:
         join: The ID that `Memberlist.join` returned.
-        contacted: The number of seeds with which states were exchanged.
+        contacted: The number of seeds with which the state exchange succeeded.
         seeds: One outcome for each seed, in the order given.
     """
 
