@@ -11,11 +11,11 @@ object. Members that run in one process, as in a simulator, therefore share the 
 which must not be modified.
 
 Decoding is stricter than in Go. An IP address must be 4 or 16 bytes, unless the member is addressed
-by name. An indirect ping must contain the target's address. A member's name must be 1 to
-`NAME_SIZE_MAX` bytes, and the member's state must be alive, suspect, dead or left. A member's
-versions field (`Vsn`, its protocol versions) must be empty or have at least six bytes, and a longer
-field is truncated to six. A field of one to five bytes is rejected, because forwarding it would
-crash memberlist 0.2.2.
+by name. An indirect ping must contain the target's address. A member that is described by gossip or
+a push/pull must have a name of 1 to `NAME_SIZE_MAX` bytes, and must be alive, suspect, dead or
+left. A member's versions field (`Vsn`, its protocol versions) must be empty or have at least six
+bytes, and a longer field is truncated to six. A field of one to five bytes is rejected, because
+forwarding it would crash memberlist 0.2.2.
 
 Encoding differs from Go's in a few respects. Empty payloads and metadata are always encoded as nil,
 an IPv4 address is always encoded as 4 bytes, and the sizes and counts in stream headers are encoded
@@ -178,9 +178,9 @@ _STATE_FIELDS: Final = itemgetter(b"Addr", b"Incarnation", b"Meta", b"Name", b"P
 def node_from_fields(fields: Fields, name_key: bytes, state: NodeState) -> Node:
     """Return the member that an alive message or a push/pull entry describes.
 
-    Peers normally send entries that have all fields and an IPv4 address. Such entries are validated
-    on a fast path, because a push/pull can have thousands of entries. `_any_member` validates all
-    other entries, by the same rules.
+    Peers normally send entries that have all fields, six version bytes and an IPv4 address. Such
+    entries are validated on a fast path, because a push/pull can have thousands of entries.
+    `_any_member` validates all other entries, by the same rules.
 
     Args:
         fields: The decoded fields of the alive message or the push/pull entry.
@@ -395,8 +395,8 @@ def decode_node_state(entry: bytes) -> Node:
 def decode_canonical_node_states(pieces: list[bytes]) -> list[Node | None]:
     """Decode the push/pull entries that are cached or have the canonical layout.
 
-    An entry has the canonical layout if it has an IPv4 address, a port above 255 and six version
-    bytes, and is encoded exactly as `encode_node_state` encodes it.
+    A canonical entry has an IPv4 address, a port above 255 and six version bytes, is small enough
+    to cache, and is encoded exactly as `encode_node_state` encodes it.
 
     Args:
         pieces: The entries, each without `NODE_STATE_PREFIX`.

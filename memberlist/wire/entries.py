@@ -1,9 +1,11 @@
 """The fast decoder of push/pull entries that have the canonical layout.
 
-An entry is canonical if it has an IPv4 address, a port above 255 and six version bytes, and if it
-is encoded exactly as codec.py encodes it. In a canonical entry, the sizes of the incarnation, the
-metadata and the name determine the position of every field (the layout), so one `Struct` call reads
-the whole entry. Layouts are cached, because a cluster has few distinct layouts.
+A canonical entry has an IPv4 address, a port above 255 and six version bytes, is small enough to
+cache, and is encoded exactly as codec.py encodes it. In a canonical entry, the sizes of the
+incarnation, the metadata and the name determine the position of every field (the layout), so one
+`Struct` call reads the whole entry.
+
+Layouts are cached, because a cluster has few distinct layouts.
 
 This module raises no errors. It skips entries that are not canonical, and the general decoder in
 codec.py decodes and validates those entries. A property test checks that the fast decoder and the
@@ -114,7 +116,7 @@ def _layout(size: int, form: int, name_key_at: int) -> _Layout | None:
 def _raw_of_size(total: int) -> tuple[bytes, int]:
     """Return the header and the content size of a raw value whose encoding has `total` bytes.
 
-    The content size is -1 if `encode_raw` never produces exactly `total` bytes.
+    The content size is -1 if no fixraw or raw16 from `encode_raw` has exactly `total` bytes.
     """
     for header_size in (1, 3):
         encoded = encode_raw(bytes(max(total - header_size, 0)))
