@@ -147,8 +147,8 @@ class Keyring:
         """Return the plaintext of `data`, which may be encrypted with any key of the keyring.
 
         Raises:
-            DecodeError: No key decrypts `data`, or `data` is too short or has an unknown encryption
-                version. The reason is `decrypt` in all these cases.
+            DecodeError: No key decrypts `data`, or `data` is malformed, for example too short. The
+                reason is always `decrypt`.
         """
         version = data[0] if data else -1
         minimum = ENCRYPTION_OVERHEAD.get(version)
