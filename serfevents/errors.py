@@ -1,8 +1,8 @@
 """The exceptions of the `serfevents` package.
 
-If an input method raises an exception, the state machine is unchanged. The functions that decode a
-peer's message raise `DecodeError`. The state machine's input methods catch that exception, and emit
-a `PayloadRejected` event instead.
+If an input method rejects a call by raising an exception, the state machine is unchanged. The
+functions that decode a peer's message raise `DecodeError`. The state machine's input methods catch
+that exception, and usually emit a `PayloadRejected` event instead.
 """
 
 from __future__ import annotations

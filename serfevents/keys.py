@@ -1,8 +1,9 @@
 """Serf's internal queries that list, install, use and remove gossip encryption keys.
 
 This module sends these key queries to all members, and responds to received key queries. The
-keyring itself belongs to the caller of `SerfEvents`. Each requested change is emitted as
-`ChangeKeyring`, and the response is sent after the caller has called `keyring_changed`.
+keyring itself belongs to the caller of `SerfEvents`. If encryption is enabled, a well-formed change
+request is emitted as `ChangeKeyring`, and the response is sent after the caller has called
+`keyring_changed`.
 
 Source: serf/keymanager.go, serf/internal_query.go.
 """
