@@ -3,9 +3,9 @@
 This module decides the order in which broadcasts are sent, replaces a broadcast with a newer one
 that has the same key, and drops a broadcast at the retransmit limit. The module does not encode
 packets, choose receivers or use timers. A queue's `take` method selects the messages for one packet
-without sorting the queue. For that purpose, broadcasts with the
-same transmit count are grouped into a tier. Within a tier, `BroadcastQueue` also groups broadcasts
-of the same size into a bucket. Each bucket is a stack.
+without sorting the queue. For that purpose, broadcasts with the same transmit count are grouped
+into a tier. Within a tier, `BroadcastQueue` also groups broadcasts of the same size into a bucket.
+Each bucket is a stack.
 
 Source: SWIM section 4.1 (prefer the least-sent); memberlist `queue.go`.
 """

@@ -124,7 +124,7 @@ class QueryBuffer:
 
 
 class _Pending:
-    """A received query to which this member may still respond."""
+    """A received query that is stored so that this member can respond."""
 
     __slots__ = ("answered", "deadline", "query")
 
@@ -161,13 +161,14 @@ class Answers:
 
     @property
     def pending_count(self) -> int:
-        """The number of received queries that are stored so that this member can respond."""
+        """The number of stored received queries, which can include answered and expired ones."""
         return len(self._pending)
 
     def receive(self, payload: bytes, source: Source) -> bool:
         """Process a received query; return False if the query is a duplicate or is dropped.
 
-        A new query is also gossiped to other members, unless it has `FLAG_NO_BROADCAST`.
+        A new query is also gossiped to other members, unless it has `FLAG_NO_BROADCAST` or the
+        broadcast queue is full.
 
         Raises:
             DecodeError: `payload` is malformed.
@@ -197,7 +198,7 @@ class Answers:
         return True
 
     def take_own(self, query: Query) -> None:
-        """Process this member's own query in the same way as a received query."""
+        """Record this member's own query in the buffer, and handle the query as a recipient."""
         self.buffer.add(query.ltime, query.id, self._core.query_clock.time)
         self._process(query, None)
 

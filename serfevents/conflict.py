@@ -62,8 +62,8 @@ class NameConflicts(Collector):
     def seen(self, name: str, other: Address) -> None:
         """Emit `NameConflictSeen` if the known member `name` was announced from another address.
 
-        If `name` is this member's name, also start a vote, unless voting is disabled, the protocol
-        version has no queries, this member is leaving, or a vote is in progress.
+        If `name` is this member's name, also try to start a vote, unless voting is disabled, the
+        protocol version has no queries, this member is leaving, or a vote is in progress.
         """
         entry = self._roster.get(name)
         if entry is None or entry.member.address == other:
@@ -89,7 +89,7 @@ class NameConflicts(Collector):
             self._voting = False
 
     def answered(self, query: int, source: str, payload: bytes) -> None:  # noqa: ARG002
-        """Count one member's response to the name conflict query as a vote."""
+        """Count a response to the name conflict query as a vote, if the sender knows the name."""
         try:
             response = decode_conflict_response(payload)
         except DecodeError as error:
