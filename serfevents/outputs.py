@@ -118,8 +118,8 @@ class Rejoin:
     """After a restart, rejoin the cluster by trying the previously known members one at a time.
 
     Attributes:
-        addresses: The addresses of the members that the snapshot file records as alive, in random
-            order.
+        addresses: The addresses of the other members that the snapshot file records as alive, in
+            random order.
         names: The members' names, in the same order as `addresses`. Ping these members by name
             before joining, because an address may now belong to a member of another cluster.
     """
@@ -297,8 +297,8 @@ class QueryFinished:
             left while the query was open.
         acks: The number of members that acknowledged the query.
         responses: The number of members that responded.
-        complete: Whether all expected members responded, and also acknowledged the query if it
-            requested acknowledgements. False if `expected` is 0.
+        complete: Whether all expected members sent the responses and acknowledgements that the
+            query requested. False if `expected` is 0.
     """
 
     query: int

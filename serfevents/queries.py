@@ -2,9 +2,10 @@
 
 This module tracks the queries that await responses, and computes the default query timeout. Queries
 are keyed by Lamport time and ID, because two queries may have the same Lamport time. A query
-finishes at its timeout, or earlier once all remaining expected members have responded. A member
-that fails or leaves is no longer expected. If the query selects no members, or all selected members
-fail or leave, the query stays open until its timeout. Incoming queries are handled in answers.py.
+finishes at its timeout, or earlier once all remaining expected members have sent the requested
+responses and acknowledgements. A member that fails or leaves is no longer expected. If the query
+selects no members, or all selected members fail or leave, the query stays open until its timeout.
+Incoming queries are handled in answers.py.
 
 Source: serf/query.go, serf/serf.go Query, handleQueryResponse.
 """
