@@ -18,8 +18,8 @@ Timer: TypeAlias = list[Any]
 class Timers:
     """A priority queue of timers, each with a deadline and a callback.
 
-    Scheduling a timer costs O(log n). Cancelling only marks the timer, which is removed from the
-    heap later.
+    Scheduling a timer costs O(log n). Cancelling marks the timer, which may stay in the heap for a
+    while.
     """
 
     __slots__ = ("_cancelled", "_count", "_heap")

@@ -1,7 +1,7 @@
 """User events, which are gossiped to all members and delivered at most once on each member.
 
-A member that restarts without a snapshot can receive an event again. Gossiped events are not sorted
-before delivery, so they can be delivered out of Lamport time order.
+A member that restarts without an up-to-date snapshot can receive an event again. Gossiped events
+are not sorted before delivery, so they can be delivered out of Lamport time order.
 
 This module implements the event buffer, which is used to detect duplicates and to replay events to
 new members. The module also decides which events are too old to accept. The module does not access
@@ -247,12 +247,12 @@ class UserEvents:
         self.buffer.ltime_min = max(self.buffer.ltime_min, ltime)
 
     def flush(self) -> None:
-        """Emit `UserEventReceived` for the events that were held back for coalescing."""
+        """Emit `UserEventReceived` for the held-back events that remain after coalescing."""
         for event in self._newest.flush():
             self._report(event)
 
     def stop(self) -> None:
-        """End the current coalescing period early, and emit the events that were held back."""
+        """End the current coalescing period early, and call `flush`."""
         self._window.shut()
         self.flush()
 

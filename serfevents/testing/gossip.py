@@ -30,7 +30,7 @@ class GossipQueue:
     def __init__(self, mult: int) -> None:
         """Create an empty queue.
 
-        In a cluster of n members, each broadcast is sent `mult * ceil(log10(n + 1))` times.
+        In a cluster of n members, the retransmit limit is `mult * ceil(log10(n + 1))`.
         """
         self._mult = mult
         self._entries: dict[int, tuple[Broadcast, int]] = {}  # By number, with transmit counts.

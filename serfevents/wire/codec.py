@@ -231,7 +231,7 @@ def decode_conflict_response(payload: bytes) -> ConflictResponse:
 
 
 def decode_key_request(payload: bytes) -> KeyRequest:
-    """Decode the payload of a keyring query, which contains a gossip encryption key.
+    """Decode the payload of a keyring query, which may contain a gossip encryption key.
 
     Raises:
         DecodeError: `payload` is malformed.
