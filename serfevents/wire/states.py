@@ -95,9 +95,9 @@ def decode_state(data: bytes, *, size_max: int, members_max: int, events_size_ma
     Args:
         data: The encoded state, including its leading message type byte.
         size_max: The maximum size of `data` in bytes.
-        members_max: Maximum number of members that the state may list.
-        events_size_max: Maximum total size of the events' names and payloads, in bytes. An overhead
-            of 64 bytes per event is added to the total.
+        members_max: Maximum number of members in each of the state's lists.
+        events_size_max: Maximum total length of the events' names (in characters) and payloads (in
+            bytes). An overhead of 64 per event is added to the total.
 
     Raises:
         DecodeError: `data` is not a valid state, or exceeds a limit. The error's `reason` is

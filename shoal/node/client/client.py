@@ -161,8 +161,8 @@ class StoreClient:
             request: The encoded write. The caller must already have checked its size with
                 `check_size`.
             on_done: Called with the response if the first attempt succeeds.
-            on_retry: Called if the first attempt fails. The argument is a coroutine that retries
-                the write in the same way as `write`.
+            on_retry: Called if the first attempt fails. The argument is a coroutine that finishes
+                the write in the same way as `write`, by retrying or by raising the error.
 
         Returns:
             A function that stops waiting for the response; the write may still be applied. The
@@ -284,7 +284,7 @@ class StoreClient:
         """Send an encoded read and return the response.
 
         Raises:
-            NoAnswer: No response arrived in time.
+            NoAnswer: No response arrived in time, or the client is closed.
             StoreRefused: The request is malformed, or the request or its response is too large.
         """
         self.check_size(request)
