@@ -189,7 +189,7 @@ class SerfEvents:
         }
 
     def _offer_rejoin(self, recovered: Recovered) -> None:
-        """Emit `Rejoin` with the peers that the snapshot lists as alive, in random order."""
+        """Emit `Rejoin` with the snapshot's alive peers that use this member's addressing mode."""
         core = self._core
         by_name = not self._address[1]
         others = [
@@ -244,7 +244,7 @@ class SerfEvents:
     def state(self, join: bool = False) -> bytes:  # noqa: ARG002 -- as memberlist asks for it
         """Return the encoded Serf state that memberlist sends as `user_state` in a push/pull.
 
-        The call has no side effects, ignores `join`, and costs O(n).
+        The call has no side effects, ignores `join`, and costs O(members + buffered events).
         """
         state = PushPull(
             event_ltime=self._core.event_clock.time,
@@ -514,8 +514,8 @@ class SerfEvents:
         Raises:
             PayloadTooLarge: The encoded event exceeds `config.user_event_size_limit`.
             QueueFull: Too many events are in flight; try again after some gossip rounds.
-            NotRunning: This member has stopped, or is leaving and has finished gossiping its leave
-                intent.
+            NotRunning: This member has stopped, or is leaving and no longer waits for the gossip of
+                its leave intent.
         """
         self._require_running()
         if not self._departure.accepts_events:
@@ -560,8 +560,8 @@ class SerfEvents:
                 only if each of these tags matches its expression. A missing tag is matched as an
                 empty string.
             ack: Whether members should acknowledge the query.
-            relay_factor: The number of other members, 0 to 255, through which each responder sends
-                extra copies of its response, in case the direct response is lost.
+            relay_factor: The maximum number of other members, 0 to 255, through which each
+                responder sends extra copies of its response, in case the direct response is lost.
             timeout: Seconds for which members can respond. None selects the `default_query_timeout`
                 property.
             broadcast: Whether the query is gossiped. If false, the query is sent directly to the

@@ -182,7 +182,10 @@ def _format_address(address: Address) -> str:
 
 
 def _parse_address(text: bytes) -> Address | None:
-    """Parse `IPv4:PORT` or `[IPv6]:PORT` into `(ip, port)`; return None if `text` is invalid."""
+    """Parse `IPv4:PORT` or `[IPv6]:PORT` into `(ip, port)`; return None if `text` is invalid.
+
+    Raise `DecodeError` instead if `text` is longer than `NAME_MAX` bytes.
+    """
     host, _, digits = _decode_text(text).rpartition(":")
     if not (digits.isascii() and digits.isdigit() and len(digits) <= 5):
         return None
