@@ -18,8 +18,9 @@ class Stats:
         messages_sent: The number of Serf messages sent, both broadcasts and direct replies. A
             broadcast counts once, when it is queued. `bytes_sent` is the total size of these
             messages.
-        duplicates: The number of received messages that this member had already processed.
-            Duplicates are normal, because gossip delivers each message many times.
+        duplicates: The number of received messages that this member had already processed, plus
+            outdated join and leave intents. Duplicates are normal, because gossip delivers each
+            message many times.
         events: User events delivered. `event_names` counts them by name, for at most
             `Config.counted_names_max` names.
         queries: Queries received for the first time, and this member's own queries. `query_names`
@@ -28,8 +29,7 @@ class Stats:
             repeated acknowledgements from the same member.
         query_responses: Responses to this member's queries; `query_duplicate_responses` counts
             repeated responses from the same member.
-        query_late: Responses and acknowledgements that arrived after this member's query had
-            finished.
+        query_late: Responses and acknowledgements for this member's recently finished queries.
         relayed: Other members' responses that this member relayed.
         member_join: Members that joined. `member_update`, `member_left`, `member_failed` and
             `member_reap` count member updates, graceful leaves, failures, and removals from the

@@ -366,7 +366,7 @@ class Cluster(Network):
             self.at(at, self._reported, observer, life, (self._reports, report, subject, facts))
 
     def settle(self) -> None:
-        """Give every running member the correct view of which members are alive, failed or left."""
+        """Give every running member the correct view of which members are alive."""
         running = self._running()
         self._reports += 1
         for observer in running:
