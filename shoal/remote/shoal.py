@@ -130,7 +130,7 @@ class ShoalServers(ShoalStore, RemoteStore):
         return sorted(each.name for each in servers.values())
 
     async def _discover(self, addresses: Sequence[Address]) -> list[Unreachable]:
-        """Query the members at `addresses`, and keep the first non-empty server list received.
+        """Query the members at `addresses`, and merge the first non-empty server list received.
 
         Return an empty list on success, and otherwise the error for each address.
         """

@@ -11,7 +11,7 @@ from vivaldi import Client, Config, Coordinate, VivaldiError
 
 
 class Coordinates:
-    """Stores the local coordinate, and the last coordinate received from each member.
+    """Stores the local coordinate, and the last coordinate accepted from each member.
 
     Args:
         config: The `vivaldi` configuration; None disables network coordinates.
@@ -38,7 +38,7 @@ class Coordinates:
         return 0 if self._client is None else self._client.stats.resets
 
     def of(self, name: str) -> Coordinate | None:
-        """Return the last coordinate received from the member `name`, or None if there is none."""
+        """Return the last coordinate accepted from the member `name`, or None if there is none."""
         return self._received.get(name)
 
     def learn(self, name: str, rtt: float, payload: bytes) -> bool:

@@ -95,7 +95,7 @@ def read_keyring(path: Path) -> list[bytes]:
     """Return the gossip encryption keys in a keyring file, with the primary key first.
 
     Raises:
-        FileError: The file can't be read, or is not a JSON list of keys.
+        FileError: The file can't be read, or is not a non-empty JSON list of valid keys.
     """
     document = read_json(path, "keyring file", KEYRING_EXAMPLE)
     content = document.content
@@ -167,7 +167,10 @@ class Document:
     content: object
 
     def line_of(self, key: str) -> int:
-        """Return the 1-based number of the first line that contains `key` as a JSON string."""
+        """Return the 1-based number of the first line that contains `key` as a JSON string.
+
+        If no line contains `key`, return the number of newlines plus 1.
+        """
         before, _, _ = self.text.partition(json.dumps(key, ensure_ascii=False))
         return before.count("\n") + 1
 

@@ -13,7 +13,7 @@ class RpcError(Exception):
 
     Attributes:
         code: The name of gRPC's status code, such as "UNAVAILABLE".
-        text: The error message, from the etcd server or from the gRPC library.
+        text: The error message, from the etcd server, the gRPC library or this client.
         is_sent: Whether the server may have received the request.
     """
 

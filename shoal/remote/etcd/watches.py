@@ -112,7 +112,8 @@ class WatchStream:
     ) -> Subscription:
         """Watch a key range for changes after the revision `after`.
 
-        If `after` is None, the watch reports the changes after the current revision.
+        If `after` is None, the watch reports the changes after the current revision. If
+        `only_deletions` is true, puts are omitted.
         """
         subscription = Subscription(selection, after or 0)
         start = 0 if after is None else after + 1
@@ -155,7 +156,7 @@ class WatchStream:
             self._stream.send(cancel.SerializeToString())
 
     def maintain(self) -> None:
-        """Cancel idle subscriptions, and request a watch progress notification from etcd.
+        """Cancel idle subscriptions, and request a progress notification if any watch remains.
 
         A subscription is idle if it has been unused for `IDLE_TIME` seconds. If no subscription is
         left, and none was created since the previous call of this method, close the stream.
