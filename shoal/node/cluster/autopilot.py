@@ -97,7 +97,7 @@ class Autopilot:
         self._learner_since: dict[str, float] = {}
 
     def is_settled(self, configuration: Configuration, servers: Mapping[str, ServerInfo]) -> bool:
-        """Return True if `next_change` would have nothing to do, whatever Raft's status is.
+        """Return True only if `next_change` would have nothing to do, whatever Raft's status is.
 
         The result is always False if a roster is given. Otherwise, True requires an odd number of
         known servers, which must be exactly the voters. No server may have left or lost log
@@ -297,7 +297,7 @@ def _awaits_voter(status: Status, dead: set[str], waited: float) -> bool:
     Args:
         status: Raft's status at the leader.
         dead: The IDs of the servers that are considered dead.
-        waited: Seconds since the learner was added.
+        waited: Seconds since this leader first saw the learner.
     """
     voters = [peer for peer in status.peers if not peer.is_learner]
     if waited >= SILENT_VOTER_TIMEOUT or any(peer.id in dead for peer in voters):
