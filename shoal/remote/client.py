@@ -167,7 +167,7 @@ def connect(
         password: For etcd: the user's password.
 
     Raises:
-        ValueError: The URL is invalid, or an argument does not apply to its scheme.
+        ValueError: An argument is invalid, or does not apply to the URL's scheme.
     """
     target = parse_url(url)
     if not isfinite(check_request_timeout(timeout)):

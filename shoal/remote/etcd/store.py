@@ -463,7 +463,8 @@ class EtcdStore(RemoteStore):
         """Return an event if `key` has changed since the revision `after`, and None otherwise.
 
         `now` is the result of reading the key's current state. If the key was created and deleted
-        again since `after`, the result is also None.
+        again since `after`, the result is also None. A missing key is reported as deleted if the
+        revision `after` can no longer be read.
         """
         if (entry := now.entry) is not None:
             if entry.mod_revision <= after:
