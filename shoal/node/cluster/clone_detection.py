@@ -5,8 +5,8 @@ same ID as the original server. Both servers would vote and acknowledge entries 
 violates Raft's safety. Two rules prevent this:
 
 1. A server that starts with existing data, and knows addresses of other members, first checks for
-   clones. The server advertises `Stage.LOOKING`, and stays inactive in Raft until its first join
-   attempt has finished or `DETECTION_TIMEOUT` seconds have passed.
+   clones. The server advertises `Stage.LOOKING`, and stays inactive in Raft at least until its
+   first join attempt has finished or `DETECTION_TIMEOUT` seconds have passed.
 2. A server that sees another live, active member with the same server ID becomes inactive
    immediately and pings that member. If the member responds, one of the disks is a copy, and the
    server stays inactive for the life of the process. If the other member is declared dead without
@@ -15,9 +15,9 @@ violates Raft's safety. Two rules prevent this:
 
 A copy that joins a running cluster therefore stays inactive. The original server continues, because
 it ignores members in `Stage.LOOKING`. If both servers were active before their networks were
-connected, both servers become inactive. The two servers may have acknowledged different entries,
-and only an operator can choose between them. If the copy also has the same member name, Serf's name
-conflict vote decides which member continues.
+connected, both servers normally become inactive. The two servers may have acknowledged different
+entries, and only an operator can choose between them. If the copy also has the same member name,
+Serf's name conflict vote decides which member continues.
 """
 
 from __future__ import annotations

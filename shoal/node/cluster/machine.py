@@ -331,7 +331,11 @@ class NodeMachine(SerfAgent):
         return number
 
     def leave(self, now: float) -> None:
-        """Leave the cluster. The leader then removes this server from the Raft configuration."""
+        """Leave the cluster.
+
+        The leader then removes this server from the Raft configuration, unless this server is the
+        only voter.
+        """
         self.hand_over(now)
         super().leave(now)
 

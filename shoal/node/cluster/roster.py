@@ -3,7 +3,7 @@
 `shoal.Node` and Shoal's Consul and etcd servers leave these decisions to the autopilot, the
 component that changes the Raft configuration automatically. In ZooKeeper, the operator lists the
 voters in `zoo.cfg`. Shoal's ZooKeeper server therefore gives the autopilot a `Roster`. With a
-roster, the autopilot does not choose voters, and only applies the operator's decisions in a safe
+roster, the autopilot does not choose voters, and instead applies the operator's decisions in a safe
 order.
 """
 
@@ -18,7 +18,7 @@ class Assignment(Enum):
     """The role that the operator has assigned to a server."""
 
     VOTER = auto()
-    """The server becomes a voter once its log has caught up, and stays a voter while it is down."""
+    """The server becomes a voter once its log has caught up, and stays a voter if it fails."""
     OBSERVER = auto()
     """The server receives the log, but neither votes nor becomes the leader."""
     REMOVED = auto()
