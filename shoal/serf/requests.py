@@ -135,7 +135,7 @@ def read_fields(value: object, fields: Mapping[str, Read]) -> dict[str, Any]:
     `fields` maps each field name to the function that validates and converts the field.
 
     Raises:
-        BadRequest: The value is not a map, or a field has an invalid value.
+        BadRequest: The value is neither a map nor nil, or a field has an invalid value.
     """
     if not isinstance(value, dict) and value is not None:
         raise BadRequest(f"expected a map of fields, not {type(value).__name__}")

@@ -95,8 +95,8 @@ class Running:
         An output may refer to a join or a query by ID. The delay lets the code that started the
         join or query register the ID before the output is handled.
 
-        The `PingCompleted` event of a periodic probe is not queued. The event is frequent, and is
-        needed only for the network coordinates, which `SerfAgent` has already updated.
+        The `PingCompleted` event of a periodic probe is not queued. The event is frequent, and the
+        state machine has already used it, for example to update the network coordinates.
         """
         if type(output) is PingCompleted and output.ping is None:
             return
