@@ -4,8 +4,8 @@ The table must be a square matrix. Cells may be separated by white space, commas
 tabs. Numbers may use a decimal point or a decimal comma. The first row and the first column may
 contain node names. Ambiguous input is rejected.
 
-For a pair of nodes that was not measured (a missing pair), the cell is empty or contains -1, `nan`,
-`inf`, `NA` or `-`.
+For a pair of nodes that was not measured (a missing pair), the cell is empty or contains a marker
+such as -1, `nan`, `inf`, `NA` or `-`.
 """
 
 from __future__ import annotations

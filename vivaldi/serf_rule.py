@@ -198,7 +198,7 @@ class SerfRule:
         """Record `residual` (measured RTT minus unadjusted estimate); return the new adjustment.
 
         The adjustment is half the mean of the last `Config.adjustment_window` residuals, in
-        seconds.
+        seconds. The window is initially filled with zeros.
         """
         older = self._older
         if not older:

@@ -11,7 +11,8 @@ following ways:
    weighting reduces relative errors, and favours nearby peers, which are the peers that
    applications usually select.
 2. A step is split between the vector and the height, so that the estimated RTT changes by exactly
-   the size of the step. Section 5.4 of the Vivaldi paper describes this method.
+   the size of the step, unless the height reaches a bound. Section 5.4 of the Vivaldi paper
+   describes this method.
 3. An outlier test gives a sample little or no weight if the sample's residual is many times larger
    than the local error estimate predicts. The test divides the residual by the sum of the sampled
    and the typical RTT. Dividing by the sampled RTT alone would give samples from nearby peers too
@@ -28,9 +29,10 @@ following ways:
 
 The local coordinate has the following invariants, in which lower-case names are `Config` settings.
 All fields are finite. The error estimate is within [`ERROR_MIN`, `error_max`], and the height is
-within [`height_min`, `rtt_max`]. The vector is no longer than `REACH` times `rtt_max`. One sample
-moves the working coordinate by at most `position_step` times the larger of the sampled and the
-estimated RTT. The smoothed coordinate moves towards the working coordinate, and never beyond it.
+within [`height_min`, `rtt_max`]. The vector is no longer than `REACH` times `rtt_max`. Unless the
+coordinate is reset, one sample moves the working coordinate by at most `position_step` times the
+larger of the sampled and the estimated RTT. The smoothed coordinate moves towards the working
+coordinate, and never beyond it.
 """
 
 # Comparisons are written out: `min` and `max` are calls, and would slow each update by a fifth.
@@ -94,7 +96,7 @@ The step size before weighting is the local error estimate, clamped to these bou
 """
 
 TYPICAL_SHARE = 0.1
-"""Weight of a sample in the moving average of round trip times."""
+"""Weight of a sample in the moving average of RTTs, once the sample count has reached 9."""
 
 REACH = 4.0
 """The maximum length of a vector, in multiples of `rtt_max`.
