@@ -163,6 +163,9 @@ class Client:
     def set_coordinate(self, coordinate: Coordinate) -> None:
         """Replace the local coordinate; the stored round trip times and the counters are kept.
 
+        The default profile discards the adjustment, and raises the height and the error to their
+        minimum values if necessary.
+
         Raises:
             InvalidCoordinate: `coordinate` has a different `space` name or number of dimensions, or
                 a field that is not finite. The default profile also applies the same range checks

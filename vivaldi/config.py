@@ -63,7 +63,7 @@ class Config:
             only.
         adjustment_window: The number of recent residuals (measured RTT minus unadjusted estimate)
             to store; 0 to 1024, and 0 means no adjustment. `Coordinate.adjustment` is half the mean
-            of these residuals. Serf profile only. Serf: 20.
+            of these residuals, which are initially zero. Serf profile only. Serf: 20.
         gravity_rho: Each update pulls the coordinate towards the origin by (distance from the
             origin / `gravity_rho`) squared. `gravity_rho` is in seconds, and must be > 0. Serf
             profile only. Serf: 150.

@@ -49,7 +49,9 @@ def check_coordinate(value: object, what: str) -> None:
 
 @attrs.frozen
 class Interval:
-    """An estimated round trip time with its confidence band. All values are in seconds and >= 0.
+    """An estimated round trip time with its confidence band. All values are in seconds.
+
+    The values are >= 0 and ordered as follows, provided that both coordinates have a height >= 0.
 
     Attributes:
         low: Lower end of the band, <= `estimate`.

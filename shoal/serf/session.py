@@ -8,10 +8,10 @@ passes each response to `answer` together with the request's sequence number.
 The client's input is untrusted. The session rejects a failed handshake, a failed authentication and
 an unknown command with Serf's error messages. As in Serf, the session ends after a malformed
 request, a command before the handshake, or an unknown command from an authenticated client. The
-session also ends if the undecoded input exceeds `REQUEST_SIZE_MAX` bytes (`STRANGERS_SIZE_MAX`
-until the handshake and authentication are complete). `Session.over` then holds the reason. A
-session remembers at most `PENDING_MAX` queries. The caller limits the number of streams to
-`STREAMS_MAX`.
+session also ends if the undecoded input exceeds `REQUEST_SIZE_MAX` bytes. Until the handshake and
+authentication are complete, an incomplete request is limited to `STRANGERS_SIZE_MAX` bytes.
+`Session.over` holds the reason why the session ended. A session remembers at most `PENDING_MAX`
+queries. The caller limits the number of streams to `STREAMS_MAX`.
 
 Source: serf's cmd/serf/command/agent/ipc.go; field order and messages match Serf 0.9.4.
 """
@@ -272,8 +272,8 @@ class Session:
 def check_begun(value: bytearray) -> None:
     """Reject a msgpack array or map whose header declares more than `ELEMENTS_MAX` elements.
 
-    Without this check, the session would wait for those elements until the client has sent
-    `REQUEST_SIZE_MAX` bytes.
+    Without this check, the session would wait for those elements until the input exceeds the size
+    limit.
 
     Raises:
         ValueError: The header claims too many elements.

@@ -74,7 +74,7 @@ class SnapshotFile:
         self._snapshot = Snapshot(restored, rejoin_after_leave=rejoin_after_leave)
 
     def append(self, record: Record) -> None:
-        """Buffer a record, to be written to the snapshot file within `FLUSH_INTERVAL` seconds.
+        """Buffer a record, which is normally written to the file within `FLUSH_INTERVAL` seconds.
 
         A record that would not change the saved state is dropped. A `Leave` record is written and
         synced immediately. After a `Leave`, only `Clock` records are written until `resume` is
