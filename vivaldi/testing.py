@@ -1,10 +1,10 @@
 """Latency models, a simulation loop and error statistics, to evaluate a coordinate system.
 
 All results are reproducible from the seeds of the random generators that the caller passes. A model
-specifies how long round trips take. In each round of a `Simulation`, each node measures the round
-trip time (RTT) to one random peer and updates its own coordinate. The statistics compare estimates
-with the model's true round trip times (the truth). Relative error is |estimate - truth| / truth,
-over all pairs i < j whose truth is greater than zero.
+specifies how long round trips take. In each round of a `Simulation`, each node normally measures
+the round trip time (RTT) to one random peer and updates its own coordinate. The statistics compare
+estimates with the model's true round trip times (the truth). Relative error is
+|estimate - truth| / truth, over all pairs i < j whose truth is greater than zero.
 
 >>> from random import Random
 >>> from vivaldi import Client
@@ -127,7 +127,7 @@ class Jittered:
     def sample(self, i: int, j: int, turn: int, rng: Random) -> float | None:
         """Return the RTT in seconds from `i` to `j` with noise added; None if the ping is lost.
 
-        Each call takes three random numbers from `rng`.
+        Each call takes three random numbers from `rng`, plus any that `model` takes.
         """
         lost, spike, delay = rng.random(), rng.random(), rng.random()
         rtt = self.model.sample(i, j, turn, rng)
@@ -181,8 +181,9 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
         text: The matrix as a string, or as the bytes of a file (UTF-8, UTF-16 or UTF-32, optionally
             compressed with gzip). White space, commas, semicolons or tabs separate the numbers.
             Numbers may have decimal commas, and the first row and column may contain node names.
-            Lines that start with `#` are comments. To mark a pair of nodes as unmeasured, write -1,
-            `nan`, `inf` or `NA`, or leave the cell empty.
+            Lines that start with `#` are comments, except for spreadsheet errors such as `#N/A`. To
+            mark a pair of nodes as unmeasured, write -1, `nan`, `inf` or `NA`, or leave the cell
+            empty.
         unit: The factor that converts the numbers to seconds. Use 0.001 (the default) if the
             numbers are milliseconds, and 1 if they are seconds.
         check_unit: Whether to reject a matrix whose values are all below 1, or whose median is
@@ -190,8 +191,8 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
 
     Raises:
         ValueError: `text` is not a square matrix of times, or fails the `check_unit` check. Also
-            raised if a number such as 1,234 could mean either 1234 or 1.234. If one line is at
-            fault, the message names that line.
+            raised if a number such as 1,234 could mean either 1234 or 1.234. For an invalid value
+            or a row of the wrong length, the message names the line.
 
     >>> parse_matrix("0 25\n25 0").truth(0, 1)
     0.025
@@ -205,7 +206,8 @@ def parse_matrix(text: str | bytes, *, unit: float = 0.001, check_unit: bool = T
 def _check_milliseconds(rows: Sequence[Sequence[float]]) -> None:
     """Reject a matrix whose unit is probably not milliseconds.
 
-    A matrix is rejected if all its values are below 1, or if their median is above 3000.
+    A matrix is rejected if all its values are below 1, or if their median is above 3000. Only
+    positive values outside the diagonal count.
     """
     times = [x for i, row in enumerate(rows) for j, x in enumerate(row) if i != j and x > 0.0]
     if not times:
@@ -410,7 +412,7 @@ class Simulation:
     def exchange(
         self, i: int, j: int, on_update: Callable[[int, Coordinate], None] | None = None
     ) -> None:
-        """Measure the round trip time from node `i` to node `j`; update node `i`'s coordinate."""
+        """Measure the RTT from `i` to `j`; update `i` unless the sample is lost or rejected."""
         rtt = self.model.sample(i, j, self.turn, self.rng)
         if rtt is None:
             return
