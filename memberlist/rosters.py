@@ -31,8 +31,7 @@ class Directory:
         by_name: The members by name.
         names: The member names, in the order of `by_name`.
         numbers: The index of each name in `names`.
-        order: An array of all indexes into `names`, which `SharedNames` copies as its initial
-            order.
+        order: The indexes 0 to `len(names) - 1`. A new `SharedNames` list starts with a copy.
         records: A dict subclass. Each table creates an instance to store the records that differ
             from this directory. Lookups of other names fall back to the directory.
     """

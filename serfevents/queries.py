@@ -52,7 +52,7 @@ _QUERY: Final = Kind.QUERY
 
 
 class _NoFilter(tuple[str, ...]):
-    """A sentinel for "no filter". Unlike a caller's empty tuple, it causes no warning."""
+    """A sentinel for "no filter". `SerfEvents.query` warns if `nodes` is any other empty tuple."""
 
     __slots__ = ()
 

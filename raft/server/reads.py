@@ -10,10 +10,10 @@ reads can share the round until `poll` returns the round's first heartbeat for s
 does not know the commit index until it has committed an entry of its own term, even in a
 single-server cluster.
 
-A follower's `ReadIndex` request can count as that follower's heartbeat response, because
-the request is sent after the read began and carries the follower's term. If that term is the
-leader's term, and the two servers are a quorum, the leader responds without a heartbeat round. With
-three voters, a follower's read therefore takes two messages instead of six.
+A follower sends its `ReadIndex` request after its own read began, and includes its term. For that
+read, the leader can therefore count the request as the follower's heartbeat response. If that term
+is the leader's term, and the two servers are a quorum, the leader responds without a heartbeat
+round. With three voters, a follower's read therefore takes two messages instead of six.
 
 A read is retried when the leader changes or a response may have been lost, so it fails only by
 timing out.

@@ -17,7 +17,7 @@ _held: list[WeakMethod[Callable[[], Iterable[int]]]] = []
 
 
 def let_go_in_children(descriptors: Callable[[], Iterable[int]]) -> None:
-    """Register file descriptors that forked children must close.
+    """Register file descriptors to be released automatically in each forked child process.
 
     Args:
         descriptors: A bound method that returns the descriptors. The method is referenced weakly.

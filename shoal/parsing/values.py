@@ -1,8 +1,8 @@
 """Parses the values of flags and configuration files.
 
 Values are often pasted from files and terminals, so surrounding whitespace is ignored where it has
-no meaning. Error messages show the invalid value, unless it is an encryption key, and describe what
-was expected.
+no meaning. Error messages show the invalid value and describe what was expected. Errors from
+`read_key` omit the encryption key, but a type error shows the value of any setting.
 """
 
 from __future__ import annotations

@@ -253,8 +253,8 @@ def service(state: Reader, name: str, tags: list[str], meta: dict[str, str], nea
 def node(state: Reader, name: str) -> Found:
     """Return `[node, services]` for the node `name`.
 
-    The result is None if the node is unknown, or if the request may not read the node. Services
-    that the request may not read are omitted.
+    `Found.value` is None if the node is unknown, or if the token lacks `node:read` for the node.
+    Services that the request may not read are omitted.
     """
     record = find_node(state, name)
     if record is None or not state.access.allows("node", record["Node"], READ):

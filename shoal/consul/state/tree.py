@@ -1,4 +1,4 @@
-r"""The layout of internal records: hidden keys in the same store as the keys of the KV API.
+r"""The keys of internal records, which begin with NUL and share a store with the KV API's keys.
 
     \0consul/nodes/NAME             one key per record, grouped by table
     \0consul/services/NODE/ID

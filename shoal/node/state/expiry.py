@@ -72,7 +72,7 @@ class ExpiryProposer:
             self.due = max((deadline - store.clock_offset) / 1000, self._from, now)
 
     def propose(self, command: Command, now: float) -> None:
-        """Propose a store command that belongs to no client session.
+        """Propose a store command that the leader itself generates, without deduplication.
 
         A dropped proposal is ignored. The next leader proposes its own `Rebase` and `Tick` entries.
         """
