@@ -99,16 +99,13 @@ def put(line: Line) -> int:
         reason = f"Error! Too many arguments (expected 1 or 2, got {len(line.rest)})"
         raise CommandError(reason)
     key, text = line.rest[0].removeprefix("/"), line.rest[1] if len(line.rest) > 1 else ""
-    data = _read_data(text)
-    if line.has("base64"):
-        try:
-            data = base64.b64decode(data, validate=True)
-        except ValueError as error:
-            raise CommandError(f"Error! Cannot base 64 decode data: {error}") from None
+    data = _decode_base64(_read_data(text)) if line.has("base64") else _read_data(text)
     options = {"flags": str(line.number("flags"))}
     doing = "did not write to"
     if line.has("cas"):
         options["cas"] = str(line.number("modify-index"))
+        if line.has("acquire") or line.has("release"):
+            print("Warning! -acquire and -release have no effect with -cas", file=sys.stderr)
     elif line.has("acquire") or line.has("release"):
         if not line.get("session"):
             raise CommandError("Error! Missing -session (required with -acquire and -release)")
@@ -117,12 +114,19 @@ def put(line: Line) -> int:
     done = line.client.ask("PUT", _path(key), data, options).json
     if not done:
         raise CommandError(_put_failed(line, key, doing))
-    if line.has("acquire") or line.has("release"):
-        what = "acquired" if line.has("acquire") else "released"
+    if "acquire" in options or "release" in options:
+        what = "acquired" if "acquire" in options else "released"
         print(f"Success! Lock {what} on: {key}")
     else:
         print(f"Success! Data written to: {key}")
     return 0
+
+
+def _decode_base64(data: bytes) -> bytes:
+    try:
+        return base64.b64decode(data, validate=True)
+    except ValueError as error:
+        raise CommandError(f"Error! Cannot base 64 decode data: {error}") from None
 
 
 def _put_failed(line: Line, key: str, doing: str) -> str:

@@ -119,6 +119,16 @@ def test_a_failed_conditional_write_exits_with_code_one(shell: Shell) -> None:
     )
 
 
+@pytest.mark.parametrize("flag", ["acquire", "release"])
+def test_a_conditional_write_reports_no_lock_operation(shell: Shell, flag: str) -> None:
+    key = f"cas-{flag}"
+
+    code, printed, told = shell("kv", "put", "-cas", "-modify-index=0", f"-{flag}", key, "1")
+
+    assert (code, printed.strip()) == (0, f"Success! Data written to: {key}")
+    assert "-acquire and -release have no effect with -cas" in told
+
+
 def test_a_recursive_delete_with_cas_deletes_nothing(shell: Shell) -> None:
     shell("kv", "put", "many/a", "1")
 
