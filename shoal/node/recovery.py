@@ -160,6 +160,9 @@ def _summarise(files: Files, path: Path) -> tuple[LogSummary, Stored]:
         check_bootstrap_state(state, log_id, stored)
     except WalDamaged as damage:
         stored, problem = _salvage(files, damage), f"in {path}, {damage.problem}"
+        is_lost = not stored.entries and stored.snapshot is None
+        if is_lost and snapshot_names(files.names()) and not isinstance(damage, SnapshotMissing):
+            problem += ", and no snapshot file is usable (damaged, or written by a later release)"
     term, index = 0, 0
     if stored.snapshot is not None:
         term, index = stored.snapshot.term, stored.snapshot.index
@@ -174,19 +177,19 @@ def _summarise(files: Files, path: Path) -> tuple[LogSummary, Stored]:
 def _salvage(files: Files, damage: WalDamaged) -> Stored:
     """Return the readable part of a damaged log.
 
-    If no entries and no verified snapshot can be recovered, use the data of the oldest snapshot
-    file, because a later file may be incomplete. This fallback is skipped if `damage` is
-    `SnapshotMissing`, which means that the snapshot's data is itself missing or damaged.
+    If the log yields no entries and no snapshot, use the oldest snapshot file that passes
+    verification, if there is one. This fallback is skipped if `damage` is `SnapshotMissing`, which
+    means that the snapshot's data is itself missing or damaged.
     """
     stored = salvage(files, snapshot_index=_snapshot_index)
-    snapshots = snapshot_names(files.names())
-    if stored.entries or stored.snapshot or not snapshots or isinstance(damage, SnapshotMissing):
+    if stored.entries or stored.snapshot or isinstance(damage, SnapshotMissing):
         return stored
-    # The snapshot's index was stored in the lost log. Any index works, because the first start
-    # verifies the data and advances the revision. The oldest file is used, because a later file may
-    # be incomplete.
-    snapshot = Snapshot(1, 1, Configuration(voters=["unknown"]), 1, files.read(snapshots[0]))
-    return Stored(hard_state=HardState(1), snapshot=snapshot)
+    for name in snapshot_names(files.names()):
+        if _snapshot_index(data := files.read(name)) is not None:
+            # Any index works, because the first start advances the revision.
+            snapshot = Snapshot(1, 1, Configuration(voters=["unknown"]), 1, data)
+            return Stored(hard_state=HardState(1), snapshot=snapshot)
+    return stored
 
 
 def _snapshot_index(data: bytes) -> int | None:

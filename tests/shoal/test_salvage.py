@@ -11,9 +11,10 @@ from raft import Configuration, Entries, HardState, Persist, Snapshot
 from raft.entries import NO_ENTRIES
 from shoal.command.main import main
 from shoal.consul.state.replica import ConsulReplica
+from shoal.errors import CannotStart
 from shoal.etcd.state.replica import EtcdReplica
 from shoal.node.objects import replica as objects
-from shoal.node.recovery import inspect
+from shoal.node.recovery import inspect, recover
 from shoal.node.state.replica import Replica
 from shoal.storage.log_directory import LogDirectory
 from shoal.zookeeper.state.replica import ZookeeperReplica
@@ -65,6 +66,35 @@ def test_a_truncated_log_recovers_at_least_as_much_as_an_empty_log(intact, tmp_p
 
     assert len(keys) >= len(in_snapshot) > 50
     assert keys == KEYS[: len(keys)]
+
+
+@pytest.mark.parametrize("log", ["deleted", "empty"])
+@pytest.mark.parametrize(
+    "damage",
+    [lambda data: flipped(data, len(data) // 2), lambda data: data[:-1], lambda _: b""],
+    ids=["bit flip", "truncated", "empty"],
+)
+def test_recovery_fails_if_the_log_is_lost_and_the_snapshot_is_damaged(
+    intact, tmp_path, log, damage
+):
+    def contents():
+        files = (each for each in tmp_path.rglob("*") if each.name != "lock")
+        return {each: each.is_file() and each.read_bytes() for each in files}
+
+    shutil.copytree(intact, tmp_path / "n1")
+    (segment,) = (tmp_path / "n1/store").glob("*.wal")
+    if log == "deleted":
+        segment.unlink()
+    else:
+        segment.write_bytes(b"")
+    for snapshot in (tmp_path / "n1/store").glob("*.snapshot"):
+        snapshot.write_bytes(damage(snapshot.read_bytes()))
+    before = contents()
+
+    with pytest.raises(CannotStart, match=r"nothing can be recovered.*no snapshot file is usable"):
+        recover(tmp_path / "n1", accept_data_loss=True)
+
+    assert contents() == before
 
 
 def plain(replica_class):
