@@ -135,7 +135,10 @@ class TxnReader:
             responses = inner.responses
             if not inner.succeeded:
                 branch = "then" if response.succeeded else "otherwise"
-                return self._failure(branch, operations, responses)
+                failure = self._failure(branch, operations, responses)
+                if failure is not None and txn.stop_at_first:
+                    return TxnFailed(failure.errors[:1])
+                return failure
         rest = iter(responses)
         results = [
             CheckOk(None) if isinstance(each, Check) else self._result(each, next(rest))

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 
 import shoal
-from kvstore import CasMismatch, Count, Put, Range
+from kvstore import CasMismatch, Count, Put, Range, Txn
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Write, check
 from shoal import txn
 
@@ -99,6 +99,16 @@ async def transactions_are_atomic(rig, p):
             txn.delete(c, if_revision=5), txn.delete(a, if_revision=entry.mod_revision)
         )
         assert [each.count for each in done.results] == [0, 1]
+
+
+@scenario
+async def stop_at_first_reports_only_the_first_failed_operation(rig, p):
+    puts = (Put(f"{p}a", b""), Put(f"{p}b", b"", cas=1), Put(f"{p}c", b"", cas=1))
+    async with rig.connect() as store:
+        for stop_at_first, positions in ((False, [1, 2]), (True, [1])):
+            failure = await store.execute(Txn(then=puts, stop_at_first=stop_at_first))
+            assert [error.path[1] for error in failure.errors] == positions
+        assert await store.list(p) == []
 
 
 @scenario
