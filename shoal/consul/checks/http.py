@@ -64,12 +64,31 @@ async def run(definition: dict[str, Any]) -> Result:
         text = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
         return Result(CRITICAL, f'{method.capitalize()} "{url}": {text}')
     except (_Failed, h11.ProtocolError, OSError, ValueError, zlib.error) as error:
-        return Result(CRITICAL, f'{method.capitalize()} "{url}": {error}')
+        return Result(CRITICAL, f'{method.capitalize()} "{url}": {_describe(error, given)}')
+    url = without_password(given, is_well_formed=True)  # the URL's host has responded
     text = f"HTTP {method} {url}: {answer.status} {answer.reason} Output: {tail.text}"
     if HTTPStatus.OK <= answer.status < HTTPStatus.MULTIPLE_CHOICES:
         return Result(PASSING, text)
     is_busy = answer.status == HTTPStatus.TOO_MANY_REQUESTS
     return Result(WARNING if is_busy else CRITICAL, text)
+
+
+def _describe(error: Exception, url: str) -> str:
+    """Return the reason why a request to `url` failed, without any part of the URL's password."""
+    redacted = without_password(url)
+    if redacted == url:
+        return str(error)
+    try:
+        _server_of(url)
+    except ValueError:  # the message may quote the password
+        return "invalid URL: check the host and port, and percent-encode the password"
+    is_ambiguous = redacted != without_password(url, is_well_formed=True)
+    if is_ambiguous and isinstance(error.__cause__, OSError):
+        # The host and port may be parts of the password, and some messages quote them.
+        cause = error.__cause__
+        is_refused = isinstance(cause, ConnectionRefusedError)
+        return f"dial tcp: {why(cause) if is_refused else type(cause).__name__}"
+    return str(error)
 
 
 async def _follow(definition: dict[str, Any], method: str, url: str, tail: Tail) -> _Answer:

@@ -5,17 +5,24 @@ from __future__ import annotations
 import re
 from typing import Final
 
-#: Matches the part of a URL before the password, and then the password.
-_PASSWORD: Final = re.compile(r"(^\w+://[^/?#@:]*:)[^/?#]*@")
+#: Matches the part of a URL before the password. A `[` starts an IPv6 address, not a user name.
+_SCHEME_AND_USER: Final = r"(^\s*\w+://(?!\[)[^/?#:]*:)"
+_PASSWORD: Final = re.compile(_SCHEME_AND_USER + r"[^/?#]*@")
+_POSSIBLE_PASSWORD: Final = re.compile(_SCHEME_AND_USER + r".*@", re.DOTALL)
 
 
-def without_password(text: str) -> str:
+def without_password(text: str, *, is_well_formed: bool = False) -> str:
     """Replace the password with `***` if `text` begins like `http://user:password@`.
 
-    >>> without_password("http://user:secret@web/"), without_password("a:b@web")
+    A password that is not percent-encoded may contain `/`, `?` or `#`, so everything up to the last
+    `@` is replaced. If `is_well_formed` is true, an `@` in the path or query is ignored instead.
+
+    >>> without_password("http://user:se/cret@web/"), without_password("a:b@web")
     ('http://user:***@web/', 'a:b@web')
+    >>> without_password("http://user:secret@web/@me", is_well_formed=True)
+    'http://user:***@web/@me'
     """
-    return _PASSWORD.sub(r"\1***@", text)
+    return (_PASSWORD if is_well_formed else _POSSIBLE_PASSWORD).sub(r"\1***@", text)
 
 
 def check_uuid(text: str) -> str | None:

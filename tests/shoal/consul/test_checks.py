@@ -165,6 +165,7 @@ def test_an_http_check_request_matches_its_definition() -> None:
         ("/café?q=ä b", "/caf%C3%A9?q=%C3%A4%20b"),
         ("/a%20b/?c=d&e=%2F", "/a%20b/?c=d&e=%2F"),
         ("?a", "/?a"),
+        ("/@me?to=a@b", "/@me?to=a@b"),
     ],
 )
 def test_an_http_check_sends_the_path_and_credentials_of_its_url(path: str, sent: str) -> None:
@@ -181,6 +182,39 @@ def test_an_http_check_sends_the_path_and_credentials_of_its_url(path: str, sent
         assert heard == [(f"GET {sent} HTTP/1.1", True)]
         # The output is in the catalog, which others read.
         assert result.output == f"HTTP GET http://app:***@{place}{path}: 200 OK Output: "
+
+    run(test())
+
+
+@pytest.mark.parametrize(
+    "credentials",
+    [
+        "app:top/secret",
+        "app:top?secret",
+        "app:top#secret",
+        "app:top[secret]",
+        "app:top\N{FULLWIDTH SOLIDUS}secret",
+        "app:top@x/secret",
+        "app:4711/secret",
+        "app:/secret",
+        "app@example.com:secret",
+    ],
+)
+def test_a_failed_http_check_hides_a_password_that_is_not_percent_encoded(
+    monkeypatch: pytest.MonkeyPatch, credentials: str
+) -> None:
+    async def refuse(*_: object) -> None:
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(asyncio, "open_connection", refuse)
+
+    async def test() -> None:
+        result = await http.run({"HTTP": f"http://{credentials}@web/health"})
+
+        user = credentials.partition(":")[0]
+        assert result.status == "critical"
+        assert result.output.startswith(f'Get "http://{user}:***@web/health": ')
+        assert not any(part in result.output for part in ("top", "secret", "4711", "x:80"))
 
     run(test())
 
