@@ -238,12 +238,12 @@ def parse_address(text: str, port: int) -> Address:
     Raises:
         ValueError: `text` cannot be parsed, for example because the host is missing or the port is
             not a number from 1 to 65535. A host that is a number from 1024 to 65535 is also
-            rejected, because it is probably a port.
+            rejected, because it is probably a port. So is a comma-separated list of addresses.
 
     >>> parse_address("web1/[::1]:7000", 7946), parse_address("10.0.0.5", 7946)
     (('::1', 7000), ('10.0.0.5', 7946))
     """
-    rest = text.strip().rpartition("/")[2]
+    name, _, rest = text.strip().rpartition("/")
     if rest.startswith("["):
         host, bracket, tail = rest[1:].partition("]")
         if not bracket or (tail and not tail.startswith(":")):
@@ -257,7 +257,9 @@ def parse_address(text: str, port: int) -> Address:
         host, digits = rest, ""
     if not host:
         raise ValueError(f"the address {text!r} has no host")
-    if "," in host:
+    # A name may contain a comma, but a comma after an address separates the items of a list.
+    before_comma = name.rpartition(",")[0]
+    if "," in host or "/" in before_comma or is_ip(before_comma.split(",")[0].partition(":")[0]):
         raise ValueError(f"expected a single address, but {text!r} contains a comma")
     # The resolver parses the host "0" as 0.0.0.0, as the user intends. It would also parse a lone
     # port such as "7946" as 0.0.31.10.
