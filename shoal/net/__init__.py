@@ -1,1 +1,1 @@
-"""Local addresses, address formatting, socket creation and connection limits."""
+"""Local addresses, address formatting, socket creation, connection limits and subprocess pipes."""

@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 import os
 import re
-import signal
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 
@@ -24,6 +23,7 @@ from attrs import frozen
 
 from memberlist import MemberlistError
 from serfevents import Member, MembersChanged, QueryReceived, SerfEventsError, UserEventReceived
+from shoal.net.pipes import kill
 from shoal.serf.event_filters import KINDS, Filter, Happening, kind_of, parse_filters, title
 from shoal.serf.journal import Journal
 
@@ -223,9 +223,7 @@ async def run_script(command: str, variables: Mapping[str, str], given: bytes) -
         output, _ = await asyncio.gather(_read_end(process.stdout), _feed(process.stdin, given))
         return await process.wait(), output
     except asyncio.CancelledError:
-        with suppress(ProcessLookupError):
-            os.killpg(process.pid, signal.SIGKILL)
-        await process.wait()
+        await kill(process)
         raise
 
 

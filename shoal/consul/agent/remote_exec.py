@@ -20,10 +20,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from shoal.consul.agent.state_client import StateClient
-from shoal.consul.checks.script import kill
 from shoal.consul.errors import ConsulError
 from shoal.consul.state import keys
 from shoal.consul.web.request import Reading
+from shoal.net.pipes import close_pipes, kill
 
 LOGGER = logging.getLogger("shoal.consul.exec")
 
@@ -128,6 +128,8 @@ class RemoteExec:
             finally:
                 if process.returncode is None:
                     await kill(process)
+                else:
+                    await close_pipes(process)
 
     async def _pass_on(self, process: asyncio.subprocess.Process, place: str, session: str) -> None:
         """Copy the process's output to the KV store in chunks.

@@ -19,12 +19,12 @@ from functools import partial
 from typing import Any, Final
 
 from shoal.consul.checks import http
-from shoal.consul.checks.script import kill
 from shoal.consul.command.main import execute, run
 from shoal.consul.command.watch import COMMAND
 from shoal.consul.command.watch import watch as wait_for_changes
 from shoal.consul.rules.checks import PASSING
 from shoal.consul.rules.shapes import FLAG, TEXT, Malformed, Shape, duration, map_of, texts
+from shoal.net.pipes import kill
 
 LOGGER = logging.getLogger("shoal.consul.watches")
 

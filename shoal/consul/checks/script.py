@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Any, Final
 
 from shoal.consul.rules.checks import CRITICAL, PASSING, WARNING, Result, Tail, output_max, seconds
+from shoal.net.pipes import close_pipes, kill
 from shoal.parsing.durations import SECOND, format_duration
 
 TIMEOUT: Final = 30.0
@@ -62,14 +60,8 @@ async def execute(command: Sequence[str], tail: Tail) -> int:
         raise
     finally:
         reading.cancel()
+    await close_pipes(process)
     return code
-
-
-async def kill(process: asyncio.subprocess.Process) -> None:
-    """Kill the process group that `process` leads, and wait for `process` to exit."""
-    with suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
-    await process.wait()
 
 
 async def _collect(process: asyncio.subprocess.Process, tail: Tail) -> None:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import gzip
+import os
+import signal
 import socket
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -377,6 +379,34 @@ def test_a_program_that_takes_too_long_is_killed_with_its_children(tmp_path: Pat
     run(test())
     child = Path("/proc", (tmp_path / "child").read_text().strip(), "stat")
     assert not child.exists() or child.read_text().split()[2] == "Z"
+
+
+@pytest.mark.parametrize("ending", ["exit 0", "sleep 60"])
+def test_the_output_pipe_is_closed_even_if_a_detached_child_holds_the_pipe(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, ending: str
+) -> None:
+    create, pipes = asyncio.create_subprocess_exec, []
+    pid_file = tmp_path / "child"
+
+    async def record(*command: str, **options: Any) -> asyncio.subprocess.Process:
+        process: Any = await create(*command, **options)
+        pipes.append(process._transport.get_pipe_transport(1).get_extra_info("pipe"))
+        return cast("asyncio.subprocess.Process", process)
+
+    monkeypatch.setattr(asyncio, "create_subprocess_exec", record)
+
+    async def test() -> None:
+        command = f"setsid sh -c 'echo $$ > {pid_file}; exec sleep 20' & {ending}"
+        began = time.monotonic()
+        await script.run({"ScriptArgs": ["sh", "-c", command], "Timeout": SECOND // 2})
+        assert time.monotonic() - began < 15
+        assert pipes[0].closed
+
+    try:
+        run(test())
+    finally:
+        with suppress(OSError, ValueError):
+            os.kill(int(pid_file.read_text()), signal.SIGKILL)
 
 
 def test_a_missing_program_makes_the_check_critical() -> None:
