@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import resource
+import socket
 import ssl
 from collections.abc import Callable
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack, ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -28,6 +29,7 @@ from shoal.node.wire.certificates import (
 from shoal.node.wire.framing import FrameParser
 from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_request
 from tests.shoal.handshake import shake_hands
+from tests.shoal.test_damage_matrix import until
 from tests.shoal.test_node import QUICK, node, play, where
 
 pytestmark = pytest.mark.real_time
@@ -311,6 +313,35 @@ def test_unauthenticated_connections_do_not_block_clients(
             assert maxrss() - before < 100 << 20
             async with node("late", key=KEY, join=[where(one)]) as late:
                 assert await late.get("a") is not None
+
+    play(story)
+
+
+def test_a_burst_of_connections_is_evicted_while_it_is_accepted(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The connections queue up while the server is paused, as they do on a loaded host."""
+    monkeypatch.setattr(limiter, "UNAUTHENTICATED_MAX", 50)
+
+    async def story() -> None:
+        async with node("n1", tmp_path, key=KEY) as one:
+            address, service = store_of(one), one.core._service
+            assert service is not None
+            entered, counts = service.limiter.entered, []
+
+            def record(connection: limiter.Limited) -> None:
+                counts.append(len(service._connections))
+                entered(connection)
+
+            def connect(_: object) -> None:
+                for _ in range(200):
+                    sockets.enter_context(socket.create_connection(address, timeout=5))
+
+            monkeypatch.setattr(service.limiter, "entered", record)
+            with ExitStack() as sockets:
+                one.inspect(connect)
+                await until(lambda: len(counts) >= 200)
+            assert max(counts) < 160
 
     play(story)
 

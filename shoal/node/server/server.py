@@ -47,6 +47,10 @@ if TYPE_CHECKING:
 #: any other request, so the numbers never collide.
 _RELAYED: Final = 1 << 62
 
+#: The number of connections to accept per event-loop iteration. Evicting a connection takes up to
+#: three iterations, so a burst can exceed the connection limit by three times this number.
+_ACCEPT_BATCH: Final = 32
+
 
 class Answering(Protocol):
     """A connection that has responses to write."""
@@ -134,10 +138,10 @@ class StoreServer:
     async def listen(self, listener: socket.socket) -> None:
         """Accept connections from now on."""
         self._server = await self._loop.create_server(
-            lambda: InboundConnection(self), sock=listener
+            lambda: InboundConnection(self), sock=listener, backlog=_ACCEPT_BATCH
         )
-        # asyncio has just set the backlog to 100. Unauthenticated connections could fill that
-        # backlog, and members would then wait for seconds.
+        # asyncio uses `backlog` both as its batch size and as the socket's backlog. Unauthenticated
+        # connections could fill such a short backlog, and members would then wait for seconds.
         listener.listen(BACKLOG)
 
     def hand_over(self) -> None:
