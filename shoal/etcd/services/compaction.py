@@ -21,6 +21,9 @@ INTERVAL: Final = 300.0
 #: In `periodic` mode, compaction runs every `min(retention, INTERVAL_MAX) / PARTS` seconds.
 INTERVAL_MAX, PARTS = 3600.0, 10
 
+#: The minimum number of seconds between compactions, so that a tiny retention causes no busy loop.
+INTERVAL_MIN: Final = 0.1
+
 
 async def compact_always(backend: Backend, retention: Retention) -> None:
     """Periodically compact the key history while this server is the leader, until cancelled.
@@ -28,7 +31,7 @@ async def compact_always(backend: Backend, retention: Retention) -> None:
     Return immediately if `retention` retains all history.
     """
     if retention.seconds:
-        pause = min(retention.seconds, INTERVAL_MAX) / PARTS
+        pause = max(min(retention.seconds, INTERVAL_MAX) / PARTS, INTERVAL_MIN)
     elif retention.revisions:
         pause = INTERVAL
     else:
@@ -39,9 +42,9 @@ async def compact_always(backend: Backend, retention: Retention) -> None:
     while True:
         await asyncio.sleep(pause)
         now, newest = clock(), backend.etcd.revision
-        past.append((now, newest))
         revision = newest - retention.revisions
         if retention.seconds:
+            past.append((now, newest))
             revision = 0
             while past and past[0][0] <= now - retention.seconds:
                 revision = past.popleft()[1]
