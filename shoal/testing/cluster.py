@@ -138,7 +138,7 @@ class Cluster(Checks):
             raise ValueError(
                 f"virtual_minutes must be finite and at least 0, not {virtual_minutes}"
             )
-        world, supervisor, began = self._world, self._supervisor, self.now
+        world, supervisor = self._world, self._supervisor
         if self._modules is None:
             self._test = current().process
             self._modules = Modules(self._test, self._test_module)
@@ -147,6 +147,9 @@ class Cluster(Checks):
         program = Program(main, self._modules, arguments, environment)
         self._modules.include(program.function)
         is_new = self.has_run and program.function != supervisor.program.function
+        if is_new:
+            await supervisor.await_retrieval(supervisor.unretrieved(world.programs()))
+        began = self.now
         supervisor.program, self.has_run, self._merges_stderr = program, True, merge_stderr
         finished = self._finished = world.loop.create_future()
         for host in world.programs():
@@ -209,6 +212,14 @@ class Cluster(Checks):
         if not self.has_run:
             self._fail("no program ran: the test needs `await cluster.run(main)`")
         self._supervisor.check_all_tasks()
+
+    def _check_recent_tasks(self) -> None:
+        """Fail the test if a task failed just before the test returned, and is never awaited.
+
+        The event loop must not be running. The loop runs again only if there is such a task.
+        """
+        if failed := self._supervisor.unretrieved(self._world.hosts.values()):
+            self._world.loop.run_until_complete(self._supervisor.await_retrieval(failed))
 
     def _close(self) -> None:
         """Stop all programs, and discard their output and log records during the shutdown."""

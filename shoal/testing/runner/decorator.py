@@ -221,6 +221,7 @@ def play(
         try:
             with nullcontext() if picture is None else recording(world, *picture):
                 world.loop.run_until_complete(_verified(test, cluster))
+                cluster._check_recent_tasks()  # noqa: SLF001
         except BaseException as error:
             if is_failure(error):
                 mark(world.trace, error)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from inspect import isawaitable
 from typing import Any, Final
@@ -39,7 +39,20 @@ CRASH_LOOP: Final = 3
 RETRIEVAL_BEFORE_KILL: Final = 5.0
 RETRIEVAL_BEFORE_END: Final = 1.0
 
+#: The maximum time, in seconds, for which the simulation continues after the end of a test, so that
+#: a process can retrieve a more recent exception; and the interval between checks during that time.
+GRACE_PERIOD: Final = 5.0
+GRACE_INTERVAL: Final = 0.1
+
 _PEER_ERRORS: Final = (ShoalError, ConnectionError, TimeoutError)
+
+#: A process, one of its tasks that has raised an exception, and the time of the exception.
+FailedTask = tuple[Process, asyncio.Task[Any], float]
+
+
+def _fails_test(process: Process, error: BaseException | None) -> bool:
+    """Return whether `error` fails the test if a task of `process` raises it and is not awaited."""
+    return isinstance(error, Exception) and (process.is_test or not is_operational(error))
 
 
 @frozen
@@ -182,7 +195,7 @@ class Supervisor:
         is reported if the process is paused, or has set an exception handler on its event loop.
         """
         world = self._world
-        if world.loop.is_ending or process.is_paused or process.handler is not None:
+        if not self._is_checked(process):
             return
         failed, process.failed_tasks = process.failed_tasks, []
         for task, at in failed:
@@ -190,26 +203,63 @@ class Supervisor:
                 continue
             if world.network.now - at < age:
                 process.failed_tasks.append((task, at))
-            elif isinstance(error := task.exception(), Exception):
-                name = getattr(task.get_coro(), "__qualname__", "a task")
-                text = f"never awaits the task {name}(), which raises {describe(error)}"
-                event = world.trace.add(Event(at, process.host, Kind.NOTE, text))
-                if is_operational(error) and not process.is_test:
-                    world.dead_tasks += 1
-                else:
-                    error.add_note(f"Raised on {process.host} by {name}(), which nothing awaits.")
-                    world.trace.marked.append(event)
-                    self._fail(error)
+                if process.is_test:
+                    # A test usually cancels its clients after a run. On a finished task, `cancel`
+                    # has only one effect: it marks the task's exception as retrieved.
+                    task.cancel = lambda *_, **__: False  # type: ignore[method-assign]
+            else:
+                self._report(process, task, at)
+
+    def _is_checked(self, process: Process) -> bool:
+        return not (self._world.loop.is_ending or process.is_paused or process.handler is not None)
+
+    def _report(self, process: Process, task: asyncio.Task[Any], at: float) -> None:
+        """Report the unretrieved exception of a task that failed at the time `at`."""
+        if not isinstance(error := task.exception(), Exception):
+            return
+        world, name = self._world, getattr(task.get_coro(), "__qualname__", "a task")
+        text = f"never awaits the task {name}(), which raises {describe(error)}"
+        event = world.trace.add(Event(at, process.host, Kind.NOTE, text))
+        if _fails_test(process, error):
+            error.add_note(f"Raised on {process.host} by {name}(), which nothing awaits.")
+            world.trace.marked.append(event)
+            self._fail(error)
+        else:
+            world.dead_tasks += 1
 
     def check_all_tasks(self) -> None:
         """Report the unretrieved task exceptions of the test and of each running process.
 
         An exception is reported only if it is at least `RETRIEVAL_BEFORE_END` seconds old; see
-        `check_tasks`.
+        `check_tasks`. `await_retrieval` handles the more recent exceptions.
         """
         for host in self._world.hosts.values():
             if host.runs:
                 self.check_tasks(host.process, RETRIEVAL_BEFORE_END)
+
+    def unretrieved(self, hosts: Iterable[Host]) -> list[FailedTask]:
+        """Return the tasks on `hosts` whose exceptions fail the test unless they are retrieved."""
+        return [
+            (host.process, task, at)
+            for host in hosts
+            if host.runs and self._is_checked(host.process)
+            for task, at in host.process.failed_tasks
+            # `exception()` would mark the exception as retrieved.
+            if task._log_traceback and _fails_test(host.process, task._exception)  # noqa: SLF001
+        ]
+
+    async def await_retrieval(self, failed: list[FailedTask]) -> None:
+        """Wait up to `GRACE_PERIOD` seconds for the retrieval of the exceptions of `failed`.
+
+        Then report each exception that has not been retrieved.
+        """
+        network = self._world.network
+        deadline = network.now + GRACE_PERIOD
+        while failed and network.now < deadline:
+            await asyncio.sleep(GRACE_INTERVAL)
+            failed = [each for each in failed if each[1]._log_traceback]  # noqa: SLF001
+        for process, task, at in failed:
+            self._report(process, task, at)
 
     def check_crash_loops(self, since: float) -> None:
         """Raise `AssertionError` if a host is in a crash loop.

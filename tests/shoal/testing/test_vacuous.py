@@ -6,6 +6,7 @@ import subprocess
 import sys
 import threading
 import time
+from contextlib import nullcontext
 from itertools import count
 from pathlib import Path
 
@@ -66,6 +67,58 @@ def test_an_error_of_a_task_that_is_awaited_later_is_the_programs_own():
             await task
 
     simulate(program)
+
+
+@pytest.mark.parametrize("seconds", [1.001, 1.5, 1.999])
+def test_a_task_error_in_the_last_second_fails_the_test(seconds):
+    async def program():
+        program.task = asyncio.create_task(audit())
+        await idle()
+
+    assert str(failure(program, seconds=seconds)) == "the sums are wrong"
+
+
+def test_a_task_error_in_the_last_event_loop_iteration_fails_the_test():
+    async def fail():
+        raise ValueError("the sums are wrong")
+
+    async def start_task(_):
+        start_task.task = asyncio.create_task(fail())
+        await asyncio.sleep(0)
+
+    assert str(failure(idle, seconds=1, then=start_task)) == "the sums are wrong"
+
+
+def test_a_task_error_in_the_last_second_may_be_retrieved_after_the_test_has_returned():
+    async def program():
+        while True:
+            task = asyncio.create_task(audit())
+            await asyncio.sleep(3.0)
+            await asyncio.gather(task, return_exceptions=True)
+
+    assert simulate(program, seconds=1.5).now < 3.5
+
+
+def test_a_task_error_in_the_last_second_of_a_replaced_program_fails_the_test():
+    async def program():
+        program.task = asyncio.create_task(audit())
+        await idle()
+
+    error = failure(program, seconds=1.5, then=lambda each: each.run(idle, virtual_minutes=0.1))
+    assert str(error) == "the sums are wrong"
+
+
+@pytest.mark.parametrize("is_awaited", [False, True])
+def test_cancelling_a_client_does_not_hide_its_error_in_the_last_second(is_awaited):
+    async def test(cluster):
+        task = asyncio.create_task(audit())
+        await cluster.run(idle, virtual_minutes=1.5 / 60)
+        task.cancel()
+        if is_awaited:
+            await asyncio.gather(task, return_exceptions=True)
+
+    with nullcontext() if is_awaited else pytest.raises(ValueError, match="sums"):
+        faults(seeds=1)(test)()
 
 
 def test_a_network_error_of_a_task_is_only_recorded():
