@@ -16,6 +16,9 @@ _ADVICE: Final = {
     "a wait outside of virtual time": f"{_INJECT}, and do not hold a library's lock while waiting",
     "an alarm signal": "use `asyncio.timeout`, `shoal.sync.timeout` or `threading.Timer`",
     "a subprocess": _INJECT,
+    "an `os.exec*` call": "exit with code 1 so that the simulator restarts the program, "
+    f"or {_INJECT}",
+    "a signal to a process file descriptor": "use `os.kill`",
     "a host outside the simulation": "connect to a simulated host (n1, n2, ...), start a stand-in "
     f'server in the test and connect to the host "test", or {_INJECT}',
     "a grpcio channel or server": "grpcio opens real sockets in C. For etcd, use "

@@ -8,7 +8,8 @@ import atexit
 import errno
 import os
 import signal
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, Final, NoReturn
 
@@ -46,10 +47,17 @@ def _exit(code: int) -> NoReturn:
 def deliver(host: Host, number: int) -> bool:
     """Send signal `number` to a host's process.
 
-    Return True if the process handles or ignores the signal, or is in `signal.sigwait`. Otherwise
-    return False; the caller must then apply the signal's default action.
+    Return True if the process handles, ignores or blocks the signal, or waits for the signal in
+    `signal.sigwait`. Otherwise return False; the caller must then apply the default action.
     """
     process, world = host.process, host.world
+    for waiter in process.signal_waiters:
+        if isinstance(waiter, _SignalWait) and number in waiter.signals and not waiter.done():
+            waiter.set_result(number)
+            return True
+    if number in process.signal_masks[None]:
+        process.pending_signals.add(number)
+        return True
     handler = process.signal_handlers.get(number, signal.SIG_DFL)
     callback = process.loop_signal_handlers.get(number)
     if handler is signal.SIG_IGN and callback is None:
@@ -58,9 +66,9 @@ def deliver(host: Host, number: int) -> bool:
     in_thread = callback is None and thread is not None and not thread.runs_loop
     if callback is None and callable(handler):
         callback = partial(handler, signal.Signals(number), None)
-    if callback is None and not any(hasattr(each, "signals") for each in process.signal_waiters):
+    if callback is None:
         return False
-    work = _handle(process, number, callback or bool, in_thread=in_thread)
+    work = _handle(process, number, callback, in_thread=in_thread)
     world.inside(host, lambda: world.loop.spawn(work), process.application)
     return True
 
@@ -75,7 +83,7 @@ async def _handle(
         process.interrupt(error)
         return
     for waiter in process.signal_waiters:
-        if not waiter.done():
+        if not isinstance(waiter, _SignalWait) and not waiter.done():
             waiter.set_result(number)
 
 
@@ -90,6 +98,37 @@ def _kill(process: int, number: int) -> None:
         raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
     if number:
         _raise(number)
+
+
+def _kill_thread(_: int, number: int, /) -> None:
+    """Simulate `signal.pthread_kill`, by sending the signal to the caller's simulated process."""
+    if number:
+        _raise(number)
+
+
+def _members(numbers: Iterable[int]) -> set[int]:
+    """Return signal numbers as `signal.Signals` members, where such members exist."""
+    known = {int(member): member for member in signal.Signals}
+    return {known.get(number, number) for number in numbers}
+
+
+def _set_mask(how: int, mask: Iterable[int]) -> set[int]:
+    """Simulate `signal.pthread_sigmask`. Only the main thread's mask defers signals."""
+    process, thread = _process(), threading.current_thread()
+    masks, key = process.signal_masks, thread if thread in process.threads else None
+    previous, given = masks.get(key, masks[None]), frozenset(mask)
+    results: dict[int, frozenset[int]] = {
+        signal.SIG_BLOCK: previous | given,
+        signal.SIG_UNBLOCK: previous - given,
+        signal.SIG_SETMASK: given,
+    }
+    if how not in results:
+        raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+    masks[key] = results[how] - {signal.SIGKILL, signal.SIGSTOP}
+    for number in sorted(process.pending_signals - masks[None]):
+        process.pending_signals.remove(number)
+        _raise(number)
+    return _members(previous)
 
 
 def _get_handler(number: int) -> Any:
@@ -109,27 +148,56 @@ class _SignalWait(asyncio.Future[int]):
     A signal can complete this future even if the process has no handler for that signal.
     """
 
-    signals = True
+    def __init__(self, signals: frozenset[int]) -> None:
+        super().__init__()
+        self.signals = signals
 
 
-def _wait(kind: type[asyncio.Future[int]], *_: object) -> Any:
+def _wait(create: Callable[[], asyncio.Future[int]], timeout: float | None = None) -> int | None:
+    """Block until a signal completes the future `create()`; return None after `timeout` seconds."""
     thread, process = current(), _process()
     if thread is None:
         refuse("a blocking call in an async function")
 
-    async def wait() -> int:
-        process.signal_waiters.append(waiter := kind())
+    async def wait() -> int | None:
+        process.signal_waiters.append(waiter := create())
         try:
-            return await waiter
+            await asyncio.wait([waiter], timeout=timeout)
         finally:
             process.signal_waiters.remove(waiter)
+        return waiter.result() if waiter.done() else None
 
     return thread.wait(wait())
 
 
+def _wait_for(sigset: Iterable[int], timeout: float | None = None, /) -> int | None:
+    """Simulate `signal.sigwait`; return None if no signal arrives within `timeout` seconds."""
+    signals, pending = frozenset(sigset), _process().pending_signals
+    number = min(pending & signals, default=None)
+    if number is None and timeout != 0:
+        number = _wait(partial(_SignalWait, signals), timeout)
+    if number is None:
+        return None
+    pending.discard(number)
+    return _members([number]).pop()
+
+
+def _wait_for_info(sigset: Iterable[int], timeout: float | None = None, /) -> Any:
+    """Simulate `signal.sigwaitinfo` and `signal.sigtimedwait`. Only `si_signo` is not zero."""
+    if timeout is not None and timeout < 0:
+        raise ValueError("timeout must be non-negative")
+    number = _wait_for(sigset, timeout)
+    return None if number is None else signal.struct_siginfo((int(number), 0, 0, 0, 0, 0, 0))
+
+
 _FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
     (signal, "pause", partial(_wait, asyncio.Future)),
-    (signal, "sigwait", partial(_wait, _SignalWait)),
+    (signal, "sigwait", _wait_for),
+    (signal, "sigwaitinfo", _wait_for_info),
+    (signal, "sigtimedwait", _wait_for_info),
+    (signal, "sigpending", lambda: _members(_process().pending_signals)),
+    (signal, "pthread_sigmask", _set_mask),
+    (signal, "pthread_kill", _kill_thread),
     (signal, "raise_signal", _raise),
     (_thread, "interrupt_main", _raise),
     (os, "_exit", _exit),

@@ -53,7 +53,12 @@ GUARDED: Final = (
     (subprocess.Popen, "__init__", "a subprocess"),
     (os, "system", "a subprocess"),
     (os, "fork", "a subprocess"),
+    (os, "forkpty", "a subprocess"),
     (os, "posix_spawn", "a subprocess"),
+    (os, "posix_spawnp", "a subprocess"),
+    (os, "execv", "an `os.exec*` call"),  # the other variants call `execv` or `execve`
+    (os, "execve", "an `os.exec*` call"),
+    (signal, "pidfd_send_signal", "a signal to a process file descriptor"),
     (signal, "alarm", "an alarm signal"),
     (signal, "setitimer", "an alarm signal"),
 )

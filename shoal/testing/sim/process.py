@@ -48,6 +48,8 @@ class Process:
         signal_handlers: The handlers set with `signal.signal`.
         loop_signal_handlers: The handlers set with `loop.add_signal_handler`.
         signal_waiters: One future for each thread that waits in `signal.pause` or `signal.sigwait`.
+        signal_masks: The signals that each thread has blocked. The main thread's key is None.
+        pending_signals: The signals that have arrived while the main thread was blocking them.
         stops: One future for each thread that waits in `loop.run_forever`. `loop.stop` completes
             these futures.
         modules: The process's copies of the program's modules.
@@ -79,6 +81,8 @@ class Process:
         self.signal_handlers: dict[int, Any] = {}
         self.loop_signal_handlers: dict[int, Callable[[], object]] = {}
         self.signal_waiters: list[asyncio.Future[int]] = []
+        self.signal_masks: dict[Thread | None, frozenset[int]] = {None: frozenset()}
+        self.pending_signals: set[int] = set()
         self.stops: list[asyncio.Future[None]] = []
         self.modules: dict[str, ModuleType] = {}
         self.names: dict[str, object] = {}

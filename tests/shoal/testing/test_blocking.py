@@ -29,6 +29,7 @@ from shoal.testing.runner.decorator import Failed, play
 from shoal.testing.runner.report import format_failure
 from shoal.testing.sim import thread as strand
 from shoal.testing.sim.fault_plan import Fault
+from shoal.testing.sim.process import outside
 
 pytestmark = pytest.mark.slow
 
@@ -195,7 +196,8 @@ def test_a_program_that_fails_ends_the_test_and_all_threads() -> None:
 
 def test_an_interrupt_ends_a_program_that_computes() -> None:
     def program() -> None:
-        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
+        with outside():  # a real signal, like Ctrl-C
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGINT)
         while True:
             pass
 

@@ -26,6 +26,7 @@ import pytest
 
 from shoal.testing import CannotSimulate, Cluster
 from shoal.testing.runner.decorator import Failed, play
+from shoal.testing.sim.process import outside
 from tests.shoal.testing.support import simulate
 
 pytestmark = pytest.mark.slow
@@ -60,6 +61,12 @@ def port(url: str) -> int:
     return int(url.split(":")[2].strip("/"))
 
 
+def fork_with_terminal(_: str) -> None:
+    if os.forkpty()[0] == 0:  # reached only if the guard is missing
+        with outside():
+            os._exit(0)
+
+
 @pytest.mark.parametrize(
     ("use", "instead"),
     [
@@ -68,6 +75,15 @@ def port(url: str) -> int:
         (lambda _: multiprocessing.Process(target=time.time).start(), "as a function"),
         (lambda _: multiprocessing.get_context("spawn").Pool(1), "as a function"),
         (lambda _: os.system("true"), "as a function"),
+        (lambda _: os.posix_spawnp("true", ["true"], {}), "as a function"),
+        (fork_with_terminal, "as a function"),
+        (lambda _: os.execl("./missing", "missing"), "exit with"),
+        (lambda _: os.execle("./missing", "missing", {}), "exit with"),
+        pytest.param(
+            lambda _: signal.pidfd_send_signal(-1, 0),
+            "`os.kill`",
+            marks=pytest.mark.skipif(sys.platform != "linux", reason="Linux only"),
+        ),
         (lambda _: subprocess.run(["true"]), "as a function"),  # noqa: PLW1510
         (lambda _: asyncio.create_subprocess_exec("true"), "as a function"),
         (lambda _: signal.alarm(1), "`asyncio.timeout`"),
