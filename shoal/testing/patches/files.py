@@ -11,13 +11,15 @@ from __future__ import annotations
 import builtins
 import io
 import os
+import re
 import sqlite3
 from collections.abc import Callable
-from contextlib import suppress
-from functools import partial
+from contextlib import closing, suppress
+from functools import cache, partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, Final, Literal
+from urllib.parse import parse_qsl, unquote_to_bytes
 from weakref import ref
 
 from attrs import define
@@ -38,6 +40,9 @@ _CONNECT: Final[Any] = sqlite3.connect
 
 _WRITING: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 _SYNCHRONOUS: Final = getattr(os, "O_DSYNC", 0)
+
+#: An SQLite URI. The groups are the path and the query.
+_URI: Final = re.compile(r"file:(?://[^/]*)?([^?#]*)\??([^#]*)")
 
 
 @define
@@ -282,6 +287,29 @@ class _Connection(sqlite3.Connection):
             _trigger_sync_fault(_host(), "at the end of an SQLite commit")
 
 
+@cache
+def _uris_are_default() -> bool:
+    """Return whether this build of SQLite interprets `file:` names as URIs without `uri=True`."""
+    with closing(_CONNECT(":memory:")) as connection:
+        return ("USE_URI",) in connection.execute("pragma compile_options").fetchall()
+
+
+def _locate_database(database: Any, *, is_uri: bool) -> Path | None:
+    """Locate an SQLite database, given as a path or a `file:` URI, on the caller's simulated disk.
+
+    Return None if the connection cannot write to a file on that disk.
+    """
+    match = _URI.match(os.fsdecode(database))
+    if match is None or not (is_uri or _uris_are_default()):
+        return _locate(database)
+    query = dict(parse_qsl(match[2]))
+    if query.get("mode") == "memory" or query.get("vfs") == "memdb":
+        return None
+    found = _locate(unquote_to_bytes(os.fsencode(match[1])))  # a reader needs the file too
+    is_immutable = query.get("immutable", "").lower() in ("1", "yes", "true", "on")
+    return None if is_immutable or query.get("mode") == "ro" else found
+
+
 def _connect(database: Any, *args: Any, **options: Any) -> Any:
     """Open an SQLite database, and close the connection when the simulated process ends.
 
@@ -299,7 +327,8 @@ def _connect(database: Any, *args: Any, **options: Any) -> Any:
             options["factory"] = _Connection
     elif args[4] is sqlite3.Connection:
         args = (*args[:4], _Connection, *args[5:])
-    host, found = _host(), _locate(database)
+    is_uri = bool(args[6] if len(args) > 6 else options.get("uri"))
+    host, found = _host(), _locate_database(database, is_uri=is_uri)
     connection = _CONNECT(database, *args, **options)
     if found is not None:
         host.disk.exempt(found)

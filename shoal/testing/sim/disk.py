@@ -7,7 +7,7 @@ The directory is a real temporary directory, so every library can use it. `Disk`
 - A rename or deletion is durable after `fsync` of the directory.
 
 A power cut never affects directories themselves. A file is also unaffected if, since the previous
-power cut, the file was opened with `O_SYNC` or its path was passed to `sqlite3.connect`. `Disk`
+power cut, the file was opened with `O_SYNC` or opened for writing by `sqlite3.connect`. `Disk`
 tracks only the files that Python code opens for writing or overwrites with a rename, so other files
 are not affected either.
 """

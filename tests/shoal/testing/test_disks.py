@@ -7,7 +7,7 @@ import sqlite3
 import sys
 import tempfile
 import time
-from contextlib import nullcontext
+from contextlib import closing, nullcontext
 from pathlib import Path
 
 import pytest
@@ -201,6 +201,53 @@ def test_sqlite_commits_survive_a_power_cut():
         time.sleep(100)
 
     assert simulate(program, Fault(5, "power", "n1", 1)).printed == ["1", "2"]
+
+
+@pytest.mark.parametrize(
+    "uri",
+    [
+        "file:my state.db",
+        "file:my%20state.db?mode=rw#fragment",
+        "file:{directory}/my%20state.db?cache=private",
+        "file://{directory}/my%20state.db",
+        "file://localhost{directory}/my%20state.db",
+    ],
+)
+def test_commits_to_an_sqlite_database_that_is_opened_by_uri_survive_a_power_cut(uri):
+    def program():
+        Path("my state.db").touch()
+        database = sqlite3.connect(uri.format(directory=Path.cwd()), uri=True)
+        database.execute("pragma synchronous = off")
+        database.execute("create table if not exists starts (at)")
+        database.execute("insert into starts values (1)")
+        database.commit()
+        print(*database.execute("select count(*) from starts").fetchone())
+        time.sleep(100)
+
+    for seed in range(3):
+        cluster = simulate(program, Fault(5, "power", "n1", 1), seed=seed, seconds=7)
+        assert cluster.printed == ["1", "2"]
+
+
+def test_an_sqlite_uri_finds_a_database_in_the_tests_directory(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    with closing(sqlite3.connect("prices.db")) as database:
+        database.executescript("create table prices (cents); insert into prices values (250)")
+
+    def program():
+        database = sqlite3.connect("file:prices.db?mode=ro", uri=True)
+        print(*database.execute("select * from prices").fetchone())
+
+    assert simulate(program, seconds=1).printed == ["250"]
+
+
+@pytest.mark.parametrize("query", ["mode=ro", "mode=memory", "immutable=1"])
+def test_an_sqlite_connection_that_cannot_write_a_file_does_not_make_the_file_durable(query):
+    def write():
+        Path("state").touch()
+        sqlite3.connect(f"file:state?{query}", uri=True).close()
+
+    assert "(missing)" in after("power", write)
 
 
 class SlottedConnection(sqlite3.Connection):
