@@ -14,8 +14,16 @@ manual is docs/how-to/testing.md.
 """
 
 from shoal.testing.cluster import Cluster
-from shoal.testing.errors import CannotSimulate, NoFaultsWarning, Stuck
+from shoal.testing.errors import CannotSimulate, NoFaultsWarning, Stuck, UncheckedConditionWarning
 from shoal.testing.runner.decorator import faults
 from shoal.testing.runner.summary import sometimes
 
-__all__ = ["CannotSimulate", "Cluster", "NoFaultsWarning", "Stuck", "faults", "sometimes"]
+__all__ = [
+    "CannotSimulate",
+    "Cluster",
+    "NoFaultsWarning",
+    "Stuck",
+    "UncheckedConditionWarning",
+    "faults",
+    "sometimes",
+]

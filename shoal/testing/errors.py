@@ -63,6 +63,10 @@ class NoFaultsWarning(UserWarning):
     """A test passed, but no fault was injected in any of its seeds."""
 
 
+class UncheckedConditionWarning(UserWarning):
+    """A `sometimes` condition was never true in a Hypothesis scenario, but the test passed."""
+
+
 def refuse(what: str, loop: Any = None, *, where: str = "") -> NoReturn:
     """Raise `CannotSimulate`, and fail the test even if the program catches the exception.
 

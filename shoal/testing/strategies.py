@@ -22,6 +22,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+import warnings
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
@@ -35,6 +36,7 @@ from hypothesis.strategies import SearchStrategy
 import shoal
 import shoal.sync
 from shoal.testing.cluster import Cluster
+from shoal.testing.errors import UncheckedConditionWarning
 from shoal.testing.runner import decorator
 from shoal.testing.runner.decorator import Failed
 from shoal.testing.runner.frameworks import Test
@@ -218,7 +220,8 @@ def scenarios(
     """Return a Hypothesis strategy for scenarios of client calls and injected faults.
 
     Args:
-        uses: The kinds of calls to generate. Create each one with the function `calls`.
+        uses: The kinds of calls to generate. Create each one with the function `calls`. Without
+            `uses`, the scenarios contain only faults.
         servers: The number of hosts.
         virtual_minutes: The duration of a run in virtual minutes, at least 0.75. The last 30
             seconds have no faults.
@@ -231,7 +234,9 @@ def scenarios(
     seconds = 60 * virtual_minutes
     if seconds < sum(CALM) + 5.0:
         raise ValueError(f"virtual_minutes must be at least 0.75, not {virtual_minutes}")
-    used = st.lists(st.one_of([use(seconds, servers) for use in uses]), max_size=calls_max)
+    used = st.lists(
+        st.one_of([use(seconds, servers) for use in uses]), max_size=calls_max if uses else 0
+    )
     return st.builds(
         Scenario,
         st.integers(0, 0xFFFF),
@@ -266,15 +271,29 @@ def play(scenario: Scenario, test: Test) -> Cluster:
 
     If the test fails, its exception is raised with the failure report attached as a note.
 
+    `play` runs a single scenario, so it cannot check that a `sometimes` condition is true in at
+    least one of a test's scenarios. If a condition is never true in this scenario, `play` emits an
+    `UncheckedConditionWarning`.
+
     Args:
         scenario: The scenario that Hypothesis has generated.
         test: An async function that takes the `Cluster`, as for `shoal.testing.faults`.
     """
     names = tuple(f"n{number}" for number in range(1, scenario.servers + 1))
     try:
-        return decorator.play(test, scenario.seed, names, planned=scenario.faults)
+        cluster = decorator.play(test, scenario.seed, names, planned=scenario.faults)
     except Failed as failed:
         error = failed.__cause__
         assert error is not None
         error.add_note(format_failure(failed.cluster))
         raise error from error.__cause__
+    conditions = cluster._world.conditions  # noqa: SLF001
+    if never := sorted(repr(name) for name, was_true in conditions.items() if not was_true):
+        warnings.warn(
+            f"these `sometimes` conditions were never true in this scenario: {', '.join(never)}; "
+            "`play` does not check conditions across scenarios, so use `@shoal.testing.faults` "
+            "to require them",
+            UncheckedConditionWarning,
+            stacklevel=2,
+        )
+    return cluster

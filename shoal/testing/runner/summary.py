@@ -28,6 +28,7 @@ def sometimes(condition: object, name: str) -> None:
     program may call `sometimes`. Outside a simulation, the call does nothing. All calls with the
     same name form one condition. A `sometimes` call that no run reaches does not fail the test. To
     make the test fail in that case too, also call `sometimes(False, name)` in the test itself.
+    Under `strategies.play`, a condition that is never true causes only a warning.
 
         shoal.testing.sometimes(cluster.found("retries"), "a write is retried")
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 import shoal
 import shoal.sync
-from shoal.testing import Cluster
+from shoal.testing import Cluster, sometimes
 from shoal.testing.strategies import (
     Call,
     Fault,
@@ -102,6 +102,25 @@ def test_the_repr_of_a_call_names_its_function() -> None:
 def test_a_scenario_has_time_for_faults() -> None:
     with pytest.raises(ValueError, match=r"at least 0\.75"):
         scenarios(virtual_minutes=0.5)
+
+
+@settings(max_examples=3)
+@given(scenarios(virtual_minutes=0.75))
+def test_scenarios_without_calls_contain_only_faults(scenario: Scenario) -> None:
+    assert scenario.calls == ()
+    each_once(scenario)
+
+
+def test_play_warns_about_a_sometimes_condition_that_was_not_true() -> None:
+    async def test(cluster: Cluster) -> None:
+        await cluster.run(lambda: sometimes(False, "retry"), virtual_minutes=0.01)
+        sometimes(True, "start")
+
+    with pytest.warns(UserWarning, match="never true in this scenario: 'retry';") as caught:
+        play(Scenario(1, (), (), servers=1, virtual_minutes=0.01), test)
+    assert [(each.category, each.filename) for each in caught] == [
+        (shoal.testing.UncheckedConditionWarning, __file__)
+    ]
 
 
 @given(faults(60.0))
