@@ -18,20 +18,41 @@ from typing import Any, Final
 from attrs import define, evolve
 
 from kvstore.codec.codec import decode_result
+from shoal.coordination.store import one_key
+from shoal.coordination.view import Cache
+from shoal.coordination.watch import Watch
+from shoal.sync.blocking import Items
 
 _SHOAL: Final = f"{Path(__file__).parent.parent.parent}{os.sep}"
 _PLUMBING: Final = tuple(f"{_SHOAL}{name}{os.sep}" for name in ("testing", "engine"))
 _PYTHON: Final = f"{sysconfig.get_path('stdlib')}{os.sep}"
 
-#: The methods that `with`, `for` and their async forms call, and their names in a report.
+#: How a report describes a call: as a verb phrase, and as the prefix of a noun phrase.
+_CALL: Final = ("calls ", "")
+_ENTER: Final = ("enters the `with` block of ", "entering the `with` block of ")
+_EXIT: Final = ("exits the `with` block of ", "exiting the `with` block of ")
+_NEXT: Final = ("requests the next item of ", "requesting the next item of ")
+
+#: The methods that `with`, `for` and their async forms call, and their descriptions in a report.
 _SPECIAL: Final = {
-    "__aenter__": "enter",
-    "__enter__": "enter",
-    "__aexit__": "exit",
-    "__exit__": "exit",
-    "__anext__": "next",
-    "__next__": "next",
+    "__aenter__": _ENTER,
+    "__enter__": _ENTER,
+    "__aexit__": _EXIT,
+    "__exit__": _EXIT,
+    "__anext__": _NEXT,
+    "__next__": _NEXT,
 }
+
+#: The expressions with which a program creates Shoal's objects, by class name.
+_EXPRESSIONS: Final = {
+    "Client": "connect(...)",
+    "Events": "events()",
+    "Leaders": "election(...).observe()",
+    "QueryResponses": "query(...)",
+}
+
+#: The method that a program calls to acquire an election's leadership or a queue's job.
+_ACQUIRING: Final = {"election": ".lead()", "queue": ".take()"}
 
 #: Public methods that only delegate to another method.
 _FORWARDING: Final = frozenset({"run_core", "run", "wait_core"})
@@ -62,13 +83,16 @@ class Call:
     """One call that the program makes to a method of Shoal.
 
     Attributes:
-        name: The method's name.
+        name: The method's name. For a `with` or `for` statement, the name of the method or class
+            that created the statement's object.
         arguments: The values of the parameters that are not keyword-only.
         options: The keyword-only arguments. An argument that has its default value may be omitted.
         source: The location of the call in the program, as " at FILE:LINE"; "" if unknown.
         outcome: The result or the exception; None while the call is in flight.
         ended: The virtual time at which the call returned or raised; infinity while the call is in
             flight.
+        template: The format of the call's expression, given the name and the formatted arguments.
+        phrases: The words before the expression in `action` and in `signature`.
     """
 
     name: str
@@ -77,17 +101,27 @@ class Call:
     source: str
     outcome: object = None
     ended: float = inf
+    template: str = "{}({})"
+    phrases: tuple[str, str] = _CALL
+
+    @property
+    def action(self) -> str:
+        """The call as a verb phrase, such as "calls name(arguments) at FILE:LINE"."""
+        return self.phrases[0] + self._expression()
 
     @property
     def signature(self) -> str:
-        """The call formatted as "name(arguments) at FILE:LINE", without the result or exception."""
+        """The call as a noun phrase, such as "name(arguments) at FILE:LINE"."""
+        return self.phrases[1] + self._expression()
+
+    def _expression(self) -> str:
         given = [*map(_SHORT.repr, self.arguments)]
         given += [f"{name}={_SHORT.repr(value)}" for name, value in self.options.items()]
-        return f"{self.name}({', '.join(given)}){self.source}"
+        return self.template.format(self.name, ", ".join(given)) + self.source
 
     def __str__(self) -> str:
         outcome = "no result" if self.ended == inf else _describe(self.outcome)
-        return f"{self.signature} -> {outcome}" if outcome else self.signature
+        return f"{self.action} -> {outcome}" if outcome else self.action
 
 
 #: The origin of a task that runs only Shoal's code. The first item is the call that created the
@@ -113,12 +147,14 @@ def _describe(outcome: object) -> str:
 def _describe_result(outcome: object) -> str:
     kind = type(outcome).__name__
     if hasattr(outcome, "branch"):
-        return f"branch={outcome.branch}"
+        return "succeeded" if outcome.branch else "condition failed"
     if hasattr(outcome, "entries"):
-        return f"{len(outcome.entries)} entries"
+        return "1 entry" if len(outcome.entries) == 1 else f"{len(outcome.entries)} entries"
     if not type(outcome).__module__.startswith("kvstore."):
         return ""
-    return "None" if kind == "GetOk" else kind
+    if kind == "GetOk":
+        return "None"
+    return "succeeded" if kind.endswith("Ok") else kind
 
 
 @cache
@@ -204,10 +240,8 @@ def _call_in(frame: FrameType, source: str) -> Call:
     end = count + code.co_kwonlyargcount
     owner = values.get(names[0]) if count else None
     if code.co_name in _SPECIAL:
-        resource = getattr(owner, "_resource", None)  # of a lock, or of a queue's `take`
-        label, kind = getattr(resource or owner, "name", None), type(owner).__name__
-        name = f"{'take' if kind == 'Acquirable' else kind}.{_SPECIAL[code.co_name]}"
-        return Call(name, [label] if isinstance(label, str) else [], {}, source)
+        name, given, template = _creation(owner)
+        return Call(name, given, {}, source, template=template, phrases=_SPECIAL[code.co_name])
     arguments = [values.get(name) for name in names[1:count]]
     has_varargs = bool(code.co_flags & CO_VARARGS)
     if has_varargs:
@@ -221,3 +255,27 @@ def _call_in(frame: FrameType, source: str) -> Call:
     if code.co_flags & CO_VARKEYWORDS:
         options |= values.get(names[end + has_varargs], {})
     return Call(code.co_name, arguments, options, source)
+
+
+def _creation(owner: Any) -> tuple[str, list[object], str]:
+    """Describe the call with which a program creates `owner`, such as `lock("jobs")`.
+
+    Return the `name`, `arguments` and `template` of a `Call`.
+    """
+    if isinstance(owner, Items):
+        owner = owner._items  # noqa: SLF001 - the asynchronous iterator
+    kind, template = type(owner).__name__, "{}({})"
+    if kind in _EXPRESSIONS:
+        return _EXPRESSIONS[kind], [], "{}"
+    if (resource := getattr(owner, "_resource", None)) is not None:
+        method = resource.label.partition(" ")[0]
+        return method, [resource.name], template + _ACQUIRING.get(method, "")
+    if kind == "Registration":
+        return "register", [getattr(owner, "_original", owner)._key], template  # noqa: SLF001
+    if isinstance(owner, Cache):
+        return "view", [owner._prefix], template  # noqa: SLF001
+    if isinstance(owner, Watch):
+        keys = owner._selection  # noqa: SLF001
+        return "watch" if keys == one_key(keys.start) else "watch_all", [keys.start], template
+    name = getattr(owner, "name", None)
+    return kind, [name] if isinstance(name, str) else [], template

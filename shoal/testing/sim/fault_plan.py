@@ -56,7 +56,8 @@ class Fault:
 
     def __str__(self) -> str:
         text = KINDS[self.kind].text.format(self.seconds, host=self.host)
-        return f"{text} (after skipping {self.skip} such calls)" if self.skip else text
+        calls = "call" if self.skip == 1 else "calls"
+        return f"{text} (after skipping {self.skip} such {calls})" if self.skip else text
 
     def happen(self, world: World, start: Start) -> None:
         """Inject the fault and schedule its end.
@@ -200,7 +201,8 @@ def _power(world: World, host: Host, seconds: float, start: Start) -> bool:
     host.is_off |= host.runs
     was_running = _kill(world, host, seconds, start)
     if losses := host.disk.cut_power(host.rng):
-        more = f"; and {len(losses) - 3} more files" if len(losses) > 3 else ""
+        files = "file" if len(losses) == 4 else "files"
+        more = f"; and {len(losses) - 3} more {files}" if len(losses) > 3 else ""
         world.record(host.name, Kind.NOTE, f"loses unsynced data: {'; '.join(losses[:3])}{more}")
     return was_running
 

@@ -270,7 +270,7 @@ class Host:
         call = call or current_call(work)
         try:
             if self.is_ambushed(BEFORE):
-                self.strike(BEFORE, f"before it calls {call.signature}")
+                self.strike(BEFORE, f"before it {call.action}")
                 await asyncio.sleep(0)  # the fault takes effect before the program continues
         except BaseException:
             work.close()

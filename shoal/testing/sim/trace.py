@@ -19,8 +19,8 @@ class Kind(Enum):
     RESUME = "resumes"
     STDOUT = "prints {}"
     STDERR = "reports {}"
-    HIT = "is hit {}"
-    CALL = "calls {}"
+    HIT = "is hit by a fault {}"
+    CALL = "{!s}"  # a `Call` supplies its verb; "{}" would make this an alias of `NOTE`
     NOTE = "{}"
 
 

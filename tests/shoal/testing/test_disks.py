@@ -183,7 +183,8 @@ def test_a_power_cut_during_fsync_exposes_a_rewrite_in_place():
 
     assert {run.printed[0] for run in runs} > {"complete"}
     assert any(
-        line.startswith("n1 is hit during fsync at test_disks.py:") for line in story(runs[0])
+        line.startswith("n1 is hit by a fault during fsync at test_disks.py:")
+        for line in story(runs[0])
     )
 
 

@@ -60,7 +60,7 @@ def lives(cluster: Cluster) -> list[int]:
 
 
 def hit(cluster: Cluster, where: str) -> bool:
-    return any(what.startswith(f"is hit {where} put('n") for *_, what in cluster.story)
+    return any(what.startswith(f"is hit by a fault {where} put('n") for *_, what in cluster.story)
 
 
 def one_silent(cluster: Cluster) -> bool:

@@ -57,7 +57,7 @@ def test_a_fault_names_the_call_and_its_source_line(program):
     lines = story(simulate(program, Fault(3, "late process", "n1", 1), seconds=35))
     line = program.__code__.co_firstlineno + 3
     call = f"put('orders', b'1', ttl=5.0) at test_reports.py:{line}"
-    assert f"n1 is hit before it gets the result of {call}" in lines
+    assert f"n1 is hit by a fault before it gets the result of {call}" in lines
 
 
 def test_the_trace_ends_with_the_test():
@@ -151,7 +151,66 @@ def test_calls_name_their_queue_and_omit_default_fields():
     assert any(
         call.startswith("calls transact(Put(key='key', value=b'1', ttl=None))") for call in calls
     )
-    assert any(call.startswith("calls take.exit('mail')") for call in calls)
+    assert any(call.startswith("exits the `with` block of queue('mail').take()") for call in calls)
+
+
+async def use_recipes_async(name):
+    async with shoal.Node(name, directory=name, expect=1) as node:
+        async with node.lock("a"), node.semaphore("b", 2), node.election("c").lead():
+            await node.put("key", b"")
+        async with node.register("d", b""), node.view("e/"):
+            await anext(node.watch("key", after=0))
+            await anext(node.election("c").observe())
+        await node.list("key")
+        await node.delete("key")
+
+
+def use_recipes_blocking(name):
+    with shoal.sync.Node(name, directory=name, expect=1) as node:
+        with node.lock("a"), node.semaphore("b", 2), node.election("c").lead():
+            node.put("key", b"")
+        with node.register("d", b""), node.view("e/"):
+            next(node.watch("key", after=0))
+            next(node.election("c").observe())
+        node.list("key")
+        node.delete("key")
+
+
+@pytest.mark.parametrize("program", [use_recipes_async, use_recipes_blocking])
+def test_with_blocks_and_iterators_have_the_names_that_the_program_uses(program):
+    events = simulate(program, seconds=9)._world.trace.of(Kind.CALL)
+    if program is use_recipes_async:
+        results = [event.text.partition(" -> ")[2] for event in events[-3:-1]]
+        assert results == ["1 entry", "succeeded"]
+    assert {event.text.partition(" at ")[0] for event in events} >= {
+        "enters the `with` block of Node('n1')",
+        "enters the `with` block of lock('a')",
+        "exits the `with` block of lock('a')",
+        "enters the `with` block of semaphore('b')",
+        "enters the `with` block of election('c').lead()",
+        "enters the `with` block of register('d')",
+        "enters the `with` block of view('e/')",
+        "requests the next item of watch('key')",
+        "requests the next item of election(...).observe()",
+    }
+
+
+@pytest.mark.parametrize(
+    ("kind", "where"),
+    [("early pause", "it enters"), ("late pause", "it gets the result of entering")],
+)
+def test_a_fault_names_the_with_block(kind, where):
+    async def program(name):
+        async with shoal.Node(name, directory=name, expect=1) as node:
+            await asyncio.sleep(5)
+            async with node.lock("jobs"):
+                pass
+
+    lines = story(simulate(program, Fault(4, kind, "n1", 2), seconds=40))
+    source = f"test_reports.py:{program.__code__.co_firstlineno + 3}"
+    assert (
+        f"n1 is hit by a fault before {where} the `with` block of lock('jobs') at {source}" in lines
+    )
 
 
 @dataclass
