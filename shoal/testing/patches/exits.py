@@ -167,7 +167,8 @@ def _wait(create: Callable[[], asyncio.Future[int]], timeout: float | None = Non
             process.signal_waiters.remove(waiter)
         return waiter.result() if waiter.done() else None
 
-    return thread.wait(wait())
+    number: int | None = thread.wait(wait())
+    return number
 
 
 def _wait_for(sigset: Iterable[int], timeout: float | None = None, /) -> int | None:

@@ -276,6 +276,6 @@ def _creation(owner: Any) -> tuple[str, list[object], str]:
         return "view", [owner._prefix], template  # noqa: SLF001
     if isinstance(owner, Watch):
         keys = owner._selection  # noqa: SLF001
-        return "watch" if keys == one_key(keys.start) else "watch_all", [keys.start], template
+        return "watch" if keys == one_key(keys.start or "") else "watch_all", [keys.start], template
     name = getattr(owner, "name", None)
     return kind, [name] if isinstance(name, str) else [], template
