@@ -113,9 +113,6 @@ def test_an_address_is_read_in_every_form_that_people_type(
         ("[::1", "is invalid"),
         ("[::1]x", "is invalid"),
         ("a,b", "expected a single address"),
-        ("web1/a:7000,web2/b:7000", "expected a single address"),
-        ("web1/[::1]:7000, web2/[::2]:7000", "expected a single address"),
-        ("10.0.0.5:7000,web2/b", "expected a single address"),
         ("host:x", "is not a number"),
         ("host:-1", "is not a number"),
         ("host:0", "from 1 to 65535, not 0"),
@@ -125,3 +122,16 @@ def test_an_address_is_read_in_every_form_that_people_type(
 def test_an_invalid_address_is_rejected_with_a_reason(text: str, complaint: str) -> None:
     with pytest.raises(ValueError, match=complaint):
         parse_address(text, 7946)
+
+
+@pytest.mark.parametrize(
+    ("text", "address"),
+    [
+        ("web1/a:7000,web2/b:7000", ("b", 7000)),
+        ("web1/[::1]:7000, web2/[::2]:7000", ("::2", 7000)),
+        ("10.0.0.5:7000,web2/b", ("b", 7946)),
+    ],
+)
+def test_a_list_of_named_addresses_causes_a_warning(text, address):
+    with pytest.warns(UserWarning, match="only the last one"):
+        assert parse_address(text, 7946) == address
