@@ -146,7 +146,7 @@ class Limit(Timer):
     __slots__ = ("_cancelling", "_has_ended", "_patience", "_task")
 
     def __init__(self, patience: DeadlineClock, until: float) -> None:
-        super().__init__(until, self._end)
+        self.until = until
         self._patience = patience
         self._task: asyncio.Task[object] | None = None
         self._cancelling = 0
@@ -162,6 +162,7 @@ class Limit(Timer):
         self._task = task = asyncio.current_task()
         assert task is not None
         self._cancelling = task.cancelling()
+        self.ring = self._end
         self._patience.begin(self)
 
     def __exit__(
@@ -171,6 +172,7 @@ class Limit(Timer):
         trace: TracebackType | None,
     ) -> None:
         self._patience.forget(self)
+        del self.ring  # a reference cycle, which only the garbage collector could free
         task, self._task = self._task, None
         if self._has_ended:
             assert task is not None

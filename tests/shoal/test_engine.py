@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from inspect import getdoc, signature
 from itertools import product
+from math import inf
 from unittest.mock import Mock, patch
 
 import pytest
@@ -157,6 +159,17 @@ def test_a_timeout_fires_although_the_event_loop_is_blocked_repeatedly() -> None
 
     with pytest.raises(TimeoutError):
         asyncio.run(wait())
+
+
+def test_a_finished_timeout_is_freed_without_the_garbage_collector() -> None:
+    async def wait() -> None:
+        limit = DeadlineClock().limit(inf)
+        references = sys.getrefcount(limit)
+        with limit:
+            await asyncio.sleep(0)
+        assert sys.getrefcount(limit) == references
+
+    asyncio.run(wait())
 
 
 def test_a_timeout_fires_despite_rounding() -> None:
