@@ -304,7 +304,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 config=self._consensus,
                 stored=self._disk.stored,
                 compact_every=self.compact_every,
-                replica=self.replica,
+                replica=self._make_replica,
                 looks=self._memory.was_there and self._expects_others,
                 takes_tls=certificates is not None,
                 has_objects=bool(self._definitions),
@@ -342,6 +342,10 @@ class NodeCore(CoordinationAPI, MemberCore):
                 self.log_writer,
             )
         return machine
+
+    def _make_replica(self) -> Replica:
+        """Return the replica with which the server starts; simulations override this method."""
+        return self.replica()
 
     def _certify(self, keyring: memberlist.Keyring | None) -> Certificates | None:
         """Return the TLS certificates for connections with store servers; None for plaintext."""

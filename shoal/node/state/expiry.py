@@ -11,7 +11,6 @@ store's clock jump by the difference between the clocks of the two leaders.
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Final
 
 from kvstore.codec.codec import encode_command
@@ -94,16 +93,19 @@ class ExpiryProposer:
             self._append(Rebase(), now)
             self.rebased_term = term
 
-    def propose(self, command: Command, now: float) -> None:
+    def propose(self, command: Command, now: float) -> bool:
         """Propose a store command that the leader itself generates, such as `Tick`.
 
         The command is not deduplicated. If this term has no `Rebase` entry yet, propose that entry
-        first. `ProposalDropped` is ignored, because `reschedule` schedules another `Tick` while a
-        deadline is pending.
+        first. Return whether Raft accepted the command. A dropped `Tick` needs no retry, because
+        `reschedule` schedules another `Tick` while a deadline is pending.
         """
-        with suppress(ProposalDropped):
+        try:
             self.rebase(now)
             self._append(command, now)
+        except ProposalDropped:
+            return False
+        return True
 
     def _append(self, command: Command, now: float) -> None:
         self._machine.propose_internal(encode_command(command, now=milliseconds(now)), now)

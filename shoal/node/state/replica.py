@@ -219,8 +219,9 @@ class Replica(SessionState):
         """Execute a command, and return the encoded result, or b"" if the result is too large.
 
         The store uses `milliseconds`, the timestamp of the log entry, as the current time. If
-        `milliseconds` is None, the store uses the timestamp inside the command. If the chosen
-        timestamp exceeds `TIME_MAX`, the store's clock stays unchanged.
+        `milliseconds` is None, the command is an internal command: the store uses the timestamp
+        inside the command, and the result is not encoded, because no client receives it. If the
+        chosen timestamp exceeds `TIME_MAX`, the store's clock stays unchanged.
         """
         store = self.store
         # After `skip_to` the store's index is ahead of the log index.
@@ -236,7 +237,7 @@ class Replica(SessionState):
             now = None
         largest = answer_max(store, data)
         applied = store.apply(command, index=index, now=now, actor=actor, answer_max=largest)
-        return _encode(applied.result, largest)
+        return b"" if milliseconds is None else _encode(applied.result, largest)
 
 
 def _read(data: bytes) -> Proposal:

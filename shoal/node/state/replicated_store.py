@@ -17,7 +17,7 @@ from collections import deque
 from random import Random
 from typing import Any, Final, TypeAlias
 
-from kvstore.commands import Tick
+from kvstore.commands import Command, Tick
 from kvstore.watches.watches import Watches
 from raft import (
     Change,
@@ -74,7 +74,8 @@ class ReplicatedStore:
         config: Raft's timeouts, limits and options.
         rng: The source of randomness for election timeouts.
         now: The current time.
-        stored: The persisted log. The state is initialised from the log's snapshot.
+        stored: The persisted log. The state is initialised from the log's snapshot, unless
+            `stored.applied` shows that `replica` is already newer than the snapshot.
         compact_every: The usual number of entries between two snapshots. If the state is large,
             snapshots are taken less often, to keep their cost in proportion to the cost of writing
             the log. A snapshot can be taken earlier if `Replica.has_grown` is true.
@@ -133,7 +134,7 @@ class ReplicatedStore:
         self._expiry = ExpiryProposer(self.machine, self.replica, now)
         # Whether the state may have changed since the expiry was last rescheduled.
         self._has_applied = True
-        if self.raft.snapshot is not None:
+        if self.raft.snapshot is not None and not self.machine.applied_index:
             self._handle(self.machine.poll())  # `Restore`: an unreadable snapshot aborts startup
             self.watches = Watches(self.replica.store)
 
@@ -172,6 +173,8 @@ class ReplicatedStore:
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due at `now`; a call before the deadline has no effect."""
         due = self.next_timeout()
+        if due is not None and self.machine.now <= now < due:  # usually a gossip timer is due
+            return
         self.machine.handle_timeout(now)
         if due is None or self.machine.now < due:
             return
@@ -222,10 +225,16 @@ class ReplicatedStore:
         Returns:
             Whether the additional entry was appended to the leader's log.
         """
-        now, last_index = max(now, self.machine.now), self.raft.last_index
-        self._expiry.propose(Tick(), now)
+        return self.propose(Tick(), now)
+
+    def propose(self, command: Command, now: float) -> bool:
+        """Propose a command that gets no response, and return whether Raft accepted the proposal.
+
+        Only the leader accepts a proposal. An accepted command is the last entry of the log.
+        """
+        is_accepted = self._expiry.propose(command, max(now, self.machine.now))
         self._upkeep()
-        return self.raft.last_index > last_index
+        return is_accepted
 
     def campaign(self, now: float) -> None:
         """Start an election without waiting for the election timeout."""
