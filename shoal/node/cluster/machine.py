@@ -124,7 +124,7 @@ class NodeMachine(SerfAgent):
     Attributes:
         store: The replicated store; None if this member is not a server.
         servers: All known servers of the store, by ID.
-        reconcile_interval: Seconds between comparisons of the known servers with Raft's
+        reconcile_interval: The maximum seconds between comparisons of the known servers with Raft's
             configuration.
 
     Raises:
@@ -221,10 +221,12 @@ class NodeMachine(SerfAgent):
 
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due at `now`; a call before the deadline has no effect."""
+        is_gossip_due = self._deadline is not None and self._deadline <= now
         super().handle_timeout(now)
         if self.store is None or self._over:
             return
-        is_due = self._reconcile_at <= now
+        # Reconciling early together with a gossip timer saves a separate wake-up.
+        is_due = self._reconcile_at <= (now + self.reconcile_interval / 2 if is_gossip_due else now)
         if is_due:
             self._look()
         is_active = self._clone_detector.is_clear
