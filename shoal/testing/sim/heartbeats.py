@@ -11,6 +11,10 @@ from math import inf
 from raft.messages import AppendEntries, Heartbeat, Message, ReadIndexResponse
 from shoal.node.state.replicated_store import ReplicatedStore
 
+#: The longest time for which a follower may hear nothing from its leader because of omitted
+#: heartbeats, as a fraction of the election timeout.
+SILENCE_MAX = 0.85
+
 
 class HeartbeatFilter:
     """Speeds up a simulation by dropping redundant Raft heartbeats from one server to another.
@@ -21,12 +25,11 @@ class HeartbeatFilter:
         store: The sender's replicated store.
     """
 
-    __slots__ = ("_appended_at", "_commit", "_notice", "_read_index", "_round_at", "store")
+    __slots__ = ("_appended_at", "_commit", "_notice", "_read_index", "store")
 
     def __init__(self, store: ReplicatedStore) -> None:
         self.store = store
-        # When entries, and a heartbeat that needs a response, were last sent.
-        self._appended_at = self._round_at = -inf
+        self._appended_at = -inf  # when entries were last sent
         # The last commit index and the last read index that were sent.
         self._commit = self._read_index = 0
         # The last omitted heartbeat that only announced a commit index.
@@ -40,7 +43,7 @@ class HeartbeatFilter:
         that was omitted earlier.
 
         `is_periodic` is True if a timer caused the message and no request depends on the message.
-        The caller passes False during packet loss, when a follower needs every periodic heartbeat.
+        The caller passes False while the servers need every periodic heartbeat, as in packet loss.
         """
         if type(message) is AppendEntries:
             self._appended_at, self._commit, self._notice = now, message.commit, None
@@ -51,8 +54,6 @@ class HeartbeatFilter:
                     return ()
             elif is_periodic and self._is_round_redundant(message, now):
                 return ()
-            else:
-                self._round_at = now
             self._commit, self._notice = message.commit, None
         elif type(message) is ReadIndexResponse:
             self._read_index = message.index
@@ -78,13 +79,12 @@ class HeartbeatFilter:
     def _is_round_redundant(self, heartbeat: Heartbeat, now: float) -> bool:
         """Return whether a recent, acknowledged `AppendEntries` makes the heartbeat unnecessary.
 
-        Like a heartbeat, an `AppendEntries` message resets the follower's election timer. However,
-        only a heartbeat triggers the retransmission of lost read requests. A heartbeat is therefore
-        not skipped if the last heartbeat round was at least an election timeout ago.
+        Like a heartbeat, an `AppendEntries` message resets the follower's election timer. The
+        heartbeat is unnecessary if the next heartbeat will still arrive in time.
         """
         raft = self.store.raft
+        config = raft.config
+        silence = now + config.heartbeat_interval - self._appended_at
         return (
-            now < self._appended_at + raft.config.heartbeat_interval
-            and now < self._round_at + raft.config.election_timeout
-            and heartbeat.match == raft.last_index
+            silence < SILENCE_MAX * config.election_timeout and heartbeat.match == raft.last_index
         )

@@ -381,6 +381,8 @@ class Loop(BaseSelectorEventLoop):
             left = {task for task in left | all_tasks(self) if not task.done()}
         for task in left:  # they ignore cancellation
             task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001
+        for task in self._ghosts:  # until collected, they would slow down `all_tasks` in later runs
+            asyncio._unregister_task(task)  # noqa: SLF001 - documented in "Extending asyncio"
         self._forget_transports()
         with suppress(BaseException):
             self.run_until_complete(self.shutdown_asyncgens())

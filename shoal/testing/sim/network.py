@@ -11,7 +11,7 @@ from heapq import heappop
 from math import inf
 from typing import Any
 
-from memberlist import Address
+from memberlist import Address, PingCompleted
 from memberlist.testing import Birth, Cluster
 from raft import Message, SendMessage
 from shoal.testing.sim.heartbeats import HeartbeatFilter
@@ -26,7 +26,7 @@ class Network(Cluster):
     Args:
         seed: The seed for delays and losses.
         on_output: Called with a member's name and each output of its state machine, except the
-            outputs that send gossip traffic or Raft messages.
+            outputs that send gossip traffic or Raft messages, and the results of periodic probes.
         on_message: Called when a Raft message arrives. The arguments are the receiving server's
             name and the tuple `(server ID, cluster ID, message)`. Both IDs are the sender's.
     """
@@ -97,10 +97,21 @@ class Network(Cluster):
     def route(self, name: str, output: Any) -> None:
         """Handle an output of the state machine `name`: perform the I/O, or report the event."""
         if type(output) is SendMessage:
-            # With packet loss, a follower needs every heartbeat to avoid an election.
-            self.send_raft(name, output.message, is_periodic=not self._loss)
-        else:
+            self.send_raft(name, output.message, is_periodic=not self._needs_heartbeats())
+        elif type(output) is not PingCompleted or output.ping is not None:  # not a periodic probe
             super().route(name, output)
+
+    def _needs_heartbeats(self) -> bool:
+        """Return whether the servers need every periodic heartbeat.
+
+        During packet loss, heartbeats prevent elections. While a server has a pending read,
+        heartbeats replace any message that was lost while the read was being confirmed.
+        """
+        for machine in self.machines.values():
+            store = getattr(machine, "store", None)
+            if store is not None and store.machine._reads:  # noqa: SLF001
+                return True
+        return self._loss > 0.0
 
     def wake_by(self, name: str, due: float | None) -> None:
         """Schedule a state machine's `handle_timeout` to run at the time `due` or earlier.

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from functools import partial
 from pathlib import Path
 from random import Random, SystemRandom
@@ -21,10 +21,11 @@ from attrs import define, evolve
 
 from memberlist import Address
 from raft import EntriesCommitted, Message, Persist, SendMessage
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart
 from shoal.member.core import MemberCore
-from shoal.node.client.client import StoreClient
+from shoal.node.client.client import StoreClient, data_of
 from shoal.node.client.connection import SILENCE, Unsent, resolve
 from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.machine import NodeMachine
@@ -33,10 +34,11 @@ from shoal.node.objects.replica import Task
 from shoal.node.objects.service import ObjectService
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.server import StoreServer
+from shoal.node.state.replica import Replica
 from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer
+from shoal.node.wire.responses import Answer, Gone
 from shoal.testing.sim.host import Directory, Host, Writer, current
-from shoal.testing.sim.renewals import DelayedRenewals, is_renewal
+from shoal.testing.sim.renewals import RENEWAL, MergedRenewals
 from shoal.testing.sim.trace import Kind
 
 if TYPE_CHECKING:
@@ -50,10 +52,15 @@ _T = TypeVar("_T")
 #: those heartbeats would take most of the run time.
 HEARTBEATS = 3
 
-#: Seconds between two runs of the reconciler, which updates the Raft configuration to match the
-#: gossip membership. The interval is longer than in production, to save run time.
-CARE_INTERVAL = 1.0
+#: The maximum seconds between two runs of the reconciler, which updates the Raft configuration to
+#: match the gossip membership. The interval is longer than in production, to save run time. The
+#: reconciler usually runs with the gossip probe, once per second.
+CARE_INTERVAL = 1.5
 
+#: The number of log entries between two snapshots. The number is lower than in production, so that
+#: a restarted server has little log to replay. A server with replicated objects replays its log at
+#: every restart; see `Directory.open`.
+COMPACT_EVERY, COMPACT_EVERY_WITH_OBJECTS = 300, 100
 
 #: The maximum timeout of a program's call, in seconds. With the default of 30 seconds, no simulated
 #: fault would last long enough to cause an `OutcomeUnknown`, which a longer outage does cause in
@@ -181,6 +188,11 @@ class _Listener:
 class SimulatedLogWriter(LogWriter):
     """Writes to a simulated disk, in virtual time."""
 
+    async def close(self) -> None:
+        """Finish the writes in flight immediately, and close the directory."""
+        self._worker.join()
+        self._disk.close()
+
     def _make_worker(self) -> Any:
         return Writer(current(), cast("Directory", self._disk))
 
@@ -203,7 +215,9 @@ class SimulatedService(StoreServer):
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
         self._network = current().world.network
-        self._renewals = DelayedRenewals(partial(super().submit, RequestKind.WRITE))
+        self._name = self._machine.name
+        self._wake_by = partial(self._network.wake_by, self._name)
+        self._renewals = MergedRenewals(self._store, self.schedule_flush)
 
     def hear(self, server: str, cluster: str, message: Message) -> None:
         """Deliver a Raft message from `server` to this server, and handle the resulting outputs.
@@ -222,14 +236,13 @@ class SimulatedService(StoreServer):
     def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
         """Start a request.
 
-        A session renewal is delayed briefly, so that it can be replicated in one batch with other
-        writes.
+        Session renewals are merged into one log entry; see `MergedRenewals`.
         """
         if kind == RequestKind.WRITE:
-            if is_renewal(data):
+            if data.startswith(RENEWAL):
                 self._renewals.add(data, reply)
                 return 0
-            self._renewals.release()
+            self._renewals.propose()
         return super().submit(kind, data, reply)
 
     async def listen(self, listener: Any) -> None:
@@ -238,9 +251,11 @@ class SimulatedService(StoreServer):
     def take(self, output: object) -> None:
         """Handle one output of the store; send Raft messages over the simulated network."""
         if type(output) is SendMessage:
-            self._network.send_raft(self._machine.name, output.message)
+            self._network.send_raft(self._name, output.message)
         elif type(output) is not EntriesCommitted:  # the store has applied them
             super().take(output)
+        elif self._renewals.proposed:
+            self._renewals.respond()
 
     def servers_changed(self) -> None:
         """Do nothing, because a simulated server has no connections to other servers."""
@@ -248,6 +263,7 @@ class SimulatedService(StoreServer):
     async def close(self) -> None:
         """Stop the server immediately."""
         self.halt()
+        await self._log_writer.close()
 
 
 class SimulatedObjects(ObjectService):
@@ -281,6 +297,8 @@ def _create(host: Host, directory: Path) -> None:
     """
     if host.process.is_test and not Path(directory).is_absolute():
         return  # the test runs in the real working directory
+    if directory.is_dir():
+        return
     if Path(directory).resolve().is_relative_to(Path(gettempdir()).resolve()):
         Path(directory).mkdir(parents=True, exist_ok=True)
 
@@ -291,9 +309,6 @@ class SimulatedNode(NodeCore, Simulated):
     service = SimulatedService
     log_writer = SimulatedLogWriter
     object_service = SimulatedObjects
-    #: The Raft log is compacted more often than in production, so that a restarted server has
-    #: little log to replay.
-    compact_every = 100
 
     @property
     def served(self) -> SimulatedService | None:
@@ -303,26 +318,34 @@ class SimulatedNode(NodeCore, Simulated):
     def hear(self, output: object) -> None:
         """Handle an output of the state machine.
 
-        An `EntriesCommitted` output only schedules a flush of the store server. The flush notifies
+        An `EntriesCommitted` output also schedules a flush of the store server. The flush notifies
         the server's watches.
         """
         if type(output) is not EntriesCommitted:
             super().hear(output)
         elif self._service is not None:
             self._service.schedule_flush()
+            self._service.take(output)
 
     def _make(self, bound: Address, now: float) -> NodeMachine:
         machine = super()._make(bound, now)
         machine.reconcile_interval = CARE_INTERVAL
         return machine
 
+    def _make_replica(self) -> Replica:
+        return cast("Directory", self._disk).replica
+
     async def _open_disk(self, directory: Path) -> None:
+        self.compact_every = COMPACT_EVERY_WITH_OBJECTS if self._definitions else COMPACT_EVERY
         own = self._consensus
         rare = max(own.heartbeat_interval, own.election_timeout / HEARTBEATS)
         self._consensus = evolve(own, heartbeat_interval=rare)
         host = current()
         _create(host, directory)
         kept: Any = host.log_directory(directory)
+        if kept.owner is host.process:
+            raise CannotStart(f"can't use directory={str(directory)!r}: another node is using it")
+        kept.open(host.process, host.rng)
         self._disk, self._memory = kept, cast("BootstrapFile", _Memory(kept))
         self._listener = cast("socket.socket", _Listener((host.address, 8300)))
 
@@ -363,6 +386,24 @@ async def _loses_watch() -> bool:
 class SimulatedRequests(StoreClient):
     """Sends a node's requests to other servers over the simulated network."""
 
+    def write(self, request: bytes, *, timeout: float | None = None) -> Coroutine[Any, Any, bytes]:
+        """Send a write, and return the response; see `StoreClient.write`."""
+        if request.startswith(RENEWAL):
+            return self._renew(request, self._until(timeout))
+        return super().write(request, timeout=timeout)
+
+    async def _renew(self, request: bytes, until: float) -> bytes:
+        """Send a session renewal without a Raft client session; a repetition is harmless."""
+        try:
+            answer, _ = await self._send(RequestKind.WRITE, request, until)
+        except NoAnswer as error:
+            if error.sent:
+                raise OutcomeUnknown(f"{error}; the command may have been applied") from error
+            raise
+        if type(answer) is Gone:
+            return await super().write(request, timeout=until - self.clock.time())
+        return data_of(answer)
+
     async def read(self, *arguments: Any, **options: Any) -> bytes:
         """Send a read request, and return the response.
 
@@ -381,22 +422,18 @@ class SimulatedRequests(StoreClient):
         is_running = self._name in world.members or self._name in world.network.clients
         if to is None or not is_running:  # a closing node ends its session late
             raise Unsent("the server is not running")
-        loop = world.loop
-        answer: asyncio.Future[Answer] = loop.create_future()
+        answer: asyncio.Future[Answer] = world.loop.create_future()
         request = world.request(self._name, to, kind, data, partial(resolve, answer))
-
-        timer: asyncio.TimerHandle
-
-        def check_connection() -> None:
-            nonlocal timer
-            if not self._over and request.is_open():
-                timer = loop.call_later(2 * SILENCE, check_connection)
-            elif not answer.done():
-                answer.set_exception(ConnectionError("the connection to the server was lost"))
-
-        timer = loop.call_later(2 * SILENCE, check_connection)
+        request.timer = world.loop.call_later(2 * SILENCE, self._check_connection, request, answer)
         try:
             return await answer
         finally:
-            timer.cancel()
             request.forget()
+
+    def _check_connection(self, request: Any, answer: asyncio.Future[Answer]) -> None:
+        """Fail a pending request if its connection is broken; otherwise check again later."""
+        if not self._over and request.is_open():
+            loop = answer.get_loop()
+            request.timer = loop.call_later(2 * SILENCE, self._check_connection, request, answer)
+        elif not answer.done():
+            answer.set_exception(ConnectionError("the connection to the server was lost"))

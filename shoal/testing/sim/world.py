@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from asyncio import TimerHandle
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
@@ -39,7 +40,11 @@ def directory_prefix(process: int) -> str:
 
 
 class Request:
-    """A request in flight to one of the store's servers."""
+    """A request in flight to one of the store's servers.
+
+    Attributes:
+        timer: The client's timer for its next check of the connection.
+    """
 
     def __init__(self, world: World, source: str, to: str) -> None:
         self._world = world
@@ -47,6 +52,7 @@ class Request:
         # A client that has left the gossip pool still closes its session.
         self._ends = world.members.get(source), world.members[to]
         self.number: int | None = None
+        self.timer: TimerHandle | None = None
         self.is_over = self.is_broken = False
 
     def is_open(self) -> bool:
@@ -78,6 +84,8 @@ class Request:
         If the request is still pending on the server, the server stops tracking the request.
         """
         self.is_over = True
+        if self.timer is not None:
+            self.timer.cancel()
         if self.number is not None and self.is_alive():
             server = self._ends[1]
             number, self.number = self.number, None

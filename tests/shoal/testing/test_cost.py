@@ -8,6 +8,7 @@ import raft
 from examples import cron
 from kvstore import Store
 from kvstore.watches.watches import Watches
+from shoal.node.cluster.machine import NodeMachine
 from shoal.testing.cluster import Cluster
 from shoal.testing.sim.loop import Loop
 from tests.shoal.testing.support import simulate
@@ -16,9 +17,11 @@ SECONDS = 60
 
 #: The maximum number of calls per virtual second, for three hosts that run `cron.py`.
 BUDGET = {
-    (raft.Raft, "propose"): 6.0,
+    (raft.Raft, "propose"): 4.8,
     (raft.Raft, "read"): 1.6,
-    (raft.Raft, "receive"): 26,
+    (raft.Raft, "receive"): 23,
+    (NodeMachine, "handle_timeout"): 9.5,
+    (Store, "apply"): 13,
     (Store, "query"): 2.3,
     (Watches, "ready"): 15,
     (Loop, "_step"): 47,

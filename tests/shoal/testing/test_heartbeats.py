@@ -7,6 +7,7 @@ from itertools import count
 import pytest
 
 import shoal
+from shoal.testing.sim.fault_plan import Fault
 from tests.shoal.testing.support import simulate
 
 pytestmark = pytest.mark.slow
@@ -67,3 +68,22 @@ def test_writes_in_place_of_heartbeats_cause_no_election():
                 await asyncio.sleep(number % 13 * 0.1)
 
     assert len(set(simulate(main, hosts=3, seconds=60).found(r"term (\d+)"))) == 1
+
+
+def test_a_read_that_a_partition_lost_is_retransmitted_despite_frequent_writes(seed):
+    async def main(name, address, *others):
+        async with node_of(name, address, others) as node:
+            while name == "n1":
+                await node.put("key", b"")
+                await asyncio.sleep(0.1)
+            if name == "n2":
+                await asyncio.sleep(10.01 - asyncio.get_running_loop().time())
+                began = time.monotonic()
+                await node.get("key")
+                print("took", time.monotonic() - began)
+            await asyncio.Future()
+
+    cluster = simulate(main, Fault(10.0, "cut", "n2", 0.02), hosts=3, seconds=20, seed=seed)
+
+    (took,) = cluster.found(r"took (\S+)")
+    assert 0.01 < float(took) < 1.0
