@@ -8,11 +8,11 @@ from __future__ import annotations
 import asyncio
 import re
 from collections import Counter
-from collections.abc import Awaitable, Iterable
+from collections.abc import Awaitable, Iterable, Iterator
 from itertools import combinations
 from typing import Any, NoReturn, TypeVar
 
-from kvstore.testing import Model, Recorder, Registers, check
+from kvstore.testing import Model, Operation, Recorder, Registers, check
 from shoal.testing.holders import NOTICE, Holders, Span, named, overlap_within_process
 from shoal.testing.sim.process import HERE
 from shoal.testing.sim.trace import Event, Kind
@@ -41,6 +41,8 @@ class Checks:
         self._world = world
         self._trace = world.trace
         self._recorder = Recorder()
+        # The virtual time and the host of each step of the recorder's logical clock.
+        self._steps: list[tuple[float, str]] = []
         #: The number of lines that had been printed when `run` returned. The programs keep running,
         #: and may print more lines afterwards.
         self._in_time: int | None = None
@@ -266,9 +268,12 @@ class Checks:
         """
         here = HERE.get()
         client = "test" if here is None else f"{here.process.host}.{here.process.life}"
+        host = client.rpartition(".")[0] or client
         number = self._recorder.called(client, request)
+        self._steps.append((self._world.network.now, host))
         result = await work
         self._recorder.returned(number, result)
+        self._steps.append((self._world.network.now, host))
         return result
 
     def check_linearizable(self, model: Model[Any, Any, Any] | None = None) -> None:
@@ -281,7 +286,18 @@ class Checks:
             self._fail("no operation was recorded: wrap each one in `await cluster.call(...)`")
         report = check(model or Registers(), self._recorder.operations)
         if report.verdict.value != "legal":
-            self._fail(str(report))
+            stuck = [part.stuck for part in report.illegal[:1] if part.stuck is not None]
+            self._fail(str(report), [event for each in stuck for event in self._locate(each)])
+
+    def _locate(self, operation: Operation) -> Iterator[Event]:
+        """Add the call and the return of a recorded operation to the trace; yield the events."""
+        for step, text in (
+            (operation.called, f"calls {operation.input!r}"),
+            (operation.returned, f"gets {operation.output!r} from {operation.input!r}"),
+        ):
+            if step is not None:
+                at, host = self._steps[int(step)]
+                yield self._trace.add(Event(at, host, Kind.NOTE, f"{text} (step {step})"))
 
     def _holders(self, begins: str, ends: str) -> Holders:
         holders = Holders(begins, ends, self._trace.events, self._world.network.now)

@@ -293,6 +293,7 @@ def test_calls_are_linearizable(is_stale: bool) -> None:
         async def program() -> None:
             await cluster.call(Write(1), write(1))
             await cluster.call(Write(2), write(2))
+            await asyncio.sleep(2.0)
             await cluster.call(Read(), read())
 
         await cluster.run(program, virtual_minutes=0.1)
@@ -302,6 +303,11 @@ def test_calls_are_linearizable(is_stale: bool) -> None:
         with pytest.raises(Failed) as failed:
             play(test, 1, ("n1",))
         assert re.search(r"n1.1, read -> 1, .* cannot be linearized", str(failed.value.__cause__))
+        marked = failed.value.cluster._world.trace.marked
+        assert [(event.at, event.host, event.text) for event in marked] == [
+            (2.0, "n1", "calls Read(key=None) (step 4)"),
+            (2.0, "n1", "gets 1 from Read(key=None) (step 5)"),
+        ]
     else:
         play(test, 1, ("n1",))
 
