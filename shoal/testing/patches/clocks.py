@@ -16,11 +16,8 @@ from typing import Final
 import time_machine
 
 from shoal.testing.patches.state import Running, replacing
-from shoal.testing.sim.process import HERE
+from shoal.testing.sim.process import EPOCH, HERE
 from shoal.testing.sim.thread import current
-
-#: The value of `time.time()` at the start of a simulation: 2026-01-01 00:00 UTC.
-EPOCH: Final = 1767225600
 
 #: When a program has read the clock `LOOKS` times without virtual time advancing, the program's
 #: clock advances by `LOOKS` microseconds, so that a busy-wait loop terminates.
@@ -72,6 +69,8 @@ def sleep(seconds: float) -> None:
     if thread is not None:
         thread.wait(asyncio.sleep(seconds))
     else:
+        for host in Running.world.hosts.values():
+            host.disk.times.update()  # the host's clock advances without the event loop
         here.busy_until = Running.world.loop.time() + seconds
 
 

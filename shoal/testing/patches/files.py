@@ -3,7 +3,7 @@
 The files are real. The replacement functions notify the host's simulated `Disk` of the files that
 the program uses and syncs. An `fsync` takes virtual time, and can trigger a fault. When a simulated
 process ends, this module releases the process's file locks. If the process was killed, its
-unflushed writes are discarded.
+unflushed writes are discarded. The files' timestamps follow the host's virtual clock.
 """
 
 from __future__ import annotations
@@ -17,24 +17,29 @@ from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import cache, partial
 from pathlib import Path
-from types import TracebackType
-from typing import Any, Final, Literal
+from typing import Any, Final
 from urllib.parse import parse_qsl, unquote_to_bytes
 from weakref import ref
 
 from attrs import define
 
 from shoal.storage import directory_lock
+from shoal.testing.patches import sqlite
 from shoal.testing.patches.clocks import sleep
 from shoal.testing.patches.state import Change, Running, replacing
 from shoal.testing.sim.calls import source_line
+from shoal.testing.sim.disk import Disk
+from shoal.testing.sim.file_times import is_open
 from shoal.testing.sim.host import SYNCING, Host
-from shoal.testing.sim.process import HERE, Process, program
+from shoal.testing.sim.process import HERE, Process, outside, program
 from shoal.testing.sim.thread import Killed, halt
 
 _OPEN: Final[Any] = io.open
 _OS_OPEN: Final = os.open
 _CLOSE: Final = os.close
+_STAT: Final = os.stat
+_FSTAT: Final = os.fstat
+_UTIME: Final[Any] = os.utime
 _CHDIR: Final = os.chdir
 _CONNECT: Final[Any] = sqlite3.connect
 
@@ -55,17 +60,16 @@ class _Descriptor:
             because the program may close the descriptor without the simulator noticing. Another
             file may then get the same number.
         file: A weak reference to the file object that owns the descriptor, or None.
+        path: The absolute path by which the file was opened, if known.
     """
 
     process: Process
     status: os.stat_result
     file: Callable[[], Any] | None = None
+    path: Path | None = None
 
     def is_open(self, number: int) -> bool:
-        try:
-            is_same = os.path.samestat(os.fstat(number), self.status)
-        except OSError:
-            return False
+        is_same = is_open(number, self.status)
         return is_same and (self.file is None or not getattr(self.file(), "closed", True))
 
 
@@ -99,9 +103,92 @@ def _locate(path: Any, *, listing: bool = False) -> Path | None:
     return _host().disk.locate(os.fsdecode(path), listing=listing)
 
 
+def _disks() -> list[Disk]:
+    return [host.disk for host in Running.world.hosts.values()]
+
+
+def _find(path: Any, dir_fd: int | None = None) -> tuple[Disk, Path] | None:
+    """Return the simulated disk, of any host, that contains `path`, and the absolute path.
+
+    Unlike `_locate`, this function copies no files, and the test's own code can call the function.
+    `path` may be a file descriptor.
+    """
+    if isinstance(path, int):
+        path, dir_fd = "", path
+    try:
+        name = os.fsdecode(path)
+        if dir_fd is not None:
+            known = _descriptors.get(dir_fd)
+            if known is None or known.path is None or not known.is_open(dir_fd):
+                return None
+            name = str(known.path / name)
+        absolute = os.path.abspath(name)  # noqa: PTH100 - `resolve` would call the patched `lstat`
+    except (TypeError, OSError):  # the program's own call reports the error
+        return None
+    return next(((disk, Path(absolute)) for disk in _disks() if disk.contains(absolute)), None)
+
+
+def _check_times(path: Any, dir_fd: int | None = None) -> None:
+    """Record that the file at `path`, or the file's directory entry, may have been modified."""
+    if (found := _find(path, dir_fd)) is not None:
+        disk, absolute = found
+        disk.times.check(absolute, *([] if absolute == disk.root else [absolute.parent]))
+
+
+def _update_times() -> None:
+    for disk in _disks():
+        disk.times.update()
+
+
+def _with_virtual_times(status: os.stat_result) -> os.stat_result:
+    return next(filter(None, (disk.times.virtual(status) for disk in _disks())), status)
+
+
+def _fstat(fd: int) -> os.stat_result:
+    _update_times()
+    return _with_virtual_times(_FSTAT(fd))
+
+
+def _utime(path: Any, times: Any = None, **options: Any) -> None:
+    if program() is not None and options.get("dir_fd") is None and not _is_killed():
+        _locate(path)
+    found = _find(path, options.get("dir_fd"))
+    _UTIME(path, times, **options)
+    if found is not None:
+        file_times = found[0].times
+        now = file_times.now()
+        if times is None and "ns" not in options:
+            _UTIME(path, ns=(now, now), **options)
+        options.pop("ns", None)
+        file_times.record(_STAT(path, **options), now)
+
+
+def _modifying(name: str) -> Change:
+    """Return a patch for `os.<name>`, a function such as `os.mkdir` that modifies a directory."""
+    original = getattr(os, name)
+
+    def modify(*args: Any, **options: Any) -> None:
+        if name == "link":
+            _update_times()
+        original(*args, **options)
+        position, keyword = (1, "dst") if name in ("link", "symlink") else (0, "path")
+        path = args[position] if len(args) > position else options[keyword]
+        dir_fd = options.get("dir_fd", options.get("dst_dir_fd"))
+        if name == "link" and (found := _find(path, dir_fd)) is not None:
+            # The file itself is unmodified, and may be a real file outside the host's directory.
+            times = found[0].times
+            times.record(_STAT(path, dir_fd=dir_fd, follow_symlinks=False), times.now())
+        _check_times(path, dir_fd)
+
+    return replacing(os, name, modify)
+
+
 def _opening(path: Any, flags: int, open_file: Callable[[], Any]) -> Any:
     """Open a file; notify the host's `Disk` if a file on that disk is opened for writing."""
     if not flags & _WRITING and _is_killed():
+        return open_file()
+    _check_times(path)
+    if program() is None:
         return open_file()
     found, host = _locate(path), _host()
     if found is not None and flags & _WRITING:
@@ -115,11 +202,15 @@ def _opening(path: Any, flags: int, open_file: Callable[[], Any]) -> Any:
         host.disk.track(found, is_durable=False)
     elif flags & _WRITING and not isinstance(path, int) and Path(os.fsdecode(path)).is_file():
         host.world.shared_files.setdefault(os.fsdecode(path))
+    if found is not None and flags & _WRITING:
+        host.disk.watch(number, found)
     if found is not None or (known is not None and isinstance(path, int)):
         file = None if isinstance(opened, int) else ref(opened)
         process = program()
         assert process is not None
-        _descriptors[number] = _Descriptor(process, os.fstat(number), file)
+        _descriptors[number] = _Descriptor(
+            process, _FSTAT(number), file, found or (known and known.path) or None
+        )
         if _release_files not in (getattr(each, "func", None) for each in process.held):
             process.held.append(partial(_release_files, process))
     return opened
@@ -139,7 +230,7 @@ def _os_open(path: Any, flags: int, mode: int = 0o777, *, dir_fd: int | None = N
 
 def _under(dir_fd: int, path: Any) -> Path | None:
     """Resolve `path` relative to `dir_fd`; return None if `dir_fd` is not on the simulated disk."""
-    folder = _host().disk.folder_of(dir_fd)
+    folder = None if program() is None else _host().disk.folder_of(dir_fd)
     return None if folder is None else folder / os.fsdecode(path)
 
 
@@ -151,11 +242,16 @@ def _renaming(name: str) -> Change:
     original = getattr(os, name)
 
     def rename(src: Any, dst: Any, *, dst_dir_fd: int | None = None, **options: Any) -> None:
-        if (found := _locate(dst if dst_dir_fd is None else _under(dst_dir_fd, dst))) is not None:
-            _host().disk.track(found, is_durable=True)
+        if program() is not None:
+            found = _locate(dst if dst_dir_fd is None else _under(dst_dir_fd, dst))
+            if found is not None:
+                _host().disk.track(found, is_durable=True)
+        _update_times()  # while the paths of the modified files are still valid
         original(src, dst, dst_dir_fd=dst_dir_fd, **options)
+        _check_times(src, options.get("src_dir_fd"))
+        _check_times(dst, dst_dir_fd)
 
-    return replacing(os, name, rename, when=program)
+    return replacing(os, name, rename)
 
 
 def _close(fd: int) -> None:
@@ -189,7 +285,7 @@ def _release_files(process: Process) -> None:
         null = _OS_OPEN(os.devnull, os.O_RDWR)
         os.dup2(null, number, inheritable=False)
         _CLOSE(null)
-        each.status = os.fstat(number)
+        each.status = _FSTAT(number)
 
 
 def close_files() -> None:
@@ -203,7 +299,7 @@ def close_files() -> None:
 
 def _fsync(fd: Any) -> None:
     number, host = fd if isinstance(fd, int) else fd.fileno(), _host()
-    os.fstat(number)  # raises for a closed descriptor
+    _FSTAT(number)  # raises for a closed descriptor
     _trigger_sync_fault(host, "during fsync")
     sleep(host.sync_time())
     host.disk.sync(number)
@@ -244,47 +340,32 @@ def _reading(name: str, *, listing: bool = False) -> Change:
     in the test's working directory, unless the program or the test created the parent directory on
     the host's disk. If a file exists there, the patch copies the file to the host's disk. With
     `listing`, the patch also copies a directory's non-hidden entries. The patch then calls the
-    original function.
+    original function, and reports virtual timestamps for the files on the hosts' disks.
     """
     original = getattr(os, name)
 
     def read(path: Any = ".", *args: Any, **options: Any) -> Any:
-        if options.get("dir_fd") is None and not _is_killed():
+        if program() is not None and options.get("dir_fd") is None and not _is_killed():
             _locate(path, listing=listing)
-        return original(path, *args, **options)
+        if name in ("access", "listdir"):
+            return original(path, *args, **options)
+        if (found := _find("." if path is None else path, options.get("dir_fd"))) is not None:
+            disk, absolute = found
+            disk.times.check(absolute)
+            if listing:  # `DirEntry.stat` reads the timestamps of the real files
+                with outside(), suppress(OSError, ValueError):
+                    disk.times.check(*absolute.iterdir())
+        _update_times()
+        result = original(path, *args, **options)
+        return result if listing else _with_virtual_times(result)
 
-    return replacing(os, name, read, when=program)
+    return replacing(os, name, read)
 
 
-class _Connection(sqlite3.Connection):
-    """An SQLite connection that lets the simulator inject a fault during a commit.
-
-    The fault is injected after the transaction has become durable, but before the commit returns to
-    the program. Unlike `sqlite3.Connection`, this class also supports weak references.
-    """
-
-    def commit(self) -> None:
-        is_open = self.in_transaction
-        super().commit()
-        if is_open:
-            self._committed()
-
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        traceback: TracebackType | None,
-    ) -> Literal[False]:
-        is_open = self.in_transaction
-        super().__exit__(kind, error, traceback)
-        if is_open and kind is None:
-            self._committed()
-        return False
-
-    @staticmethod
-    def _committed() -> None:
-        if program() is not None and not _is_killed():
-            _trigger_sync_fault(_host(), "at the end of an SQLite commit")
+def _committed() -> None:
+    """Let the simulator inject a fault after an SQLite commit, before the commit returns."""
+    if program() is not None and not _is_killed():
+        _trigger_sync_fault(_host(), "at the end of an SQLite commit")
 
 
 @cache
@@ -313,9 +394,9 @@ def _locate_database(database: Any, *, is_uri: bool) -> Path | None:
 def _connect(database: Any, *args: Any, **options: Any) -> Any:
     """Open an SQLite database, and close the connection when the simulated process ends.
 
-    Closing the connection rolls back any open transaction. If a custom factory returns a connection
-    that does not support weak references, the connection is not garbage-collected before the
-    process ends.
+    Closing the connection rolls back any open transaction. If a factory function returns a
+    connection that does not support weak references, the connection is not garbage-collected before
+    the process ends.
     """
     # Disable `check_same_thread`, because the event loop's thread closes the connection.
     if len(args) < 4:
@@ -323,15 +404,22 @@ def _connect(database: Any, *args: Any, **options: Any) -> Any:
     else:
         args = (*args[:3], False, *args[4:])
     if len(args) < 5:
-        if options.get("factory", sqlite3.Connection) is sqlite3.Connection:
-            options["factory"] = _Connection
-    elif args[4] is sqlite3.Connection:
-        args = (*args[:4], _Connection, *args[5:])
+        factory = options.get("factory", sqlite3.Connection)
+        options["factory"] = sqlite.extended(factory, sqlite.Connection)
+    else:
+        args = (*args[:4], sqlite.extended(args[4], sqlite.Connection), *args[5:])
     is_uri = bool(args[6] if len(args) > 6 else options.get("uri"))
     host, found = _host(), _locate_database(database, is_uri=is_uri)
     connection = _CONNECT(database, *args, **options)
     if found is not None:
         host.disk.exempt(found)
+        _check_times(found)
+    if isinstance(connection, sqlite.Connection):
+        connection.shoal_busy_timeout()
+        connection.shoal_on_commit = _committed
+        if found is not None:
+            paths = (Path(f"{found}{suffix}") for suffix in ("", "-wal", "-journal"))
+            connection.shoal_on_use = partial(host.disk.times.check, *paths, found.parent)
     try:
         known = ref(connection)
     except TypeError:
@@ -347,9 +435,6 @@ def _connect(database: Any, *args: Any, **options: Any) -> Any:
 
 
 _FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
-    (builtins, "open", _open),
-    (io, "open", _open),
-    (os, "open", _os_open),
     (os, "close", _close),
     (os, "fsync", _fsync),
     (os, "fdatasync", _fsync),
@@ -358,7 +443,19 @@ _FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
     (sqlite3.dbapi2, "connect", _connect),
 )
 
-CHANGES: Final = (
+_MODIFYING: Final = ("mkdir", "rmdir", "remove", "unlink", "link", "symlink", "truncate")
+
+#: The patches that only maintain timestamps. A test's mock of the same function takes precedence.
+TIMESTAMP_CHANGES: Final = (
+    replacing(os, "fstat", _fstat),
+    replacing(os, "utime", _utime),
+    *map(_modifying, _MODIFYING),
+)
+
+_PATCHES: Final = (
+    replacing(builtins, "open", _open),
+    replacing(io, "open", _open),
+    replacing(os, "open", _os_open),
     *(replacing(*each, when=program) for each in _FUNCTIONS if hasattr(*each[:2])),
     replacing(os, "chdir", _chdir),
     # `close_files` closes the lock file of a killed process. If the lock stayed registered, a later
@@ -367,4 +464,21 @@ CHANGES: Final = (
     *map(_renaming, ("rename", "replace")),
     *map(_reading, ("stat", "lstat", "access")),
     *(_reading(name, listing=True) for name in ("listdir", "scandir")),
+)
+
+
+def _supporting(name: str) -> Change:
+    """Return a patch that adds the replacement functions to a set such as `os.supports_fd`.
+
+    `shutil` looks functions up in these sets, and skips a function that is missing.
+    """
+    originals = getattr(os, name)
+    patches = (*_PATCHES, *TIMESTAMP_CHANGES)
+    fakes = {fake for owner, key, fake in patches if getattr(owner, key) in originals}
+    return os, name, originals | fakes
+
+
+CHANGES: Final = (
+    *_PATCHES,
+    *(_supporting(f"supports_{it}") for it in ("fd", "dir_fd", "follow_symlinks", "effective_ids")),
 )

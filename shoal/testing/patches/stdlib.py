@@ -32,6 +32,7 @@ from shoal.testing.patches import (
     clocks,
     event_loops,
     exits,
+    file_locks,
     files,
     imports,
     native,
@@ -182,6 +183,9 @@ def _no_resource_warnings() -> Iterator[None]:
 
 def _per_run(listener: Listener) -> Iterator[Change]:
     yield from event_loops.uvloop_changes()
+    for owner, name, fake in (*files.TIMESTAMP_CHANGES, *file_locks.CHANGES):
+        if getattr(owner, name) is getattr(fake, "__wrapped__", None):  # the test has not mocked it
+            yield owner, name, fake
     yield builtins, "print", printer(listener)
     yield from ((sys, stream.name, stream) for stream in STREAMS)
     yield sys, "argv", sys.argv  # each process sets its own

@@ -23,7 +23,8 @@ from random import Random
 
 from attrs import define
 
-from shoal.testing.sim.process import outside
+from shoal.testing.sim.file_times import FileTimes
+from shoal.testing.sim.process import EPOCH, outside
 
 
 @define(eq=False)
@@ -57,13 +58,16 @@ class Disk:
         project: The test's working directory. Its files are copied to the host on demand. For
             example, `project/a.txt` is copied to `root/a.txt` when the program first uses
             `root/a.txt`.
+        times: The virtual timestamps of the host's files.
 
     Attributes:
         root: The host's directory.
+        times: The virtual timestamps of the host's files.
     """
 
-    def __init__(self, root: Path, project: Path) -> None:
+    def __init__(self, root: Path, project: Path, times: FileTimes) -> None:
         self.root = root
+        self.times = times
         self._prefix = f"{root}{os.sep}"
         self._project = project
         self._links = root.with_name(f"{root.name}.links")
@@ -74,6 +78,11 @@ class Disk:
         self._seen: set[Path] = set()
         self._inherited = {root}
         root.mkdir()
+        times.assign(root, EPOCH * 10**9)
+
+    def contains(self, absolute: str) -> bool:
+        """Return whether the normalised absolute path `absolute` is on this simulated disk."""
+        return f"{absolute}{os.sep}".startswith(self._prefix)
 
     def locate(self, path: str, *, listing: bool = False) -> Path | None:
         """Return the absolute form of `path`, or None if `path` is outside this simulated disk.
@@ -85,7 +94,7 @@ class Disk:
         or the test created on this disk.
         """
         absolute = os.path.abspath(path)  # noqa: PTH100 - `resolve` would call the patched `lstat`
-        if not f"{absolute}{os.sep}".startswith(self._prefix):
+        if not self.contains(absolute):
             return None
         found = Path(absolute)
         with outside():
@@ -117,6 +126,8 @@ class Disk:
                     self._inherited.add(path)
                 elif original.is_file():
                     shutil.copy(original, path)
+                self.times.assign(path, EPOCH * 10**9)
+                self.times.check(path.parent)
 
     # --- writes
 
@@ -151,6 +162,14 @@ class Disk:
                 if self._files.pop(inode, None) is None:
                     self._pin(path, inode)
                 self._exempt.add(inode)
+
+    def watch(self, descriptor: int, path: Path) -> None:
+        """Keep the timestamps of a file up to date while `descriptor` is open for writing."""
+        with outside():
+            status = os.fstat(descriptor)
+        if status.st_ino in self._files or status.st_ino in self._exempt:
+            path = self._links / str(status.st_ino)  # remains valid after a rename
+        self.times.watch(descriptor, path, status)
 
     def _pin(self, path: Path, inode: int) -> Path:
         self._links.mkdir(exist_ok=True)
@@ -224,6 +243,7 @@ class Disk:
         """
         if not self._files:
             return []
+        self.times.update()
         is_partial, losses, survivors = rng.random() < 0.5, [], []
         with outside():
             for folder in self._folders():
@@ -238,6 +258,7 @@ class Disk:
                         content = _torn(file, rng) if is_partial else file.durable
                     if loss := _restore(path, content, is_same=file is current.get(name)):
                         losses.append(f"{path.relative_to(self.root)} {loss}")
+                        self.times.check(path, folder)
                     survivors.append(path)
             self._forget()
         for path in survivors:  # a later rename or deletion of these files can be lost too
@@ -251,6 +272,7 @@ class Disk:
             shutil.rmtree(self.root, ignore_errors=True)
             self.root.mkdir(exist_ok=True)
         self._seen, self._inherited = set(), {self.root}
+        self.times.check(self.root)
 
     def close(self) -> None:
         """Close the directory file descriptors that this object keeps open."""

@@ -21,7 +21,7 @@ from shoal.node.objects.replica import ObjectReplica
 from shoal.testing.errors import refuse
 from shoal.testing.sim.calls import Call, current_call
 from shoal.testing.sim.disk import Disk as Files
-from shoal.testing.sim.process import HERE, Process
+from shoal.testing.sim.process import EPOCH, HERE, Process
 from shoal.testing.sim.thread import current as current_thread
 from shoal.testing.sim.trace import Kind
 
@@ -235,6 +235,11 @@ class Host:
     def directory(self) -> Path:
         """The host's own directory, in which each of its processes starts."""
         return self.disk.root
+
+    def time_ns(self) -> int:
+        """Return the host's wall-clock time as the program sees it, in nanoseconds."""
+        now = max(self.world.network.now, self.process.application.busy_until)
+        return EPOCH * 10**9 + round((now + self.process.clock) * 1e9)
 
     def sync_time(self) -> float:
         """Return a random duration for the next disk sync, in seconds."""

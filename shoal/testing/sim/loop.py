@@ -186,6 +186,8 @@ class Loop(BaseSelectorEventLoop):
         self._context = detached()
         self._thread = get_ident()
         self.enter: Callable[[Process], object] = bool
+        #: The functions to call whenever virtual time is about to advance, as an ordered set.
+        self.idle_callbacks: dict[Callable[[], None], None] = {}
         self._lost: list[asyncio.Handle] = []
         self._ghosts: set[asyncio.Task[Any]] = set()
         self._spawned: set[asyncio.Task[Any]] = set()
@@ -425,6 +427,7 @@ class Loop(BaseSelectorEventLoop):
             self._pass_time()
             self._turns = 0
         elif self._turns > TURNS:
+            self._call_idle_callbacks()
             until = self._network.now + TURN
             while self._network.step(until):
                 pass
@@ -444,9 +447,15 @@ class Loop(BaseSelectorEventLoop):
                 self._ready.extendleft(reversed(batch[at:]))  # `end` cancels them
                 raise self._failure
 
+    def _call_idle_callbacks(self) -> None:
+        for callback in list(self.idle_callbacks):
+            callback()
+
     def _pass_time(self) -> None:
         """Advance the time until a callback is ready or a timer is due."""
         timers, ready, network = self._timers, self._ready, self._network
+        if self.idle_callbacks:
+            self._call_idle_callbacks()
         while not ready:
             while timers and timers[0][2]._cancelled:  # noqa: SLF001
                 heappop(timers)

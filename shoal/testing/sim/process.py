@@ -9,9 +9,12 @@ from contextlib import contextmanager
 from contextvars import Context, ContextVar
 from threading import Thread
 from types import ModuleType
-from typing import Any, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from shoal.engine.mailbox import Mailbox
+
+#: The value of `time.time()` at the start of a simulation: 2026-01-01 00:00 UTC.
+EPOCH: Final = 1767225600
 
 #: The unfinished tasks of one `asyncio.run`, in order of creation.
 Tasks: TypeAlias = dict[asyncio.Task[Any], None]

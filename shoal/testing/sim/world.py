@@ -24,6 +24,7 @@ from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.shoal import ShoalServers
 from shoal.testing.sim.dialer import SimulatedDialer
 from shoal.testing.sim.disk import Disk
+from shoal.testing.sim.file_times import FileTimes
 from shoal.testing.sim.host import Host
 from shoal.testing.sim.loop import Loop
 from shoal.testing.sim.network import Network
@@ -163,8 +164,10 @@ class World:
         """Give each host a temporary directory for the duration of the `with` block."""
         with ExitStack() as stack:
             root = stack.enter_context(TemporaryDirectory(prefix=directory_prefix(os.getpid())))
+            parent = Path(root).resolve()
             for name, host in self.hosts.items():
-                host.disk = Disk(Path(root).resolve() / name, Path.cwd())
+                times = FileTimes(parent, host.time_ns, self.loop.idle_callbacks)
+                host.disk = Disk(parent / name, Path.cwd(), times)
                 stack.callback(host.disk.close)
             yield
 
