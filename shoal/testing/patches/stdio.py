@@ -6,11 +6,12 @@ import logging
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final
+from itertools import accumulate
+from typing import Any, ClassVar, Final
 from weakref import WeakKeyDictionary
 
 from shoal.testing.patches.state import Running
-from shoal.testing.sim.process import HERE, Part, Process
+from shoal.testing.sim.process import HERE, Part, Process, program
 
 #: A callback for program output. Its arguments are the process part that wrote the text, the text,
 #: and whether the text went to standard error.
@@ -126,7 +127,8 @@ def printer(listener: Listener) -> Callable[..., None]:
 class Logs:
     """Gives each simulated process separate loggers and handlers.
 
-    The test's root handlers also receive the log records of every process.
+    The test's root handlers also receive the log records of every process. The loggers of shared
+    libraries belong to the test, but also use each process's settings; see `configured`.
 
     Args:
         test: The test's process, which owns the existing loggers and handlers.
@@ -136,12 +138,16 @@ class Logs:
     #: simulation register their loggers in this registry.
     shared: dict[str, Any] | None = None
 
+    #: The root handlers and the logger registry of each process of the running simulation.
+    _states: ClassVar[WeakKeyDictionary[Process, tuple[list[Any], dict[str, Any]]]] = (
+        WeakKeyDictionary()
+    )
+
     def __init__(self, test: Process) -> None:
         Logs.shared = logging.root.manager.loggerDict
         root = logging.root
         self._test, self._level = test, root.level
-        self._states: WeakKeyDictionary[Process, tuple[list[Any], dict[str, Any]]]
-        self._states = WeakKeyDictionary({test: (root.handlers, root.manager.loggerDict)})
+        self._states[test] = root.handlers, root.manager.loggerDict
         self._above = logging.Logger("test")  # noqa: LOG001 - nobody finds it by name
         self._above.handlers = root.handlers
 
@@ -158,8 +164,56 @@ class Logs:
         """Restore the test's loggers."""
         self.enter(self._test)
         Logs.shared = None
+        self._states.clear()
         if logging.root.level != self._level:
             logging.root.setLevel(self._level)
+
+    @classmethod
+    def configured(cls, logger: logging.Logger) -> logging.Logger:
+        """Return a logger that behaves as the calling process has configured `logger`.
+
+        A library that all processes share keeps a logger from the test's registry, whereas
+        `logging.getLogger` returns a logger from the process's registry. For such a library logger,
+        return a temporary logger that combines the settings in both registries. A level that the
+        process has set takes precedence. Return any other logger unchanged.
+        """
+        process, shared = program(), cls.shared or {}
+        is_shared = shared.get(logger.name) is logger
+        if process is None or not is_shared:
+            return logger
+        _, own = cls._states.get(process, ((), {}))
+        if logger.name.partition(".")[0] not in own:
+            return logger
+        combined: logging.Logger = logging.root
+        for name in accumulate(logger.name.split("."), "{}.{}".format):
+            parent, combined = combined, logging.Logger(name)  # noqa: LOG001 - in no registry
+            combined.parent = parent
+            for source in (shared.get(name), own.get(name)):
+                if isinstance(source, logging.Logger):
+                    combined.level = source.level or combined.level
+                    combined.disabled |= bool(source.disabled)
+                    combined.propagate &= bool(source.propagate)
+                    combined.filters += source.filters
+                    for handler in source.handlers:
+                        combined.addHandler(handler)
+        return combined
+
+
+def _effective_level(logger: logging.Logger) -> int:
+    """Replace `Logger.getEffectiveLevel`, to apply the calling process's settings."""
+    return _EFFECTIVE_LEVEL(Logs.configured(logger))
+
+
+def _is_enabled_for(logger: logging.Logger, level: int) -> bool:
+    """Replace `Logger.isEnabledFor`, whose cache would be shared by all simulated processes."""
+    logger = Logs.configured(logger)
+    is_disabled = logger.disabled or level <= logger.manager.disable
+    return not is_disabled and level >= logger.getEffectiveLevel()
+
+
+def _handle(logger: logging.Logger, record: logging.LogRecord) -> None:
+    """Replace `Logger.handle`, to apply the calling process's filters and handlers."""
+    _HANDLE(Logs.configured(logger), record)
 
 
 def _call_handlers(logger: logging.Logger, record: logging.LogRecord) -> None:
@@ -183,8 +237,15 @@ def _call_handlers(logger: logging.Logger, record: logging.LogRecord) -> None:
 
 
 _CALL_HANDLERS: Final = logging.Logger.callHandlers
+_EFFECTIVE_LEVEL: Final = logging.Logger.getEffectiveLevel
+_HANDLE: Final = logging.Logger.handle
 
-CHANGES: Final = ((logging.Logger, "callHandlers", _call_handlers),)
+CHANGES: Final = (
+    (logging.Logger, "callHandlers", _call_handlers),
+    (logging.Logger, "getEffectiveLevel", _effective_level),
+    (logging.Logger, "handle", _handle),
+    (logging.Logger, "isEnabledFor", _is_enabled_for),
+)
 
 
 @contextmanager

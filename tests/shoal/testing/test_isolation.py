@@ -248,3 +248,54 @@ def test_a_handler_from_a_simulation_does_not_block_logging_in_a_forked_process(
 
     assert handlers
     assert os.waitpid(child, 0)[1] == 0
+
+
+@pytest.fixture
+def library_logger():
+    """A logger that was created before the simulation, as by the import of an installed package."""
+    yield logging.getLogger("installed.client")
+    for name in ("installed", "installed.client"):
+        logging.root.manager.loggerDict.pop(name)
+
+
+@pytest.mark.parametrize(
+    "silence",
+    [
+        lambda: logging.getLogger("installed").setLevel(logging.WARNING),
+        lambda: setattr(logging.getLogger("installed"), "propagate", False),
+        lambda: setattr(logging.getLogger("installed.client"), "disabled", True),
+        lambda: logging.getLogger("installed.client").addFilter(lambda _: False),
+    ],
+)
+def test_a_process_configures_a_library_logger_only_for_itself(library_logger, silence):
+    async def program(name):
+        logging.basicConfig(level=logging.INFO, stream=sys.stdout, format="%(message)s")
+        if name == "n1":
+            silence()
+        await asyncio.sleep(0.5)
+        library_logger.info(name)
+
+    assert simulate(program, hosts=2, seconds=1).printed == ["n2"]
+    assert library_logger.getEffectiveLevel() == logging.root.level
+
+
+def test_a_library_logger_uses_the_handlers_of_the_process_and_of_the_test(library_logger):
+    test_handler = logging.handlers.BufferingHandler(capacity=10)
+    library_logger.addHandler(test_handler)
+    library_logger.setLevel(logging.DEBUG)
+
+    def program(name):
+        logging.getLogger("installed").addHandler(logging.StreamHandler(sys.stdout))
+        library_logger.debug(name)
+
+    assert simulate(program, hosts=2, seconds=1).printed == ["n1", "n2"]
+    assert [record.msg for record in test_handler.buffer] == ["n1", "n2"]
+
+
+def test_a_library_logger_follows_a_change_of_the_root_level(library_logger):
+    def program():
+        library_logger.info("before")
+        logging.basicConfig(level=logging.INFO, stream=sys.stdout, format="%(message)s")
+        library_logger.info("after")
+
+    assert simulate(program, seconds=1).printed == ["after"]
