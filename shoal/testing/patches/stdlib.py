@@ -30,6 +30,7 @@ from shoal.engine import mailbox
 from shoal.engine.mailbox import Mailbox
 from shoal.testing.patches import (
     clocks,
+    errors,
     event_loops,
     exits,
     file_locks,
@@ -240,6 +241,7 @@ CHANGES: Final[tuple[Change, ...]] = tuple(
         (Random, "seed", _seed),
         (random, "seed", _seed.__get__(random._inst)),  # noqa: SLF001
         *clocks.CHANGES,
+        *errors.CHANGES,
         *event_loops.CHANGES,
         *exits.CHANGES,
         *files.CHANGES,

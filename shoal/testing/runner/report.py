@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import re
+from bisect import bisect_right
+from collections.abc import Iterator, Sequence
 from itertools import zip_longest
+from math import inf
 from typing import Final
 
 from shoal.testing.cluster import Cluster
 from shoal.testing.sim.calls import Call
+from shoal.testing.sim.fault_plan import Fault
 from shoal.testing.sim.trace import Event, Kind, Trace
 from shoal.testing.sim.world import World
 
@@ -23,6 +27,12 @@ CALLS: Final = 4
 #: If exactly one event is marked as relevant to the failure, the report shows faults up to this
 #: many seconds after that event.
 LATER: Final = 30.0
+
+#: A report shows the Shoal errors that a program gets up to this many seconds after a fault.
+SOON: Final = 10.0
+
+#: If a call takes more than this many seconds, a report shows the result on a separate line.
+SLOW: Final = 0.1
 
 #: The maximum number of marked events that a report shows.
 MARKED_MAX: Final = 8
@@ -62,21 +72,88 @@ def format_failure(cluster: Cluster) -> str:
     if world.injected["disk"] and not any(host.directories for host in world.programs()):
         lines.append(_DISK_ADVICE)
     lines.append("What happened:")
-    shown, has_gap = _select(world.trace), False
-    for event in world.trace.events:
+    positions = _positions(world.trace)
+    events, started = _merge_requests(list(positions))
+    shown = _select(events, world.trace.marked) | set(_errors(events, cluster.faults))
+    has_gap = False
+    for at, _, event, text in sorted(_lines(positions, shown, started), key=lambda row: row[:2]):
         if event not in shown:
-            has_gap |= event.kind is not Kind.CALL
+            has_gap = True
             continue
         if has_gap:
             lines.append("       ...")
         has_gap = False
         sign = ">" if event in world.trace.marked else " "
-        lines.append(f"{sign} {_format(event)}")
+        lines.append(f"{sign} {_format(at, event.host, text)}")
     return "\n".join(lines)
 
 
-def _format(event: Event) -> str:
-    return f"{event.at:8.3f} s  {event.host} {event.text}"
+def _format(at: float, host: str, text: str) -> str:
+    return f"{at:8.3f} s  {host} {text}"
+
+
+def _positions(trace: Trace) -> dict[Event, float]:
+    """Map each event, and each error that reached a program, to its position in the trace.
+
+    The dict is in order of time.
+    """
+    pairs: list[tuple[Event, float]] = [(event, index) for index, event in enumerate(trace.events)]
+    pairs += [(each, _call(each).position - 0.5) for each in trace.errors if _call(each).has_raised]
+    return dict(sorted(pairs, key=lambda pair: (pair[0].at, pair[1])))
+
+
+def _merge_requests(events: list[Event]) -> tuple[list[Event], dict[Event, Event]]:
+    """Reduce the requests of each call to the last request, which has the call's outcome.
+
+    Return the remaining events, and a dict that maps each call's last request to its first request.
+    """
+    requests: dict[object, list[Event]] = {}
+    for event in events:
+        if event.kind is Kind.CALL:
+            requests.setdefault(_call(event).invocation or event, []).append(event)
+    started = {each[-1]: each[0] for each in requests.values()}
+    return [event for event in events if event.kind is not Kind.CALL or event in started], started
+
+
+def _lines(
+    positions: dict[Event, float], shown: set[Event], started: dict[Event, Event]
+) -> Iterator[tuple[float, float, Event, str]]:
+    """Yield the time, the position in the trace, the event and the text of each line of a report.
+
+    A slow call has one line for the request and one line for the result. An iterator's item has
+    only a line for the result. An omitted event has a line without text, unless it is a call.
+    """
+    for event, position in positions.items():
+        if event.kind is not Kind.CALL:
+            yield event.at, position, event, event.text if event in shown else ""
+        elif event in shown:
+            call, first = _call(event), started[event]
+            if not (0.0 if call.is_iteration else SLOW) < call.ended - first.at < inf:
+                yield first.at, positions[first], event, event.text
+                continue
+            if not call.is_iteration:
+                yield first.at, positions[first], event, call.action
+            yield call.ended, call.position - 0.5, event, call.completion(first.at)
+
+
+def _errors(events: list[Event], faults: Sequence[Fault]) -> list[Event]:
+    """Return the calls that raised a Shoal error in the program during or soon after a fault.
+
+    If one call site on one host raises the same type of error repeatedly, only the first such call
+    after each fault is returned.
+    """
+    starts = sorted(fault.at for fault in faults)
+    periods = [(fault.at, fault.at + abs(fault.seconds)) for fault in faults]
+    # A fault with a trigger point takes effect, and therefore ends, later than it is listed.
+    effects = (Kind.HIT, Kind.RESUME, Kind.START)
+    periods += [(each.at, each.at) for each in events if each.kind in effects and each.at > 0.0]
+    found: dict[object, Event] = {}
+    for event in events:
+        if event.kind is Kind.CALL and (call := _call(event)).has_raised:
+            number = bisect_right(starts, call.ended)
+            if number and any(start <= call.ended <= end + SOON for start, end in periods):
+                found.setdefault((number, event.host, call.source, type(call.outcome)), event)
+    return list(found.values())
 
 
 def mark(trace: Trace, error: BaseException) -> None:
@@ -121,11 +198,11 @@ def _is_notable(event: Event) -> bool:
     return event.at > 0.0 and event.kind not in (*_OUTPUT, Kind.CALL)
 
 
-def _select(trace: Trace) -> set[Event]:
+def _select(events: list[Event], marked: list[Event]) -> set[Event]:
     """Select the trace events to show in the report of a failure."""
-    story = [event for event in trace.events if event.kind is not Kind.CALL]
+    story = [event for event in events if event.kind is not Kind.CALL]
     places = {event: place for place, event in enumerate(story)}
-    marked = sorted(dict.fromkeys(trace.marked), key=places.__getitem__)[-MARKED_MAX:]
+    marked = sorted(dict.fromkeys(marked), key=places.__getitem__)[-MARKED_MAX:]
 
     def around(event: Event) -> list[Event]:
         return story[max(0, places[event] - CONTEXT) : places[event] + CONTEXT + 1]
@@ -150,11 +227,11 @@ def _select(trace: Trace) -> set[Event]:
         shown.update(story[-2 * CONTEXT - 1 :])
     hits = [event for event in background if event.kind is Kind.HIT]
     for event in (*marked, *hits[:2]):
-        shown.update(_calls_before(trace, event))
+        shown.update(_calls_before(events, event))
     for event in (each for each in background if each.kind in (Kind.KILL, Kind.PAUSE)):
-        calls = _calls_before(trace, event)  # the call that the fault interrupted
+        calls = _calls_before(events, event)  # the call that the fault interrupted
         shown.update([each for each in calls if _call(each).ended > event.at][:1])
-    return shown | set(_calls_about(trace, marked))
+    return shown | set(_calls_about(events, marked))
 
 
 def _call(event: Event) -> Call:
@@ -162,10 +239,10 @@ def _call(event: Event) -> Call:
     return event.detail
 
 
-def _calls_before(trace: Trace, event: Event) -> list[Event]:
+def _calls_before(events: list[Event], event: Event) -> list[Event]:
     """Return up to `CALLS` store calls that preceded `event` in the same process, newest first."""
     calls: list[Event] = []
-    for earlier in reversed(trace.events[: trace.events.index(event)]):
+    for earlier in reversed(events[: events.index(event)]):
         if earlier.host == event.host:
             if earlier.kind is Kind.START or len(calls) == CALLS:
                 break
@@ -174,7 +251,7 @@ def _calls_before(trace: Trace, event: Event) -> list[Event]:
     return calls
 
 
-def _calls_about(trace: Trace, marked: list[Event]) -> list[Event]:
+def _calls_about(events: list[Event], marked: list[Event]) -> list[Event]:
     """Return the calls to the store that seem related to the printed lines in `marked`.
 
     A call is related if a word in the call's arguments also occurs in one of those lines. Words
@@ -182,10 +259,10 @@ def _calls_about(trace: Trace, marked: list[Event]) -> list[Event]:
     """
     words = {word for event in marked if event.kind in _OUTPUT for word in _words(event.detail)}
     found: dict[str, list[Event]] = {word: [] for word in sorted(words)}
-    for event in trace.of(Kind.CALL) if words else ():
+    for event in (each for each in events if words and each.kind is Kind.CALL):
         for word in words.intersection(_words(_call(event).arguments)):
             found[word].append(event)
-    return [event for events in found.values() if len(events) <= RARE for event in events][:RARE]
+    return [event for calls in found.values() if len(calls) <= RARE for event in calls][:RARE]
 
 
 def _words(value: object) -> list[str]:
@@ -210,7 +287,8 @@ def first_difference(one: World, other: World) -> str:
 
     def lines(world: World) -> list[str]:
         root = str(world.programs()[0].directory.parent)  # a new temporary directory for each run
-        return [_format(event).replace(root, "...") for event in world.trace.events]
+        events = world.trace.events
+        return [_format(each.at, each.host, each.text).replace(root, "...") for each in events]
 
     first = lines(one)
     for number, (left, right) in enumerate(zip_longest(first, lines(other))):

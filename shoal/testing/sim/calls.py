@@ -6,21 +6,30 @@ import os
 import reprlib
 import sys
 import sysconfig
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Sequence
+from contextlib import suppress
 from contextvars import Context, ContextVar
 from functools import cache
 from inspect import CO_VARARGS, CO_VARKEYWORDS, signature
 from math import inf
 from pathlib import Path
+from traceback import walk_tb
 from types import FrameType, FunctionType
-from typing import Any, Final
+from typing import Any, Final, cast
 
+import msgspec
 from attrs import define, evolve
 
+from kvstore.change import Event
 from kvstore.codec.codec import decode_result
-from shoal.coordination.store import one_key
+from shoal.coordination.store import Position, one_key
 from shoal.coordination.view import Cache
 from shoal.coordination.watch import Watch
+from shoal.errors import ShoalError
+from shoal.node.objects import messages
+from shoal.node.objects.errors import MethodFailed
+from shoal.node.objects.exceptions import decode_exception
+from shoal.node.wire.watch_messages import decode_watch_response
 from shoal.sync.blocking import Items
 
 _SHOAL: Final = f"{Path(__file__).parent.parent.parent}{os.sep}"
@@ -50,6 +59,20 @@ _EXPRESSIONS: Final = {
     "Leaders": "election(...).observe()",
     "QueryResponses": "query(...)",
 }
+
+#: The expressions with which a program creates the objects that have a name, by class name.
+_NAMED: Final = {
+    "Barrier": "barrier({})",
+    "Election": "election({})",
+    "Lock": "lock({})",
+    "Queue": "queue({})",
+    "Replicated": "replicated({})",
+    "Semaphore": "semaphore({})",
+    "StaleReplicated": "replicated({}).stale",
+}
+
+#: The key under which a method's frame stores `Call.invocation` among its local variables.
+_INVOCATION: Final = "<invocation>"
 
 #: The method that a program calls to acquire an election's leadership or a queue's job.
 _ACQUIRING: Final = {"election": ".lead()", "queue": ".take()"}
@@ -82,6 +105,8 @@ _SHORT.maxstring = _SHORT.maxother = 60
 class Call:
     """One call that the program makes to a method of Shoal.
 
+    If the method sends several requests to the I/O thread, the trace has one `Call` per request.
+
     Attributes:
         name: The method's name. For a `with` or `for` statement, the name of the method or class
             that created the statement's object.
@@ -93,6 +118,10 @@ class Call:
             flight.
         template: The format of the call's expression, given the name and the formatted arguments.
         phrases: The words before the expression in `action` and in `signature`.
+        owner: The format of the expression that creates the method's object, and the object's name.
+            None if the report does not show the object.
+        invocation: An object that is the same for all requests of one method call; None if unknown.
+        position: The number of events in the trace when the call returned or raised.
     """
 
     name: str
@@ -103,6 +132,22 @@ class Call:
     ended: float = inf
     template: str = "{}({})"
     phrases: tuple[str, str] = _CALL
+    owner: tuple[str, str] | None = None
+    invocation: object = None
+    position: int = 0
+
+    @property
+    def is_iteration(self) -> bool:
+        """Whether the call requests the next item of an iterator."""
+        return self.phrases == _NEXT
+
+    @property
+    def has_raised(self) -> bool:
+        """Whether the outcome is a `ShoalError` that has propagated to the program's code."""
+        return isinstance(self.outcome, ShoalError) and any(
+            _is_application(frame.f_code.co_filename)
+            for frame, _ in walk_tb(self.outcome.__traceback__)
+        )
 
     @property
     def action(self) -> str:
@@ -117,11 +162,20 @@ class Call:
     def _expression(self) -> str:
         given = [*map(_SHORT.repr, self.arguments)]
         given += [f"{name}={_SHORT.repr(value)}" for name, value in self.options.items()]
-        return self.template.format(self.name, ", ".join(given)) + self.source
+        owner = "" if self.owner is None else self.owner[0].format(_SHORT.repr(self.owner[1])) + "."
+        return owner + self.template.format(self.name, ", ".join(given)) + self.source
+
+    def completion(self, started: float) -> str:
+        """Describe the end of the call, which began at the virtual time `started`."""
+        awaited = f"the next item of {self._expression()}" if self.is_iteration else self.signature
+        return self._with_outcome(f"has waited {self.ended - started:.3f} s for {awaited}")
+
+    def _with_outcome(self, text: str) -> str:
+        outcome = "no result" if self.ended == inf else _describe(self.outcome)
+        return f"{text} -> {outcome}" if outcome else text
 
     def __str__(self) -> str:
-        outcome = "no result" if self.ended == inf else _describe(self.outcome)
-        return f"{self.action} -> {outcome}" if outcome else self.action
+        return self._with_outcome(self.action)
 
 
 #: The origin of a task that runs only Shoal's code. The first item is the call that created the
@@ -130,24 +184,62 @@ class Call:
 _ORIGIN: ContextVar[tuple[Call | None, str]] = ContextVar("origin", default=(None, ""))
 
 
+def _is_application(file: str) -> bool:
+    """Return whether a file belongs to the program or to an installed package other than Shoal."""
+    return not file.startswith(_SHOAL) and ("-packages" in file or not file.startswith(_PYTHON))
+
+
 def _describe(outcome: object) -> str:
     if isinstance(outcome, BaseException):
         return type(outcome).__name__
     if isinstance(outcome, bytes):
-        try:
-            outcome = decode_result(outcome)
-        except Exception:  # noqa: BLE001 - not every response is a result of the store
-            return ""
+        return _describe_response(outcome)
+    match outcome:
+        case Event():
+            return _describe_events([outcome])
+        case ([*events], Position()):  # the result of `Store.changes`
+            return _describe_events(cast("list[Event]", events))
     entry: Any = outcome if hasattr(outcome, "mod_revision") else getattr(outcome, "entry", None)
     if entry is not None and not hasattr(outcome, "expected"):
         return f"{_SHORT.repr(entry.value)}, revision {entry.mod_revision}"
-    return _describe_result(outcome)
+    return str(outcome) if type(outcome) is int else _describe_result(outcome)
+
+
+def _describe_response(response: bytes) -> str:
+    """Describe an encoded response of the store, a watch or a replicated object, or return ""."""
+    with suppress(Exception):  # each decoder rejects the other kinds of responses
+        kind, data = response[:1], response[1:]
+        if kind == messages.RETURNED:
+            return _SHORT.repr(msgspec.msgpack.decode(data))
+        if kind == messages.RAISED:
+            error = decode_exception(data, ())
+            return error.type_name if isinstance(error, MethodFailed) else _describe(error)
+        if kind == messages.BATCH:
+            responses = messages.split_response(response, 1)
+            return f"{_describe_response(responses[0])} (first of {len(responses)} batched calls)"
+        return _describe(decode_result(response))
+    with suppress(Exception):
+        return _describe_events(decode_watch_response(response).events)
+    return ""
+
+
+def _describe_events(events: Sequence[Event]) -> str:
+    if not events:
+        return "no events"
+    first = events[0]
+    value = "" if first.entry is None else f" = {_SHORT.repr(first.entry.value)}"
+    text = f"{first.kind} {_SHORT.repr(first.key)}{value}, revision {first.revision}"
+    return text if len(events) == 1 else f"{text} (first of {len(events)} events)"
 
 
 def _describe_result(outcome: object) -> str:
     kind = type(outcome).__name__
     if hasattr(outcome, "branch"):
-        return "succeeded" if outcome.branch else "condition failed"
+        if not outcome.branch:
+            return "condition failed"
+        results: Sequence[object] = getattr(outcome, "results", ())
+        has_one_entry = len(results) == 1 and getattr(results[0], "entry", None) is not None
+        return f"succeeded: {_describe(results[0])}" if has_one_entry else "succeeded"
     if hasattr(outcome, "entries"):
         return "1 entry" if len(outcome.entries) == 1 else f"{len(outcome.entries)} entries"
     if not type(outcome).__module__.startswith("kvstore."):
@@ -228,9 +320,17 @@ def current_call(work: Coroutine[Any, Any, Any]) -> Call:
     if not source:
         origin, source = _ORIGIN.get()
         if origin is not None:
-            return evolve(origin)
+            return evolve(origin, invocation=None)  # the task may outlive the call
     frame = frame or getattr(work, "cr_frame", None)
     return Call("a method of Shoal", [], {}, source) if frame is None else _call_in(frame, source)
+
+
+def failing_call(error: ShoalError) -> Call | None:
+    """Describe the Shoal call that is creating `error`; return None if there is no such call."""
+    frame, source = _walk()
+    if frame is None:
+        return None
+    return evolve(_call_in(frame, source or _ORIGIN.get()[1]), outcome=error)
 
 
 def _call_in(frame: FrameType, source: str) -> Call:
@@ -239,9 +339,13 @@ def _call_in(frame: FrameType, source: str) -> Call:
     names, count = code.co_varnames, code.co_argcount
     end = count + code.co_kwonlyargcount
     owner = values.get(names[0]) if count else None
+    invocation = values.setdefault(_INVOCATION, object())
     if code.co_name in _SPECIAL:
         name, given, template = _creation(owner)
-        return Call(name, given, {}, source, template=template, phrases=_SPECIAL[code.co_name])
+        phrases = _SPECIAL[code.co_name]
+        return Call(
+            name, given, {}, source, template=template, phrases=phrases, invocation=invocation
+        )
     arguments = [values.get(name) for name in names[1:count]]
     has_varargs = bool(code.co_flags & CO_VARARGS)
     if has_varargs:
@@ -254,7 +358,17 @@ def _call_in(frame: FrameType, source: str) -> Call:
     }
     if code.co_flags & CO_VARKEYWORDS:
         options |= values.get(names[end + has_varargs], {})
-    return Call(code.co_name, arguments, options, source)
+    named = _named(owner) if type(owner).__name__ in _NAMED else None
+    return Call(code.co_name, arguments, options, source, owner=named, invocation=invocation)
+
+
+def _named(owner: Any) -> tuple[str, str] | None:
+    """Return `Call.owner` for an object whose class is listed in `_NAMED`."""
+    if (resource := getattr(owner, "_resource", None)) is not None:  # an election also has a `Lock`
+        method = resource.label.partition(" ")[0]
+        return method + "({})" + _ACQUIRING.get(method, ""), resource.name
+    name = getattr(getattr(owner, "_caller", owner), "name", None)
+    return None if name is None else (_NAMED[type(owner).__name__], name)
 
 
 def _creation(owner: Any) -> tuple[str, list[object], str]:

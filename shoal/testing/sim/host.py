@@ -334,7 +334,7 @@ class Host:
             raise
         finally:
             if not self.world.loop.is_ending:
-                call.ended = self.world.network.now
+                call.ended, call.position = self.world.network.now, len(self.world.trace.events)
         if self.is_ambushed(AFTER):
             self.strike(AFTER, f"before it gets the result of {call.signature}")
             await asyncio.sleep(0)

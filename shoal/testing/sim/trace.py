@@ -65,6 +65,8 @@ class Trace:
             API.
         printed: The lines that the programs wrote to standard output.
         marked: The events that the failure report highlights as relevant to the failure.
+        errors: The calls that created a Shoal error on a program's own thread. These calls are not
+            in `events`, because Shoal also creates errors that never reach the program.
     """
 
     def __init__(self) -> None:
@@ -72,6 +74,7 @@ class Trace:
         self.story: list[tuple[float, str, str]] = []
         self.printed: list[str] = []
         self.marked: list[Event] = []
+        self.errors: list[Event] = []
 
     def add(self, event: Event) -> Event:
         """Record an event, whose time may be in the past, and return it."""

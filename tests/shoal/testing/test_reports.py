@@ -3,6 +3,7 @@
 import asyncio
 import re
 import sys
+from contextlib import suppress
 from dataclasses import dataclass
 from random import Random
 
@@ -247,3 +248,161 @@ def test_a_late_fault_can_strike_each_call_of_a_sequence(skip):
     lines = story(simulate(program, Fault(4, "late process", "n1", 1, skip), seconds=40))
     (hit,) = [line for line in lines if "is hit" in line]
     assert f"put('step/{skip}'" in hit
+
+
+def fail(_):
+    raise AssertionError
+
+
+async def watch_one_change(store):
+    async def put_later():
+        await asyncio.sleep(2)
+        await store.put("a/1", b"x")
+
+    task = asyncio.create_task(put_later())
+    await anext(store.watch_all("a/"))
+    await task
+    raise ValueError
+
+
+async def watch_on_node(name):
+    async with shoal.Node(name, directory=name, expect=1) as node:
+        await watch_one_change(node)
+
+
+async def watch_on_etcd():
+    async with shoal.connect("etcd://db1,db2,db3") as store:
+        await watch_one_change(store)
+
+
+@pytest.mark.parametrize("program", [watch_on_node, watch_on_etcd])
+def test_a_watch_event_appears_once_and_after_its_write(program):
+    before, _, after = report(program).partition("calls put('a/1', b'x')")
+    assert "watch_all" not in before
+    assert after.count("watch_all") == 1
+    assert re.search(
+        r"2\.\d+ s  n1 has waited 2\.\d+ s for the next item of watch_all\('a/'\) at \S+ "
+        r"-> put 'a/1' = b'x', revision \d+",
+        after,
+    )
+
+
+def test_the_result_of_a_slow_call_appears_when_it_arrives():
+    async def program(name):
+        async with shoal.Node(name, directory=name, expect=1) as node:
+            await asyncio.sleep(3)
+            asyncio.get_running_loop().call_later(0.2, print, "is waiting")
+            await node.put("key", b"1")
+            print("has written")
+            raise ValueError
+
+    assert re.search(
+        r"3\.\d+ s  n1 calls put\('key', b'1'\) at \S+\n.* prints is waiting\n"
+        r" +4\.\d+ s  n1 has waited 1\.\d+ s for put\('key', b'1'\) at \S+ -> b'1', revision \d+\n"
+        r".* prints has written\n",
+        report(program, Fault(2, "slow disk", "n1", 5)),
+    )
+
+
+async def follow(store):
+    async def write():
+        for number in range(100):
+            await store.put("setting", b"%d" % number)
+            print("writes", number)
+            await asyncio.sleep(0.5)
+
+    follow.writer = asyncio.create_task(write())
+    while True:
+        with suppress(shoal.WatchLost):
+            async for _ in store.watch("setting"):
+                pass
+
+
+async def follow_on_node(name):
+    async with shoal.Node(name, directory=name, expect=1) as node:
+        await follow(node)
+
+
+async def follow_on_etcd():
+    async with shoal.connect("etcd://db1,db2,db3") as store:
+        await follow(store)
+
+
+def follow_blocking(name):
+    with shoal.sync.Node(name, directory=name, expect=1) as node:
+        for number in range(100):
+            node.put("setting", b"%d" % number)
+            with suppress(shoal.WatchLost), node.watch("setting") as watch:
+                next(watch)
+                node.put("setting", b"")
+                next(watch)
+            print("writes", number)
+            asyncio.run(asyncio.sleep(0.5))
+
+
+@pytest.mark.parametrize("program", [follow_on_node, follow_on_etcd, follow_blocking])
+def test_an_error_after_a_fault_appears_although_the_marked_lines_are_earlier(program):
+    def mark_early_lines(cluster):
+        trace = cluster._world.trace
+        trace.marked += trace.of(Kind.STDOUT)[:2]
+        fail(cluster)
+
+    text = report(program, Fault(5, "watch", "n1", 5), seconds=25, then=mark_early_lines)
+    assert len(re.findall(r"next item of watch\('setting'\) at \S+ -> WatchLost", text)) == 1
+
+
+def test_a_repeated_error_appears_once_for_each_fault():
+    async def program(name):
+        async with shoal.Node(name, directory=name, expect=1) as node:
+            while True:
+                with suppress(shoal.Conflict):
+                    await node.put("key", b"", if_revision=0)
+                await asyncio.sleep(0.5)
+
+    faults = Fault(5, "clock", "n1", 1), Fault(25, "clock", "n1", 1)
+    assert report(program, *faults, then=fail).count("-> Conflict") == 2
+
+
+@dataclass
+class Sequence:
+    last: int = 41
+
+    @shoal.writes
+    def next(self) -> int:
+        self.last += 1
+        return self.last
+
+    @shoal.reads
+    def check(self) -> None:
+        raise KeyError(self.last)
+
+
+async def get_results_async(name):
+    async with shoal.Node(name, directory=name, expect=1, replicated={"s": Sequence}) as node:
+        await node.increment("n", 7)
+        await node.replicated("s", Sequence).call(Sequence.next)
+        with suppress(KeyError):
+            await node.replicated("s", Sequence).stale.call(Sequence.check)
+        await node.queue("jobs").put(b"job")
+        await node.lock("a").acquire()
+
+
+def get_results_blocking(name):
+    with shoal.sync.Node(name, directory=name, expect=1, replicated={"s": Sequence}) as node:
+        node.increment("n", 7)
+        node.replicated("s", Sequence).call(Sequence.next)
+        with suppress(KeyError):
+            node.replicated("s", Sequence).stale.call(Sequence.check)
+        node.queue("jobs").put(b"job")
+        node.lock("a").acquire()
+
+
+@pytest.mark.parametrize("program", [get_results_async, get_results_blocking])
+def test_calls_show_their_object_and_their_result(program):
+    events = simulate(program, seconds=9)._world.trace.of(Kind.CALL)
+    text = "\n".join(re.sub(r" at \S+", "", event.text) for event in events)
+    assert re.search(r"calls increment\('n', 7\) -> (7|succeeded: b'7')", text)
+    assert "calls replicated('s').call(Sequence.next) -> 42" in text
+    assert "calls replicated('s').stale.call(Sequence.check) -> KeyError" in text
+    assert "calls queue('jobs').put(b'job')" in text
+    assert "calls lock('a').acquire(" in text
