@@ -44,7 +44,11 @@ class Mailbox:
         """
         if not self._is_woken:
             self._is_woken = True
-            self.loop.call_soon_threadsafe(self.deliver)
+            try:
+                self.loop.call_soon_threadsafe(self.deliver)
+            except (KeyboardInterrupt, SystemExit):  # the loop may not have been woken
+                self._is_woken = False
+                raise
 
     def wake_here(self) -> None:
         """Schedule a call of `deliver`, unless a call is already scheduled.

@@ -168,8 +168,10 @@ class ThreadEngine:
         """
         self._check(work)
         call = BlockingCall(self, work if until is None else self._limited(work, until))
-        self._post(call.begin)
         try:
+            # Unlike `_post`, `append` cannot be interrupted before it has queued the call.
+            self._mailbox.posts.append((call.begin, ()))
+            self._wake()
             result: _T = call.answer.result()
         except BaseException:
             if not call.answer.done():  # Ctrl-C

@@ -129,6 +129,27 @@ def test_an_interrupt_cancels_the_call_and_stops_the_object():
     assert toy.told == ["waits", "cancelled", "stopped"]
 
 
+@pytest.mark.timeout(20)
+@pytest.mark.parametrize("is_woken", [False, True])
+def test_an_interrupt_while_the_io_thread_is_being_woken_cancels_the_call(monkeypatch, is_woken):
+    wake = asyncio.BaseEventLoop.call_soon_threadsafe
+
+    def interrupted(loop, *arguments):
+        monkeypatch.undo()
+        if is_woken:
+            wake(loop, *arguments)
+        raise KeyboardInterrupt
+
+    with Toy() as toy:
+        while not toy._engine._selector.is_waiting or toy._engine._mailbox._is_woken:
+            time.sleep(0.001)
+        monkeypatch.setattr(asyncio.BaseEventLoop, "call_soon_threadsafe", interrupted)
+        with pytest.raises(KeyboardInterrupt):
+            toy.wait()
+
+    assert toy.told == ["waits", "cancelled", "stopped"]
+
+
 def test_a_member_runs_in_a_second_block_and_swallows_no_exception():
     member = shoal.sync.Member("web1", bind="127.0.0.1:0")
 
