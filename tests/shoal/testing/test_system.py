@@ -82,7 +82,9 @@ def fork_with_terminal(_: str) -> None:
         pytest.param(
             lambda _: signal.pidfd_send_signal(-1, 0),
             "`os.kill`",
-            marks=pytest.mark.skipif(sys.platform != "linux", reason="Linux only"),
+            marks=pytest.mark.skipif(
+                not hasattr(signal, "pidfd_send_signal"), reason="this Python lacks the function"
+            ),
         ),
         (lambda _: subprocess.run(["true"]), "as a function"),  # noqa: PLW1510
         (lambda _: asyncio.create_subprocess_exec("true"), "as a function"),
