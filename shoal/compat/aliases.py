@@ -36,6 +36,8 @@ MODULES: dict[str, str | tuple[str, ...]] = {
     "shoal.command.arguments": "shoal.process.arguments",
     "shoal.command.exit_codes": ("shoal.process.exit_codes",),
     "shoal.coordinates.study": "shoal.demos.coordinates.study",
+    "shoal.coordination.session": ("shoal.coordination.lease",),
+    "shoal.coordination.store": ("shoal.coordination.backend",),
     "shoal.node.answers": "shoal.node.wire.responses",
     "shoal.node.errors": "shoal.coordination.errors",
     "shoal.node.locks": "shoal.coordination.lock",
@@ -51,6 +53,9 @@ MODULES: dict[str, str | tuple[str, ...]] = {
 #: added only to the modules that `MODULES` maps to a tuple.
 NAMES = {
     "Ask": "RequestKind",
+    "Session": "Lease",
+    "SessionPool": "LeasePool",
+    "Store": "Backend",
     "end_well": "run_and_report",
     "place": "format_address",
     "read_saved": "read_text_file",

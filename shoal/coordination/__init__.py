@@ -2,10 +2,10 @@
 
 | module | purpose |
 |---|---|
-| `store` | `Store`, the interface that a backend implements |
+| `backend` | `Backend`, the interface that a backend implements |
 | `kv` | the public methods for keys and watches |
 | `api` | the public methods that create locks and the other recipes |
-| `session` | sessions, their renewal, and the removal of their keys |
+| `lease` | sessions, their renewal, and the removal of their keys |
 | `claim` | the wait queue that locks, semaphores, elections and work queues use |
 | `key_lock` | locks that are compatible with Shoal 0.1 clients, which lock a single key |
 | `acquisition` | one acquisition of a lock, from the request until the release or loss |

@@ -15,10 +15,10 @@ from collections.abc import Callable, Hashable
 from functools import partial
 from typing import Final
 
+from shoal.coordination.backend import Backend
 from shoal.coordination.claim import Claim, TicketLost
 from shoal.coordination.errors import LockLost, LockTimeout
-from shoal.coordination.session import Session
-from shoal.coordination.store import Store
+from shoal.coordination.lease import Lease
 from shoal.engine.latch import Latch
 
 LOGGER = logging.getLogger("shoal.node")
@@ -88,10 +88,10 @@ class Resource:
 
     def __init__(
         self,
-        store: Store,
+        store: Backend,
         kind: str,
         name: str,
-        make_claim: Callable[[Session], Claim],
+        make_claim: Callable[[Lease], Claim],
         *,
         ttl: float,
         timeout: float | None,

@@ -19,10 +19,10 @@ from shoal.coordination.counter import increment
 from shoal.coordination.election import Election
 from shoal.coordination.key_lock import ExclusiveKeyLock, SharedKeyLock
 from shoal.coordination.kv import KeyValueAPI
+from shoal.coordination.lease import Lease
 from shoal.coordination.lock import Lock, Semaphore, make_lock
 from shoal.coordination.queue import Queue
 from shoal.coordination.registration import Registration
-from shoal.coordination.session import Session
 from shoal.coordination.view import View
 from shoal.parsing.arguments import check_count
 
@@ -73,7 +73,7 @@ class CoordinationAPI(KeyValueAPI):
         if value is not None and check_value(value) is not None and shared:
             raise ValueError("a shared lock has several holders, so it does not accept `value`")
 
-        def make_claim(session: Session) -> Claim:
+        def make_claim(session: Lease) -> Claim:
             if not store.has_key_locks:
                 return Claim(store, session, prefix, value or b"", is_shared=shared)
             if shared:

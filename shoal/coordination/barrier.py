@@ -18,10 +18,10 @@ from kvstore.entry import Entry
 from kvstore.results import GetOk, PutOk, RangeOk, TxnOk
 from shoal.coordination.acquisition import RELEASE_TIMEOUT, Deadline
 from shoal.coordination.arguments import check_timeout
+from shoal.coordination.backend import Backend, Position, expect, one_key
 from shoal.coordination.claim import Ticket, TicketLost, is_only_key
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown, WatchLost
-from shoal.coordination.session import Session
-from shoal.coordination.store import Position, Store, expect, one_key
+from shoal.coordination.lease import Lease
 from shoal.engine.public import PublicObject
 
 #: The prefix of all barrier keys in a store that supports hidden keys.
@@ -34,7 +34,7 @@ class _Party(Ticket):
     The caller announces its arrival by writing a key that the caller's session owns.
     """
 
-    def __init__(self, store: Store, session: Session, name: str, parties: int) -> None:
+    def __init__(self, store: Backend, session: Lease, name: str, parties: int) -> None:
         root = store.line_prefix("barrier", name)
         super().__init__(store, session, f"{root}parties/")
         self.has_passed = False
@@ -150,7 +150,7 @@ class Barrier(PublicObject):
     See `Node.barrier`.
     """
 
-    def __init__(self, store: Store, name: str, parties: int, ttl: float) -> None:
+    def __init__(self, store: Backend, name: str, parties: int, ttl: float) -> None:
         self._store = store
         self._name = name
         self._parties = parties
@@ -206,7 +206,7 @@ class Barrier(PublicObject):
             raise TimeoutError(text)
 
 
-async def sweep_barriers(store: Store) -> None:
+async def sweep_barriers(store: Backend) -> None:
     """Delete the keys that barriers leave behind when their last party dies.
 
     A barrier's `passed` key (the gate) records which parties may pass, and the last party to leave

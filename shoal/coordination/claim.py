@@ -32,9 +32,9 @@ from kvstore.entry import Entry
 from kvstore.keys import prefix_end
 from kvstore.refusals import NoSession
 from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
+from shoal.coordination.backend import Backend, expect, one_key, refusals, under
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
-from shoal.coordination.session import Session
-from shoal.coordination.store import Store, expect, one_key, refusals, under
+from shoal.coordination.lease import Lease
 from shoal.errors import Refused
 
 #: Maximum seconds between two linearizable reads of the wait queue by a waiting contender. The
@@ -70,7 +70,7 @@ class Ticket:
         is_in_doubt: Whether the write of the key is unacknowledged and may still be applied.
     """
 
-    def __init__(self, store: Store, session: Session, prefix: str, suffix: str = "") -> None:
+    def __init__(self, store: Backend, session: Lease, prefix: str, suffix: str = "") -> None:
         self.store = store
         self.session = session
         self.prefix = prefix
@@ -186,8 +186,8 @@ class Claim(Ticket):
 
     def __init__(
         self,
-        store: Store,
-        session: Session,
+        store: Backend,
+        session: Lease,
         prefix: str,
         value: bytes = b"",
         *,
@@ -206,7 +206,7 @@ class Claim(Ticket):
         self._created = 0
 
     @property
-    def sessions(self) -> Sequence[Session]:
+    def sessions(self) -> Sequence[Lease]:
         """The store sessions that this claim depends on; if one ends, the claim is lost."""
         return (self.session,)
 

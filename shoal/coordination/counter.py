@@ -17,7 +17,7 @@ from typing import Final
 
 from kvstore.commands import Check, Get, Put, Txn
 from kvstore.results import GetOk, PutOk, TxnOk
-from shoal.coordination.store import Store, expect
+from shoal.coordination.backend import Backend, expect
 
 #: The prefix of the operand in the condition that marks a transaction as an increment. The rest of
 #: the operand is the amount to add.
@@ -55,7 +55,7 @@ def attempt(key: str, value: bytes | None, by: int) -> Txn:
     return Txn((is_unchanged, mark), (Put(key, added(value, by)),), (Get(key),))
 
 
-async def increment(store: Store, key: str, by: int) -> int:
+async def increment(store: Backend, key: str, by: int) -> int:
     """Add to a counter; return its new value."""
     value, conflicts = None, 0
     while True:

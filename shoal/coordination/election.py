@@ -14,10 +14,10 @@ from kvstore.entry import Entry
 from kvstore.results import RangeOk
 from shoal.coordination.acquisition import Resource
 from shoal.coordination.arguments import check_timeout, check_value
+from shoal.coordination.backend import Backend, Position, expect, under
 from shoal.coordination.claim import RECHECK_MAX, Claim
 from shoal.coordination.errors import NoAnswer, WatchLost
 from shoal.coordination.lock import Lock, make_lock
-from shoal.coordination.store import Position, Store, expect, under
 from shoal.coordination.watch import Feed
 from shoal.engine.public import PublicObject
 
@@ -38,7 +38,7 @@ class Leader:
 class Election(PublicObject):
     """A leader election: see `Node.election`."""
 
-    def __init__(self, store: Store, name: str, ttl: float) -> None:
+    def __init__(self, store: Backend, name: str, ttl: float) -> None:
         self._store = store
         self._name = name
         self._prefix = store.line_prefix("election", name)
@@ -99,7 +99,7 @@ class _Observed(NamedTuple):
 class Leaders(Feed[Leader | None, _Observed | None]):
     """An iterator over the successive leaders of an election; see `Election.observe`."""
 
-    def __init__(self, store: Store, prefix: str) -> None:
+    def __init__(self, store: Backend, prefix: str) -> None:
         super().__init__(None)
         self._store = store
         self._selection = under(prefix)

@@ -47,10 +47,10 @@ from kvstore.commands import (
 from kvstore.entry import Entry
 from kvstore.refusals import Delayed
 from kvstore.results import GetOk, LockOk, PutOk, RangeOk, Result, TxnOk
+from shoal.coordination.backend import Backend, expect, one_key, refusals
 from shoal.coordination.claim import Claim, OnWait, TicketLost, is_only_key
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
-from shoal.coordination.session import RENEWALS, Session
-from shoal.coordination.store import Store, expect, one_key, refusals
+from shoal.coordination.lease import RENEWALS, Lease
 
 #: The `flags` value that marks a key as created by a lock. An ordinary write resets the flags.
 LOCK_ONLY: Final = 0x73686F616C4C
@@ -88,7 +88,7 @@ _GROUP: Final = "shoal readers "
 class _KeyLock(Claim):
     """Base class for a contender, which is one attempt to acquire an exclusive or shared lock."""
 
-    def __init__(self, store: Store, session: Session, name: str, *, is_shared: bool) -> None:
+    def __init__(self, store: Backend, session: Lease, name: str, *, is_shared: bool) -> None:
         super().__init__(store, session, store.line_prefix("lock", name), is_shared=is_shared)
         self._name = name
         self._marker = store.line_prefix("lock-key", name)
@@ -161,7 +161,7 @@ class _KeyLock(Claim):
 class ExclusiveKeyLock(_KeyLock):
     """A contender for an exclusive lock."""
 
-    def __init__(self, store: Store, session: Session, name: str, value: bytes | None) -> None:
+    def __init__(self, store: Backend, session: Lease, name: str, value: bytes | None) -> None:
         super().__init__(store, session, name, is_shared=False)
         self._key_value = value
         self._first_try: Entry | None = None
@@ -317,12 +317,12 @@ class ExclusiveKeyLock(_KeyLock):
 class SharedKeyLock(_KeyLock):
     """One caller's attempt to acquire a lock in shared (read) mode, alongside other holders."""
 
-    def __init__(self, store: Store, session: Session, name: str) -> None:
+    def __init__(self, store: Backend, session: Lease, name: str) -> None:
         super().__init__(store, session, name, is_shared=True)
-        self._group: Session | None = None
+        self._group: Lease | None = None
 
     @property
-    def sessions(self) -> Sequence[Session]:
+    def sessions(self) -> Sequence[Lease]:
         """The store sessions that must stay alive for this contender to keep the shared lock.
 
         The contender's own session is always included. All holders of the lock also share one group
@@ -362,7 +362,7 @@ class SharedKeyLock(_KeyLock):
                 self.held = expect(joined.results[-1], GetOk).entry
                 return True
 
-    def _use_group(self, group: Session) -> None:
+    def _use_group(self, group: Lease) -> None:
         if self._group is not None:
             self._group.remove_user()
         group.add_user()
@@ -431,7 +431,7 @@ class SharedKeyLock(_KeyLock):
                 self._group.remove_user()  # the group session expires when no holder renews it
 
 
-async def sweep_lock_keys(store: Store) -> bool:
+async def sweep_lock_keys(store: Backend) -> bool:
     """Delete the lock keys that dead lock holders have left behind.
 
     Acquiring a lock creates a key with the lock's name if no such key exists. This function deletes

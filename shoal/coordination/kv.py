@@ -23,7 +23,7 @@ from kvstore.commands import (
 from kvstore.entry import Entry
 from kvstore.results import DeleteOk, GetOk, KeysOk, PutOk, Result, TxnOk
 from shoal.coordination.arguments import check_deletion, check_text, check_timeout, check_value
-from shoal.coordination.store import Store, expect, one_key, under
+from shoal.coordination.backend import Backend, expect, one_key, under
 from shoal.coordination.watch import Watch
 from shoal.engine.public import renamed_argument
 from shoal.parsing.durations import milliseconds
@@ -43,7 +43,7 @@ class KeyValueAPI:
     """
 
     if TYPE_CHECKING:
-        _backend: Store  # set by the subclass
+        _backend: Backend  # set by the subclass
 
     # --- keys
 

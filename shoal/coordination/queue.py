@@ -13,11 +13,11 @@ from kvstore.entry import Entry
 from kvstore.results import CountOk, PutOk, RangeOk, TxnOk
 from shoal.coordination.acquisition import Acquisition, Resource
 from shoal.coordination.arguments import check_timeout, check_value
+from shoal.coordination.backend import Backend, expect, under
 from shoal.coordination.claim import Claim, OnWait, TicketLost
 from shoal.coordination.errors import NoAnswer
+from shoal.coordination.lease import Lease
 from shoal.coordination.lock import Acquirable, Hold, HoldState
-from shoal.coordination.session import Session
-from shoal.coordination.store import Store, expect, under
 from shoal.engine.public import PublicObject
 
 
@@ -31,7 +31,7 @@ class JobClaim(Claim):
         job: The store entry of the claimed job; None until a job is claimed.
     """
 
-    def __init__(self, store: Store, session: Session, name: str) -> None:
+    def __init__(self, store: Backend, session: Lease, name: str) -> None:
         super().__init__(store, session, store.line_prefix("queue", f"{name}/workers"))
         self.job: Entry | None = None
         self._root, self._jobs, self._claims = f"{name}/", f"{name}/jobs/", f"{name}/claims/"
@@ -123,7 +123,7 @@ class Job(JobState, Hold):
 class Queue(PublicObject):
     """A work queue: see `Node.queue`."""
 
-    def __init__(self, store: Store, name: str, ttl: float) -> None:
+    def __init__(self, store: Backend, name: str, ttl: float) -> None:
         self._store = store
         self._name = name
         self._ttl = ttl

@@ -16,10 +16,10 @@ from kvstore.refusals import NoSession
 from kvstore.results import GetOk, PutOk
 from shoal.coordination.acquisition import RELEASE_TIMEOUT
 from shoal.coordination.arguments import check_value
+from shoal.coordination.backend import Backend, expect, one_key
 from shoal.coordination.claim import RECHECK_MAX
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
-from shoal.coordination.session import RETRY_PAUSE, Session
-from shoal.coordination.store import Store, expect, one_key
+from shoal.coordination.lease import RETRY_PAUSE, Lease
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
 
@@ -32,10 +32,10 @@ class _Keeper:
     A background task writes the key again if the key disappears.
     """
 
-    def __init__(self, store: Store, key: str, value: bytes, ttl: float) -> None:
+    def __init__(self, store: Backend, key: str, value: bytes, ttl: float) -> None:
         self.stopped = Latch()
         self._store, self._key, self._value, self._ttl = store, key, value, ttl
-        self._session: Session | None = None
+        self._session: Lease | None = None
         self._owner = ""  # the session with which the key was last written
         self._is_present = self._is_in_doubt = False
         self._writing = asyncio.Lock()
@@ -158,7 +158,7 @@ class Registration(PublicObject):
     See `Node.register`.
     """
 
-    def __init__(self, store: Store, key: str, value: bytes, ttl: float) -> None:
+    def __init__(self, store: Backend, key: str, value: bytes, ttl: float) -> None:
         self._store = store
         self._key = key
         self._value = value

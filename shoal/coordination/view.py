@@ -17,9 +17,9 @@ from typing import Final, Self, TypeVar
 
 from kvstore.entry import Entry
 from shoal.coordination.arguments import check_timeout
+from shoal.coordination.backend import Backend, Position, under
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
-from shoal.coordination.session import boot_time
-from shoal.coordination.store import Position, Store, under
+from shoal.coordination.lease import boot_time
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning
@@ -50,7 +50,7 @@ class Follower:
             the node stopped.
     """
 
-    def __init__(self, store: Store, prefix: str) -> None:
+    def __init__(self, store: Backend, prefix: str) -> None:
         self.revision = 0
         self.changed, self.stopped = Latch(), Latch()
         self.has_failed = False
@@ -169,7 +169,7 @@ _RESET: Final = ""
 class Cache(Mapping[str, _T]):
     """Holds a view's decoded entries; the base class of both the async and the blocking `View`."""
 
-    def __init__(self, store: Store, prefix: str, decode: Callable[[bytes], _T]) -> None:
+    def __init__(self, store: Backend, prefix: str, decode: Callable[[bytes], _T]) -> None:
         self._store = store
         self._prefix = prefix
         self._decode = decode

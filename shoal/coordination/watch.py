@@ -14,8 +14,8 @@ from typing import Generic, Self, TypeVar
 
 from kvstore.change import Cause, Event
 from kvstore.commands import Range
+from shoal.coordination.backend import WATCH_TIME, Backend, Position
 from shoal.coordination.errors import NoAnswer, WatchLost
-from shoal.coordination.store import WATCH_TIME, Position, Store
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
 from shoal.parsing.arguments import check_count
@@ -85,7 +85,7 @@ class Feed(PublicObject, Generic[_Item, _State]):
 class Watch(Feed[Event, Position | None]):
     """An iterator over the changes to a set of keys, in order: see `Node.watch`."""
 
-    def __init__(self, store: Store, selection: Range, after: int | None) -> None:
+    def __init__(self, store: Backend, selection: Range, after: int | None) -> None:
         super().__init__(None)
         self._store = store
         self._selection = selection

@@ -42,7 +42,7 @@ from shoal.net.local_address import reachable
 from shoal.net.sockets import tcp_listener
 from shoal.node.client.client import StoreClient
 from shoal.node.client.local import LocalClient
-from shoal.node.client.store import ShoalStore
+from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.machine import NodeMachine, ServerOptions
 from shoal.node.cluster.outputs import (
     BootstrapStuck,
@@ -129,7 +129,7 @@ class NodeCore(CoordinationAPI, MemberCore):
     roster: Roster | None = None
     majority_after: float | None = None
 
-    _backend: ShoalStore
+    _backend: ShoalBackend
 
     @renamed_argument("patience", "timeout")
     def __init__(
@@ -169,7 +169,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._store_port = check_port("store_port", store_port)
         self._announced_port = check_port("advertise_store_port", advertise_store_port)
         self._timeout = check_request_timeout(timeout)
-        self._backend = ShoalStore(name, self._store_client)
+        self._backend = ShoalBackend(name, self._store_client)
         if consensus is not None and not isinstance(consensus, raft.Config):
             raise TypeError(f"consensus must be a raft.Config, not {type(consensus).__name__}")
         self._consensus = clamp_to_frame_size(consensus)

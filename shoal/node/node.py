@@ -28,7 +28,7 @@ from shoal.member.options import Profile, check_request_timeout
 from shoal.member.seeds import Seeds
 from shoal.node.client.client import StoreClient
 from shoal.node.client.pending import plain
-from shoal.node.client.store import ShoalStore
+from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import REQUEST_TIMEOUT, NodeCore
 from shoal.node.objects.handle import Caller, Replicated
@@ -191,7 +191,7 @@ class Node(Member, CoordinationAPI):
                 await self._backend.close_own_client()
 
 
-class _NodeStore(ShoalStore):
+class _NodeStore(ShoalBackend):
     """The store backend of `Node`. Where possible, requests stay on the caller's thread.
 
     Attributes:

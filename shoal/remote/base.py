@@ -8,7 +8,7 @@ from collections.abc import Coroutine
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
-from shoal.coordination.store import Store
+from shoal.coordination.backend import Backend
 from shoal.errors import NotRunning
 
 if TYPE_CHECKING:
@@ -24,7 +24,7 @@ CLOSED: Final = "the client is closed"
 _T = TypeVar("_T")
 
 
-class RemoteStore(Store):
+class RemoteStore(Backend):
     """Base class for a `Client`'s connection to a key-value store on remote servers.
 
     Attributes:

@@ -139,10 +139,10 @@ class Client(CoordinationAPI, PublicObject):
             TypeError: The class has no methods decorated with `writes` or `reads`, or their
                 annotations are not supported.
         """
-        from shoal.node.client.store import ShoalStore  # noqa: PLC0415 - slow to load
+        from shoal.node.client.store import ShoalBackend  # noqa: PLC0415 - slow to load
         from shoal.node.objects.handle import Caller, Replicated  # noqa: PLC0415
 
-        if not isinstance(self._backend, ShoalStore):
+        if not isinstance(self._backend, ShoalBackend):
             raise Refused(
                 f"etcd cannot run the replicated object {name!r}: connect to a Shoal store with a "
                 "shoal:// URL"

@@ -17,7 +17,7 @@ from shoal.member.list_remote import list_remote_members
 from shoal.member.remote_member import decode_member
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
-from shoal.node.client.store import ShoalStore
+from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.server_tag import ServerInfo, known_servers
 from shoal.node.revisions import above_lost_numbers
 from shoal.node.wire.messages import RequestKind
@@ -43,7 +43,7 @@ STAGGER = 0.25
 CANDIDATES_MAX = 8
 
 
-class ShoalServers(ShoalStore, RemoteStore):
+class ShoalServers(ShoalBackend, RemoteStore):
     """A client of a Shoal cluster's key-value store; see `shoal.connect` for the arguments."""
 
     def __init__(self, name: str, url: Url, timeout: float, key: bytes | None, tls: Tls) -> None:

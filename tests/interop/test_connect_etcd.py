@@ -11,7 +11,7 @@ import pytest
 import shoal
 from kvstore import Check, Count, Create, Put, Range, SessionOpen, Txn
 from shoal import txn
-from shoal.coordination.store import one_key
+from shoal.coordination.backend import one_key
 from shoal.etcd_api import pb
 from shoal.net.addresses import format_address
 from shoal.remote.etcd.endpoints import Method

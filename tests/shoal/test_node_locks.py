@@ -9,7 +9,7 @@ import pytest
 
 from shoal import LockLost
 from shoal.coordination import session as locks
-from shoal.coordination.session import boot_time
+from shoal.coordination.lease import boot_time
 from tests.shoal.test_node import node, play
 
 pytestmark = pytest.mark.real_time

@@ -18,7 +18,7 @@ from serfevents import Status
 from shoal.coordination.kv import KeyValueAPI
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
-from shoal.node.client.store import ShoalStore
+from shoal.node.client.store import ShoalBackend
 from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
 from shoal.node.server.peers import PeerConnection
@@ -120,7 +120,7 @@ class Caller(KeyValueAPI):
 
     def __init__(self, asker: StoreClient) -> None:
         self.asker = asker
-        self._backend = ShoalStore("caller", lambda: asker)
+        self._backend = ShoalBackend("caller", lambda: asker)
 
 
 class Forgetful:

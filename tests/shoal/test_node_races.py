@@ -25,7 +25,7 @@ from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.lock import Lock
 from shoal.errors import ShoalError
 from shoal.node.client.client import StoreClient
-from shoal.node.client.store import ShoalStore
+from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
 from shoal.node.server.inbound import InboundConnection
@@ -156,7 +156,7 @@ class Store(CoordinationAPI):
     def __init__(self, name: str, *, patience: float = 5.0) -> None:
         self.name = name
         self.asker = StoreClient(name, lambda: SERVERS, None, rng=Random(1), timeout=patience)
-        self._backend = ShoalStore(name, lambda: self.asker)
+        self._backend = ShoalBackend(name, lambda: self.asker)
 
 
 def explore(story: Callable[[Backend], Awaitable[None]], runs: int) -> None:

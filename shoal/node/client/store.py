@@ -1,4 +1,4 @@
-"""`ShoalStore` implements the `Store` interface of `shoal.coordination` with Shoal's servers."""
+"""`ShoalBackend`: the `Backend` of `shoal.coordination` for Shoal's servers."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from kvstore.commands import (
     SessionRenew,
 )
 from kvstore.results import PutOk, RenewOk, Result, SessionOk
+from shoal.coordination.backend import Backend, Position, expect
 from shoal.coordination.errors import ResponseTooLarge, WatchLost
-from shoal.coordination.store import Position, Store, expect
 from shoal.errors import Refused
 from shoal.node.client.client import OversizedResponse, StoreClient
 from shoal.node.wire.messages import RequestKind
@@ -44,7 +44,7 @@ _NAME_MAX: Final = 200
 _REPLACED: Final = "the store was replaced by a store with a different history"
 
 
-class ShoalStore(Store):
+class ShoalBackend(Backend):
     """Encodes commands, and sends them through a `StoreClient`.
 
     Args:
@@ -80,12 +80,12 @@ class ShoalStore(Store):
     async def read(
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
-        """Execute a read; see `Store.read`."""
+        """Execute a read; see `Backend.read`."""
         kind = RequestKind.STALE if stale else RequestKind.READ
         return decode_result(await self.send_read(encode_command(command, actor=actor), kind))
 
     async def write(self, command: Command, *, actor: str | None = None) -> Result:
-        """Apply a command; see `Store.write`."""
+        """Apply a command; see `Backend.write`."""
         try:
             return decode_result(await self.send_write(encode_command(command, actor=actor)))
         except OversizedResponse:
@@ -111,7 +111,7 @@ class ShoalStore(Store):
     async def changes(
         self, selection: Range, after: Position, timeout: float
     ) -> tuple[Sequence[Event], Position]:
-        """Wait for changes; see `Store.changes`."""
+        """Wait for changes; see `Backend.changes`."""
         assert selection.start is not None
         cursor = Cursor(after.revision + 1)
         events: list[Event] = []
@@ -177,3 +177,6 @@ class ShoalStore(Store):
     async def append(self, prefix: str, value: bytes) -> None:
         """Store `value` under a new key: `prefix` followed by the revision of this write."""
         expect(await self.write(Create(prefix, value, sequence="revision")), PutOk)
+
+
+ShoalStore = ShoalBackend  # the name in 0.3

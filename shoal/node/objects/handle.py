@@ -10,7 +10,7 @@ from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
 import msgspec
 
 from shoal.coordination.errors import ResponseTooLarge
-from shoal.node.client.store import ShoalStore
+from shoal.node.client.store import ShoalBackend
 from shoal.node.objects import messages
 from shoal.node.objects.batching import Batcher
 from shoal.node.objects.definition import Definition, Method, check_name
@@ -40,7 +40,7 @@ class Caller:
     The object's asyncio handle and its blocking handle both use this class.
     """
 
-    def __init__(self, store: ShoalStore, name: str, cls: type) -> None:
+    def __init__(self, store: ShoalBackend, name: str, cls: type) -> None:
         self.name = check_name(name)
         self.definition = _define(cls) if isinstance(cls, type) else Definition(cls)
         self._store = store

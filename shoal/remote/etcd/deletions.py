@@ -15,7 +15,7 @@ from contextlib import suppress
 from typing import Final
 
 from kvstore.change import Event
-from shoal.coordination.store import Deletions
+from shoal.coordination.backend import Deletions
 from shoal.engine.mailbox import resolve
 from shoal.remote.etcd.watches import Subscription, WatchStream
 

@@ -15,8 +15,8 @@ from kvstore.commands import Check, Command, Count, Get, Keys, Operation, Put, R
 from kvstore.entry import Entry
 from kvstore.refusals import Compacted, Future, Malformed, TxnFailed
 from kvstore.results import GetOk, KeysOk, RangeOk, Result, TxnOk
+from shoal.coordination.backend import DeletionLog, Position, expect
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
-from shoal.coordination.store import DeletionLog, Position, expect
 from shoal.errors import Unreachable
 from shoal.etcd_api import pb
 from shoal.remote.base import CLOSED, RemoteStore

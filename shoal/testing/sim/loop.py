@@ -47,7 +47,7 @@ TURNS, TURN = 1000, 0.01
 
 #: The coroutines of Shoal's frequent background tasks. These tasks only send requests to the store,
 #: so they run without a switch to their process.
-_HOUSEKEEPING = frozenset({"Session._keep_alive", "SessionPool._open", "_NodeStore._sweep"})
+_HOUSEKEEPING = frozenset({"Lease._keep_alive", "LeasePool._open", "_NodeStore._sweep"})
 
 
 def _is_step(handle: asyncio.Handle) -> bool:

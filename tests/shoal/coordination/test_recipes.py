@@ -19,7 +19,7 @@ import shoal.testing
 from kvstore import Compact, Put
 from shoal import txn
 from shoal.coordination import claim, key_lock
-from shoal.node.client.store import ShoalStore
+from shoal.node.client.store import ShoalBackend
 from shoal.testing.runner.decorator import play
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -914,7 +914,7 @@ async def test_a_barrier_with_timeout_zero_does_not_retry_during_an_outage(node)
 
 @simulated
 async def test_a_shared_lock_with_timeout_zero_does_not_retry_during_an_outage(node):
-    read = ShoalStore.read
+    read = ShoalBackend.read
 
     async def fail(store, request, **options):
         if request == kvstore.Get("document"):
@@ -922,5 +922,5 @@ async def test_a_shared_lock_with_timeout_zero_does_not_retry_during_an_outage(n
             raise shoal.NoAnswer("outage", sent=False)
         return await read(store, request, **options)
 
-    with mock.patch.object(ShoalStore, "read", fail), pytest.raises(shoal.NoAnswer):
+    with mock.patch.object(ShoalBackend, "read", fail), pytest.raises(shoal.NoAnswer):
         await node.lock("document", shared=True).acquire(timeout=0)

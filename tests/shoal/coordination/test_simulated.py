@@ -18,7 +18,7 @@ import shoal.testing
 from kvstore import Get, Put
 from shoal.coordination import api, barrier, claim, queue, registration, view
 from shoal.member import ring
-from shoal.node.client.store import ShoalStore
+from shoal.node.client.store import ShoalBackend
 from shoal.testing.runner.decorator import play
 
 pytestmark = pytest.mark.real_time
@@ -326,7 +326,7 @@ def own_member_only(self):
 
 
 NO_LINE = claim.Claim, "_blocker", lambda *_: None
-NO_KEY = ShoalStore, "has_key_locks", False
+NO_KEY = ShoalBackend, "has_key_locks", False
 NO_WAKING = claim.Claim, "_advance", never
 
 #: For each check: the patches that make its recipe unsafe, and those that stop its progress.

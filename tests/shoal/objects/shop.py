@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 import shoal
-from shoal.node.client.store import ShoalStore
+from shoal.node.client.store import ShoalBackend
 from shoal.node.objects import messages
 from shoal.node.objects.handle import Caller
 from tests.shoal.test_node import node, where
@@ -91,7 +91,7 @@ class NewShop(Shop):
 
 
 def caller():
-    return Caller(ShoalStore("n1", None), "shop", Shop)
+    return Caller(ShoalBackend("n1", None), "shop", Shop)
 
 
 def request(method, *args):

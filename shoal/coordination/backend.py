@@ -1,4 +1,4 @@
-"""`Store`: the interface between the public API and a backend.
+"""`Backend`: the interface between the public API and a backend.
 
 A backend implements reads, writes, watches and sessions. The interface uses the commands and
 results of `kvstore`. Locks, elections, queues and the other primitives in this package are called
@@ -7,7 +7,7 @@ supports:
 
 - `Get` and `Count`
 - `Range` with `limit`, `keys_only` and `max_create_revision`, in key or creation order;
-  `Store.select` adds `max_bytes`, `after` and `revision` to read in pages
+  `Backend.select` adds `max_bytes`, `after` and `revision` to read in pages
 - `Put` with `owner`, `keep_value` and `force`; `Delete`
 - `Txn`, which may be nested. A `Check` can test the existence, value, revision or owner of a key
   or of a range of keys. A read in a transaction sees the transaction's earlier writes.
@@ -37,7 +37,7 @@ from kvstore.keys import prefix_end
 from kvstore.refusals import CasMismatch, Refusal, TxnFailed, VersionMismatch
 from kvstore.results import GetOk, PutOk, RangeOk, Result
 from shoal.coordination.errors import Conflict, StoreRefused, WatchLost
-from shoal.coordination.session import SessionPool
+from shoal.coordination.lease import LeasePool
 from shoal.errors import Refused
 
 #: Maximum total size in bytes of the keys and values in one page of a listing.
@@ -88,7 +88,7 @@ class DeletionLog(Protocol):
         """
 
 
-class Store(ABC):
+class Backend(ABC):
     """A connection to a replicated store.
 
     For a `Node` or a remote client, `read`, `write` and `changes` may be called on any event loop.
@@ -115,7 +115,7 @@ class Store(ABC):
 
     def __init__(self, name: str) -> None:
         self.name = name
-        self.sessions = SessionPool(self, name)
+        self.sessions = LeasePool(self, name)
         self._tasks: dict[asyncio.Task[Any], None] = {}
 
     # --- methods that a backend must implement
@@ -236,7 +236,7 @@ class Store(ABC):
     # --- shared by all backends
 
     def spawn(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]:
-        """Start a background task, which is cancelled when `Store.end` is called.
+        """Start a background task, which is cancelled when `Backend.end` is called.
 
         Call this method on the event loop that runs the store's locks, elections and other recipes.
         """

@@ -7,7 +7,7 @@ session's locks to another client.
 A client's locks and registrations with the same TTL normally share one session, which stays open
 briefly after its last use. While the session is open, an uncontended exclusive lock normally costs
 one write to acquire and one write to release. The session may outlive a lock or registration, so
-the keys of each lock or registration must be deleted explicitly; see `Session.release`.
+the keys of each lock or registration must be deleted explicitly; see `Lease.release`.
 
 A session that is used only to wait for locks is renewed twice per TTL instead of four times.
 Such a session holds no lock, so a late renewal is safe. The client keeps trying to renew such a
@@ -74,8 +74,8 @@ def boot_time() -> float:
     return time.monotonic() if _CLOCK is None else time.clock_gettime(_CLOCK)
 
 
-class _Store(Protocol):
-    """The part of `Store` that sessions use."""
+class _Backend(Protocol):
+    """The part of `Backend` that sessions use."""
 
     async def read(self, command: Operation) -> Result: ...
     async def write(self, command: Command) -> Result: ...
@@ -84,7 +84,7 @@ class _Store(Protocol):
     def spawn(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]: ...
 
 
-class Session:
+class Lease:
     """The client-side state of one session in the store (similar to an etcd lease).
 
     The session owns the keys of locks and registrations, and is renewed while at least one lock or
@@ -97,7 +97,7 @@ class Session:
         reason: The reason to report if the session is lost.
     """
 
-    def __init__(self, store: _Store, ttl: float, active: dict[Session, None]) -> None:
+    def __init__(self, store: _Backend, ttl: float, active: dict[Lease, None]) -> None:
         self.id = ""
         self.ttl = ttl
         self.lost = Latch()
@@ -344,24 +344,24 @@ class Session:
                     await self._store.write(cleanup)
 
 
-class SessionPool:
+class LeasePool:
     """One client's sessions in the store, which own the keys of its locks and registrations."""
 
-    def __init__(self, store: _Store, name: str) -> None:
+    def __init__(self, store: _Backend, name: str) -> None:
         self._store = store
         self._name = name
-        self._current: dict[float, Session] = {}
+        self._current: dict[float, Lease] = {}
         self._opening: dict[float, asyncio.Task[None]] = {}
-        self._active: dict[Session, None] = {}  # sessions with a renewal task, in a stable order
+        self._active: dict[Lease, None] = {}  # sessions with a renewal task, in a stable order
 
-    def create(self, ttl: float) -> Session:
+    def create(self, ttl: float) -> Lease:
         """Return a new, unopened session.
 
         This method does not add the session to the shared sessions that `borrow` returns.
         """
-        return Session(self._store, ttl, self._active)
+        return Lease(self._store, ttl, self._active)
 
-    async def borrow(self, ttl: float) -> Session:
+    async def borrow(self, ttl: float) -> Lease:
         """Return a live, shared session with the TTL `ttl`, opening a session if necessary.
 
         The caller must later call the session's `remove_user` or `release`.
