@@ -27,7 +27,7 @@ from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Verdict, W
 from shoal.compat.store_client import status
 from shoal.net.addresses import format_address
 from shoal.net.sockets import tcp_socket
-from shoal.node.core import NodeCore
+from shoal.node.embedded import EmbeddedNode
 from shoal.node.wire.responses import Answer, Done
 
 SERVERS = ("n1", "n2", "n3")
@@ -44,14 +44,15 @@ LIMIT = 120.0
 # --- one server
 
 
-class Server(NodeCore):
+class Server(EmbeddedNode):
     """A store server that reports its Raft status and state digest to the demo program.
 
     The demo program fetches the report with a `RequestKind.RELAY` request. Such a request normally
     forwards a call to another cluster, but this server always responds with the report.
     """
 
-    async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - there is only one question
+    async def on_relay(self, data: bytes) -> Answer:  # noqa: ARG002 - there is only one question
+        """Return the report."""
         store = self.machine.store
         assert store is not None
         state = {

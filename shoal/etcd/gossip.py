@@ -137,16 +137,6 @@ class _Asking:
             writer.transport.abort()
 
 
-class KeyedNode(FrontendNode):
-    """A node that sends its gossip encryption key to peers that request the key over mutual TLS."""
-
-    async def _drive(self, make: Callable[[Address, float], Any], at: Address) -> None:
-        driver = await KeyDriver.start(make, self._on_output, *at)
-        assert isinstance(driver, KeyDriver)
-        driver.certificates = self._certificates
-        self._driver = driver
-
-
 class KeyDriver(Driver[Any]):
     """The gossip I/O driver, which also serves peers' requests for the gossip encryption key.
 
@@ -195,3 +185,14 @@ class KeyDriver(Driver[Any]):
             await super()._serve(stream, reader, writer)
         finally:
             self._sessions.pop(stream, None)
+
+
+class KeyedNode(FrontendNode):
+    """A node that sends its gossip encryption key to peers that request the key over mutual TLS."""
+
+    driver_class = KeyDriver
+
+    def on_listening(self, driver: Driver[Any]) -> None:
+        """Let the driver accept requests for the key."""
+        assert isinstance(driver, KeyDriver)
+        driver.certificates = self.configured_certificates

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable
 from itertools import compress
 from typing import Final, TypeVar, cast
 
-from memberlist import Address, PingCompleted, PingFailed
+from memberlist import PingCompleted, PingFailed
 from raft import Raft, Role
 from shoal.errors import NotRunning, Refused
 from shoal.frontend.replica import FrontendReplica
@@ -15,10 +15,9 @@ from shoal.node.client.local import Pending
 from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.roster import keeps_quorum
-from shoal.node.core import NodeCore
+from shoal.node.embedded import EmbeddedNode
 from shoal.node.server.log_writer import InlineLogWriter
 from shoal.node.server.metrics import Timings
-from shoal.node.server.server import Answering
 from shoal.node.state.replicated_store import ReplicatedStore
 
 #: Seconds between checks of whether a leadership transfer has completed.
@@ -35,7 +34,7 @@ PROBES: Final = 3
 T = TypeVar("T")
 
 
-class FrontendNode(NodeCore):
+class FrontendNode(EmbeddedNode):
     """The Shoal node that runs gossip and Raft for an etcd or ZooKeeper server.
 
     Attributes:
@@ -54,8 +53,8 @@ class FrontendNode(NodeCore):
     on_failure: Callable[[NotRunning], None] | None = None
     _store: ReplicatedStore  # kept for requests that arrive during shutdown
 
-    def _make(self, bound: Address, now: float) -> NodeMachine:
-        machine = super()._make(bound, now)
+    def on_created(self, machine: NodeMachine) -> None:
+        """Start observing the replica."""
         assert machine.store is not None, "a server requires a directory"
         self._store = machine.store
         self.copy = cast("FrontendReplica", machine.store.replica)
@@ -63,17 +62,15 @@ class FrontendNode(NodeCore):
         self._moved: asyncio.Event | None = None  # exists only while `until` is waiting
         self._will_report = False
         self._probes: dict[int, asyncio.Future[bool]] = {}
-        return machine
 
-    def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        super()._end(reason, wanted=wanted)
-        if not wanted and self.on_failure is not None:
+    def on_failed(self, reason: NotRunning) -> None:
+        """Call `on_failure`."""
+        if self.on_failure is not None:
             self.on_failure(reason)
 
     def _copy_changed(self) -> None:
-        if not self._will_report and self._service is not None:
-            self._will_report = True
-            self._service.defer(self._report_change)
+        if not self._will_report:
+            self._will_report = self.defer(self._report_change)
 
     def _report_change(self) -> None:
         self._will_report = False
@@ -96,14 +93,15 @@ class FrontendNode(NodeCore):
     @property
     def timings(self) -> Timings:
         """The latencies of this server's disk syncs, writes and elections."""
-        assert self._service is not None
-        return self._service.timings
+        timings = super().timings
+        assert timings is not None
+        return timings
 
     def force_leave(self, name: str) -> None:
         """Mark the failed server `name` as `left` in gossip; do nothing if the server is alive."""
         known = [each for each in self.machine.servers.values() if each.name == name]
         if known and not known[0].is_alive:
-            self._call(self.machine.force_leave, name)
+            self.call(self.machine.force_leave, name)
 
     async def can_remove(self, raft_id: str) -> bool:
         """Return whether a quorum of voters would be reachable after the removal of `raft_id`.
@@ -122,7 +120,7 @@ class FrontendNode(NodeCore):
     async def _responds(self, name: str) -> bool:
         for _ in range(PROBES):
             try:
-                number = self._call(self.machine.probe, name)
+                number = self.call(self.machine.probe, name)
             except Refused:  # gossip already considers the member dead
                 return False
             self._probes[number] = response = asyncio.get_running_loop().create_future()
@@ -130,12 +128,13 @@ class FrontendNode(NodeCore):
                 return True
         return False
 
-    def _handle(self, output: object) -> None:
+    def on_output(self, output: object) -> bool:
+        """Record the results of the probes of `can_remove`."""
         if isinstance(output, (PingCompleted, PingFailed)) and output.ping in self._probes:
             response = self._probes.pop(output.ping)
             if not response.done():
                 response.set_result(isinstance(output, PingCompleted))
-        super()._handle(output)
+        return False
 
     async def transfer(self, raft_id: str) -> None:
         """Start a leadership transfer to `raft_id`; wait until this server has stepped down."""
@@ -162,18 +161,6 @@ class FrontendNode(NodeCore):
         returned awaitable resolves to the decoder's return value.
         """
         return self.local_client.read(request, read)
-
-    def answer_soon(self, client: Answering) -> None:
-        """Schedule the sending of a client's pending responses, through `client.write_frames`.
-
-        The responses are sent the next time that the node flushes its output.
-
-        The node writes responses to clients before it writes messages to other servers.
-        """
-        if self._service is None or self._service.is_over:
-            asyncio.get_running_loop().call_soon(client.write_frames)
-        else:
-            self._service.answered(client)
 
     async def change(self, request: bytes) -> bytes:
         """Apply a write at most once; raise the same exceptions as `StoreClient.write`."""

@@ -12,7 +12,7 @@ import errno
 import logging
 import socket
 import ssl
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from concurrent.futures import Future
 from ipaddress import ip_address
 from os import PathLike
@@ -26,7 +26,6 @@ import serfevents
 import vivaldi
 from memberlist import Address
 from raft import LeaderChanged, Persist, RaftError, RoleChanged, SendMessage
-from serfevents import Member as Peer
 from serfevents import MembersChanged
 from shoal.coordination.api import CoordinationAPI
 from shoal.drivers.shared import find_own
@@ -110,8 +109,6 @@ class NodeCore(CoordinationAPI, MemberCore):
         log_writer: The class that writes the Raft log and the bootstrap state to disk.
         compact_every: The minimum number of Raft log entries between two snapshots, unless the
             replica requests an earlier snapshot. A subclass may override the value.
-        mark: The name of the gossip tag with which a member advertises TLS support; see
-            `TlsPolicy`.
         roster: A function that returns the role that the operator has assigned to a server (voter,
             observer or removed); None to choose voters automatically. Set this attribute before
             startup.
@@ -125,7 +122,6 @@ class NodeCore(CoordinationAPI, MemberCore):
     service: type[StoreServer] = StoreServer
     log_writer: type[LogWriter] = LogWriter
     compact_every: int = COMPACT_EVERY
-    mark: str = ""
     roster: Roster | None = None
     majority_after: float | None = None
 
@@ -304,7 +300,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 config=self._consensus,
                 stored=self._disk.stored,
                 compact_every=self.compact_every,
-                replica=self._make_replica,
+                replica=self.replica,
                 looks=self._memory.was_there and self._expects_others,
                 takes_tls=certificates is not None,
                 has_objects=bool(self._definitions),
@@ -324,7 +320,7 @@ class NodeCore(CoordinationAPI, MemberCore):
             coordinates=vivaldi.Config.serf(),
             recovered=None if self._snapshot is None else self._snapshot.recovered,
         )
-        self._security = TlsPolicy(certificates, machine, self.mark, self._others)
+        self._security = TlsPolicy(certificates, lambda: machine.keys)
         if self._disk is not None:
             assert self._memory is not None
             # Create the server before the first output, because each `Persist` is emitted only
@@ -343,22 +339,11 @@ class NodeCore(CoordinationAPI, MemberCore):
             )
         return machine
 
-    def _make_replica(self) -> Replica:
-        """Return the replica with which the server starts; simulations override this method."""
-        return self.replica()
-
     def _certify(self, keyring: memberlist.Keyring | None) -> Certificates | None:
         """Return the TLS certificates for connections with store servers; None for plaintext."""
         if self._certificates is not None or keyring is None:
             return self._certificates
         return KeyCertificates(lambda: keyring.keys)
-
-    def _others(self) -> Iterable[Peer]:
-        """Return the members from other gossip pools that may connect to this node's store.
-
-        The base class returns an empty tuple. The Consul-compatible agent overrides this method.
-        """
-        return ()
 
     async def _relay(self, data: bytes) -> Answer:  # noqa: ARG002 - for subclasses
         """Reject a `RequestKind.RELAY` request; a subclass may handle the request instead.

@@ -188,18 +188,17 @@ class ShoalServers(ShoalBackend, RemoteStore):
             await self._discover(tuple(dict.fromkeys((*some, *self._url.addresses))))
 
 
-def _encrypting(key: bytes | None, tls: Tls) -> Callable[[ServerInfo], TlsStream | None]:
+def _encrypting(key: bytes | None, tls: Tls) -> Callable[[], TlsStream | None]:
     """Return a function that creates the TLS stream for a connection to a server.
 
     For an unencrypted connection, the returned function returns None instead of a stream.
     """
     if key is None and tls is None:
-        return lambda _: None
+        return lambda: None
     # Import lazily, because importing `cryptography` takes longer than a short command.
-    from shoal.node.wire.certificates import KeyCertificates, encrypting, read_tls  # noqa: PLC0415
+    from shoal.node.wire.certificates import KeyCertificates, read_tls  # noqa: PLC0415
 
     if tls is not None:
-        certificates = read_tls(tls, serves=False)
-        return lambda _: certificates.connecting()  # never a plain connection
+        return read_tls(tls, serves=False).connecting
     assert key is not None
-    return encrypting(KeyCertificates(lambda: [key]))
+    return KeyCertificates(lambda: [key]).connecting

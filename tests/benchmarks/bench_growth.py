@@ -15,12 +15,10 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
-from functools import partial
 from pathlib import Path
 from random import Random
 
 from kvstore.commands import (
-    Command,
     Count,
     DeleteRange,
     Get,
@@ -30,9 +28,7 @@ from kvstore.commands import (
     SessionOpen,
     SessionRenew,
     Tick,
-    Unlock,
 )
-from kvstore.results import GetOk
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
 from kvstore.watches.values import WaitDone, WatchSpec
@@ -40,8 +36,6 @@ from kvstore.watches.watches import Watches
 from memberlist import Config, Memberlist, Node
 from memberlist.wire.codec import encode_alive
 from memberlist.wire.streams import encode_push_pull
-from shoal.node.server.lock_queues import LockQueues
-from shoal.node.wire.responses import Answer
 from tests.benchmarks import growth_of_consul
 
 #: The function to measure. Its input is prepared beforehand, and it is called once.
@@ -175,39 +169,6 @@ def deleted_tree(count: int) -> Job:
     return lambda: store.apply(DeleteRange("app/"))
 
 
-def lock(count: int) -> Job:
-    """Queue `count` clients for one lock, and pass the lock from each client to the next."""
-    store = Store()
-    hub = Watches(store)
-    queue = LockQueues(hub, lambda: 0.0)
-    told: list[int] = []
-
-    def tell(number: int, _: Answer) -> None:
-        told.append(number)
-
-    def apply(command: Command) -> None:
-        hub.publish(store.apply(command))
-        for number in hub.ready():
-            done = hub.poll(number)
-            assert isinstance(done, WaitDone)
-            queue.changed(done)
-
-    def work() -> LockQueues:
-        apply(SessionOpen("s"))
-        apply(Lock("job", "s"))
-        found = store.query(Get("job"))
-        assert isinstance(found, GetOk)
-        for number in range(count):
-            queue.join(Get("job"), found.index, None, partial(tell, number))
-        for turn in range(count):
-            apply(Unlock("job", "s"))
-            assert told[-1] == turn
-            apply(Lock("job", "s"))
-        return queue
-
-    return work
-
-
 # --- members
 
 
@@ -245,7 +206,6 @@ ROWS: dict[str, tuple[Callable[[int], Job], int]] = {
     "delete n keys with one command": (deleted_tree, 10_000),
     "open and expire n sessions, each with a key": (sessions, 10_000),
     "lock n keys with one session": (keys_of_a_session, 10_000),
-    "queue n clients for one lock": (lock, 1000),
     **growth_of_consul.ROWS,
     "add n gossip members, and change each member": (members, 1000),
 }

@@ -26,7 +26,6 @@ from shoal.coordination.lock import Lock
 from shoal.errors import ShoalError
 from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
-from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
 from shoal.node.server.inbound import InboundConnection
 from shoal.node.server.limiter import ConnectionLimiter
@@ -61,7 +60,7 @@ class Backend:
 
     def __init__(self) -> None:
         self.replica = Counting()
-        self.security = TlsPolicy(None, cast("NodeMachine", None))
+        self.security = TlsPolicy(None, tuple)
         self.connections: set[InboundConnection] = set()
         self.limiter = ConnectionLimiter()
         self.warnings = SimpleNamespace(tell=lambda reason, _: pytest.fail(reason))

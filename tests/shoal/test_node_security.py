@@ -6,7 +6,6 @@ import asyncio
 import resource
 import socket
 import ssl
-from collections.abc import Callable
 from contextlib import AsyncExitStack, ExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -30,7 +29,7 @@ from shoal.node.wire.framing import FrameParser
 from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_request
 from tests.shoal.handshake import shake_hands
 from tests.shoal.test_damage_matrix import until
-from tests.shoal.test_node import QUICK, node, play, where
+from tests.shoal.test_node import node, play, where
 
 pytestmark = pytest.mark.real_time
 
@@ -111,59 +110,30 @@ def test_an_unencrypted_store_on_a_network_logs_a_warning(
     assert said[0].startswith("open: no key= is set, so anyone who can reach 0.0.0.0:")
 
 
-# --- an upgrade, one server at a time --------------------------------------------------------
-
-
-class EarlierNode(shoal.Node):
-    """A node of version 0.1, which encrypts only gossip."""
-
-    def __init__(self, *args, **options):
-        super().__init__(*args, **options)
-        self._core._certify = lambda _keyring: None
-
-
-async def see(condition: Callable[[], bool]) -> None:
-    while True:
-        if condition():
-            return
-        await asyncio.sleep(0.02)
+# --- no fallback to plaintext ----------------------------------------------------------------
 
 
 @pytest.mark.slow
-def test_plain_connections_end_with_the_last_server_that_needs_them(tmp_path: Path) -> None:
-    options: dict[str, Any] = {"key": KEY, "profile": QUICK, "bind": "127.0.0.1:0"}
-
+@pytest.mark.parametrize("way", ["node with key", "node with tls", "connect with key"])
+def test_a_client_with_a_key_sends_no_plaintext_to_a_server_without_tls(
+    tmp_path: Path, way: str
+) -> None:
     async def story() -> None:
-        async with AsyncExitStack() as stack:
-            old = EarlierNode("n1", directory=tmp_path / "n1", **options)
-            await old.start()
-            options["join"] = [where(old)]
-            new = await stack.enter_async_context(node("n2", tmp_path, **options))
-            options["join"] = [where(new)]
-            security = new.core._security
-            await see(lambda: len(voters(new)) == 2)
-            assert (await new.put("a", b"1")) == await old.get("a")
-            assert (await old.put("a", b"2")) == await new.get("a")
-            async with EarlierNode("web", **options) as client:
-                assert (await client.put("a", b"3")) == await new.get("a")
-            assert await ask(store_of(new)) == []  # no member has the name `guest`
-            assert not security.is_sealed
-            await old.close()
-
-            upgraded = await stack.enter_async_context(node("n1", tmp_path, **options))
-            assert (await upgraded.put("a", b"4")) == await new.get("a")
-            await see(lambda: security.is_sealed)
-            async with EarlierNode("web2", patience=1.0, **options) as client:
-                with pytest.raises(shoal.ShoalError):
-                    await client.put("a", b"5")
+        async with node("open", tmp_path) as server:
+            await server.put("ready", b"")
+            tags = {"shoal": server.machine.events.member("open").tags["shoal"]}
+            async with shoal.Member("open", bind="127.0.0.1:0", key=KEY, tags=tags) as member:
+                if way == "connect with key":
+                    client = shoal.connect(f"shoal://{where(member)}", key=KEY, timeout=0.5)
+                else:
+                    tls = write_files(tmp_path, KEY, KEY) if way == "node with tls" else None
+                    client = node("web", key=KEY, tls=tls, join=[where(member)], timeout=0.5)
+                async with client:
+                    with pytest.raises(shoal.NoAnswer):
+                        await client.put("password", b"secret")
+            assert await server.get("password") is None
 
     play(story)
-
-
-def voters(server: shoal.Node) -> tuple[str, ...]:
-    store = server.machine.store
-    assert store is not None
-    return tuple(store.raft.configuration.voters)
 
 
 # --- certificates ----------------------------------------------------------------------------

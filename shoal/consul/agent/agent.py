@@ -197,7 +197,6 @@ class Agent:
             keyring=keyring_file(settings, "local"),
             certify=partial(agent_certificates, settings),
             other_keys=tuple if pool is None else pool.keys,
-            others=tuple if pool is None else lambda: pool.peers,
             allowed=settings.serf_lan_allowed,
             gate=acl_gate(settings),
         )

@@ -49,8 +49,6 @@ class AgentCertificates:
         """Whether plaintext connections are accepted from all agents.
 
         The value is False if a gossip key, `verify_incoming` or `verify_incoming_rpc` is set.
-        Even then, `TlsPolicy` may accept plaintext from agents whose software version does not
-        support TLS.
         """
         return not self._keys() and not self._verifies_incoming
 

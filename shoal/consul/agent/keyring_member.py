@@ -13,7 +13,7 @@ from memberlist import Keyring
 from serfevents import KeyChange, KeysAnswered, Status
 from shoal.consul.rules.networks import Networks
 from shoal.errors import CannotStart
-from shoal.member.core import MemberCore
+from shoal.node.embedded import EmbeddedMember
 from shoal.serf.agent import StoreKeys
 from shoal.serf.files import FileError, read_keyring, write_keyring
 
@@ -30,7 +30,7 @@ _WRONG_KEY: Final = {
 }
 
 
-class KeyringMember(MemberCore):
+class KeyringMember(EmbeddedMember):
     """A member of a LAN or WAN gossip pool whose encryption keys can be changed at runtime.
 
     Args:
@@ -47,23 +47,24 @@ class KeyringMember(MemberCore):
         super().__init__(name, **options)
         self._allowed = Networks(allowed)
         self._keyring_file = keyring
-        self._keys = [] if self._key is None else [self._key]
+        self._keys = [] if self.configured_key is None else [self.configured_key]
         self._key_operations: dict[int, asyncio.Future[KeysAnswered]] = {}
 
-    async def _listen(self) -> None:
+    def on_starting(self) -> None:
+        """Read the keyring file."""
         file = self._keyring_file
         if file is not None and file.exists():
             try:
                 self._keys = read_keyring(file)
             except FileError as error:
                 raise CannotStart(str(error)) from None
-            if self._key not in {None, self._keys[0]}:
+            if self.configured_key not in {None, self._keys[0]}:
                 LOGGER.warning(
                     "%s: using the keyring file %s and ignoring `encrypt`", self.name, file
                 )
-        await super()._listen()
 
-    def _encryption(self) -> dict[str, Any]:
+    def gossip_options(self) -> dict[str, Any]:
+        """Return the keyring, and the filters for the allowed networks."""
         keyring = Keyring(self._keys) if self._keys else None
         return {
             "keyring": keyring,
@@ -81,9 +82,9 @@ class KeyringMember(MemberCore):
         if change is not None and len(key) not in _KEY_SIZES:
             return self._refuse_key(_WRONG_KEY[change])
         if change is None:
-            number = self._call(self.machine.list_keys)
+            number = self.call(self.machine.list_keys)
         else:
-            number = self._call(self.machine.change_key, change, key)
+            number = self.call(self.machine.change_key, change, key)
         self._key_operations[number] = asyncio.get_running_loop().create_future()
         try:
             return await self._key_operations[number]
@@ -100,15 +101,17 @@ class KeyringMember(MemberCore):
         count, said = len(names), tuple((name, text) for name in names if text)
         return KeysAnswered(0, "", count, count, len(said), said, (), ())
 
-    def _handle(self, output: object) -> None:
+    def on_output(self, output: object) -> bool:
+        """Complete keyring operations, and save changed keys."""
         match output:
             case KeysAnswered(number) if number in self._key_operations:
                 with suppress(asyncio.InvalidStateError):  # the future was just cancelled
                     self._key_operations[number].set_result(output)
             case StoreKeys(number, keys):
-                self._call(self.machine.keys_stored, number, error=self._store_keys(keys))
+                self.call(self.machine.keys_stored, number, error=self._store_keys(keys))
             case _:
-                super()._handle(output)
+                return False
+        return True
 
     def _store_keys(self, keys: tuple[bytes, ...]) -> str:
         """Write the keys to the keyring file; return an error message, or "" on success."""

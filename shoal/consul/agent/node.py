@@ -3,18 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Any, Final, cast
 
-from memberlist import Address, Keyring
+from memberlist import Keyring
 from raft import (
     Change,
     ChangePending,
     ChangeRefused,
     ProposalDropped,
     RemoveMember,
-    Role,
 )
 from serfevents import Member as Peer
 from shoal.consul.agent.encryption import Keys
@@ -24,11 +23,9 @@ from shoal.consul.state.acl_gate import AclGate
 from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.state.tree import Record
 from shoal.errors import NotRunning
-from shoal.node.client.client import StoreClient
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import TAG, parse_server
-from shoal.node.core import NodeCore
-from shoal.node.server.metrics import Timings
+from shoal.node.embedded import EmbeddedNode
 from shoal.node.wire.certificates import Certificates
 from shoal.node.wire.responses import Answer
 
@@ -43,7 +40,7 @@ COVERS_RECORDS: Final = "ft_cr"
 _OUR_TAGS: Final = frozenset({TAG, COVERS_RECORDS, ENCRYPTS})
 
 
-class ConsulNode(KeyringMember, NodeCore):
+class ConsulNode(KeyringMember, EmbeddedNode):
     """The Shoal node through which a Consul agent participates in the LAN gossip pool.
 
     On a server, the node also runs Raft and holds a replica of Consul's state.
@@ -56,7 +53,6 @@ class ConsulNode(KeyringMember, NodeCore):
     """
 
     replica = ConsulReplica
-    mark = ENCRYPTS
 
     def __init__(
         self,
@@ -64,7 +60,6 @@ class ConsulNode(KeyringMember, NodeCore):
         *,
         certify: Callable[[Keys], Certificates | None] | None = None,
         other_keys: Keys = tuple,
-        others: Callable[[], Iterable[Peer]] = tuple,
         gate: AclGate | None = None,
         **options: Any,
     ) -> None:
@@ -72,60 +67,41 @@ class ConsulNode(KeyringMember, NodeCore):
         self._gate = gate or AclGate()
         self._certify_by = certify
         self._other_keys = other_keys
-        self._peers_elsewhere = others
         self.relay: Callable[[bytes], Awaitable[Answer]] | None = None
         self.broken = asyncio.Event()
 
-    def _make(self, bound: Address, now: float) -> NodeMachine:
-        """Create the node's state machine; a server adds its listening port to its gossip tags."""
-        if self._listener is not None:
-            self._tags["port"] = str(self._listener.getsockname()[1])
-        machine = super()._make(bound, now)
+    def server_tags(self, port: int) -> Mapping[str, str]:
+        """Advertise the server's RPC port."""
+        return {"port": str(port)}
+
+    def on_created(self, machine: NodeMachine) -> None:
+        """Give a server's replica access to the Raft state and the ACL settings."""
         if machine.store is not None:
             replica = cast("ConsulReplica", machine.store.replica)
             replica.consensus = self.consensus_now
             replica.lease_index = self.lease_index
             replica.gate = self._gate
-        return machine
 
-    def _certify(self, keyring: Keyring | None) -> Certificates | None:
+    def make_certificates(self, keyring: Keyring | None) -> Certificates | None:
+        """Return certificates that trust the keys of both gossip pools."""
         if self._certify_by is None:
-            return super()._certify(keyring)
+            return super().make_certificates(keyring)
         own: Keys = tuple if keyring is None else lambda: keyring.keys
         return self._certify_by(lambda: tuple(dict.fromkeys((*own(), *self._other_keys()))))
 
-    def _others(self) -> Iterable[Peer]:
-        return self._peers_elsewhere()
+    def on_failed(self, reason: NotRunning) -> None:  # noqa: ARG002 - calls raise the reason
+        """Set `broken`."""
+        self.broken.set()
 
-    def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        super()._end(reason, wanted=wanted)
-        if not wanted:
-            self.broken.set()
-
-    async def _relay(self, data: bytes) -> Answer:
-        return await (super()._relay(data) if self.relay is None else self.relay(data))
-
-    @property
-    def requests(self) -> StoreClient:
-        """The store client that sends this agent's requests to the datacenter's servers."""
-        return self._store_client()
+    async def on_relay(self, data: bytes) -> Answer:
+        """Pass a request to `relay`."""
+        return await (super().on_relay(data) if self.relay is None else self.relay(data))
 
     @property
     def replica_here(self) -> ConsulReplica | None:
         """This server's replica of the replicated state; None on a client agent."""
         store = self.machine.store
         return None if store is None else cast("ConsulReplica", store.replica)
-
-    @property
-    def timings(self) -> Timings | None:
-        """This server's metrics for disk sync and commit latency; None on a client agent."""
-        return None if self._service is None else self._service.timings
-
-    @property
-    def leads(self) -> bool:
-        """Whether this server is the leader."""
-        store = self.machine.store
-        return store is not None and store.raft.role is Role.LEADER
 
     def lease_index(self) -> int | None:
         """Return the commit index if this server can serve a linearizable read locally, else None.
@@ -162,7 +138,7 @@ class ConsulNode(KeyringMember, NodeCore):
 
     def force_leave(self, name: str, *, prune: bool) -> None:
         """Mark a failed member as left; with `prune`, also remove it from the member list."""
-        self._call(self.machine.force_leave, name, prune=prune)
+        self.call(self.machine.force_leave, name, prune=prune)
 
     def contact(self) -> tuple[int, bool]:
         """Return the milliseconds since the last leader contact, and whether a leader is known."""

@@ -18,7 +18,8 @@ from shoal.node.wire.framing import ENTRY_BYTES_MAX
 #: The default LAN gossip port.
 LAN_PORT: Final = 8301
 
-#: The gossip tag of agents that can encrypt their connections to servers.
+#: The gossip tag of agents that support TLS. A 0.3 server accepts plaintext from an agent without
+#: it.
 ENCRYPTS: Final = "shoal_tls"
 
 _PORT_MAX: Final = 65_535

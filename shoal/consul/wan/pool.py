@@ -25,7 +25,6 @@ from shoal.errors import CannotJoin, Refused
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
 from shoal.node.cluster.server_tag import TAG, ServerInfo, Stage, known_servers, parse_server
-from shoal.node.wire.certificates import encrypting
 
 LOGGER = logging.getLogger("shoal.consul.wan")
 
@@ -136,13 +135,14 @@ class WanPool:
     def requests(self, datacenter: str) -> StoreClient:
         """Return the client that sends requests directly to the servers of `datacenter`."""
         if datacenter not in self._requests:
+            certificates = agent_certificates(self._settings, self.keys, datacenter)
             self._requests[datacenter] = StoreClient(
                 self._member.name,
                 lambda: self._servers(datacenter),
                 None,
                 rng=Random(SystemRandom().getrandbits(64)),
                 timeout=self._settings.rpc_hold_timeout,
-                encrypt=encrypting(agent_certificates(self._settings, self.keys, datacenter)),
+                encrypt=certificates.connecting if certificates else lambda: None,
             )
         return self._requests[datacenter]
 

@@ -96,7 +96,7 @@ class StoreClient:
         rng: Random,
         timeout: float,
         entry_size_max: int = ENTRY_BYTES_MAX,
-        encrypt: Callable[[ServerInfo], TlsStream | None] = lambda _: None,
+        encrypt: Callable[[], TlsStream | None] = lambda: None,
     ) -> None:
         self._name = name
         self._servers = servers

@@ -245,7 +245,7 @@ class ConnectionPool:
     def __init__(
         self,
         greeting: bytes,
-        encrypt: Callable[[ServerInfo], TlsStream | None],
+        encrypt: Callable[[], TlsStream | None],
         clock: DeadlineClock,
     ) -> None:
         self._greeting = greeting
@@ -278,7 +278,7 @@ class ConnectionPool:
                 self._greeting,
                 known.address,
                 lambda: self._closed(server, channel),
-                self._encrypt(known),
+                self._encrypt(),
                 self._clock,
             )
             try:

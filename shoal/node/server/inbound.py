@@ -94,13 +94,6 @@ class InboundConnection(FramedConnection):
         self._gathered = 0  # the value of `FrameParser.gathered` when the incomplete frame began
 
     @property
-    def host(self) -> str:
-        """The peer's IP address."""
-        assert self.transport is not None
-        peer = self.transport.get_extra_info("peername")
-        return str(peer[0]).removeprefix("::ffff:") if peer else ""
-
-    @property
     def number(self) -> int:
         """The socket's file descriptor; -1 if there is no socket."""
         own = None if self.transport is None else self.transport.get_extra_info("socket")
@@ -171,12 +164,6 @@ class InboundConnection(FramedConnection):
     def _is_outdated(self) -> bool:
         return self.session is not None and self._epoch != self._server.security.epoch
 
-    def check(self) -> None:
-        """Close this connection if it is unencrypted and the TLS policy now requires encryption."""
-        greeting, security = self._greeting, self._server.security
-        if self.session is None and greeting and not security.admits_plain(greeting, self.host):
-            self.close()
-
     def want_to_write(self) -> None:
         """Schedule this connection's pending responses for the server's next batch of writes."""
         self._server.answered(self)
@@ -196,11 +183,6 @@ class InboundConnection(FramedConnection):
             self._request(*decode_request(body))
 
     def _greet(self, greeting: Hello) -> None:
-        if self.session is None and not self._server.security.admits_plain(greeting, self.host):
-            raise WireError(
-                "the peer connected in plaintext, which is allowed only for members of an older "
-                "version"
-            )
         self._close_in(None)
         self._greeting = greeting
         self._parser.limit = FRAME_BYTES_MAX

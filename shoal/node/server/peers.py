@@ -224,12 +224,6 @@ class PeerConnections:
             else:
                 link.check()
 
-    def end_plain(self) -> None:
-        """Close the connections that are not encrypted."""
-        for link in self._links.values():
-            if link.session is None:
-                link.close()
-
     def _make(self, server: str) -> PeerConnection:
         assert self._machine.store is not None
         greeting = Hello("server", self._machine.store.raft.id, self._machine.cluster)
@@ -237,7 +231,7 @@ class PeerConnections:
             encode_hello(greeting),
             lambda: self._find(server),
             lambda: self._on_lost(server),
-            lambda: self._security.connecting(self._machine.servers.get(server)),
+            self._security.connecting,
             lambda *failure: self._tell_unreached(server, *failure),
         )
 

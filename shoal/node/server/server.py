@@ -119,7 +119,6 @@ class StoreServer:
         self._connections: set[InboundConnection] = set()
         self.limiter = ConnectionLimiter()
         self.warnings = RateLimitedLog(logger, machine.name)
-        self._is_sealed = False  # whether plaintext is permanently disabled
         self._answered: list[Answering] = []
         self._deferred: list[Callable[[], None]] = []
         self._waiting: dict[int, Reply] = {}
@@ -405,11 +404,6 @@ class StoreServer:
 
     def servers_changed(self) -> None:
         """Handle a change in the known servers or their addresses."""
-        if self.security.is_sealed and not self._is_sealed:
-            self._is_sealed = True
-            self._peers.end_plain()
-            for connection in self._connections:
-                connection.check()
         self._peers.servers_changed()
 
     def admit(self, greeting: Hello) -> bool:

@@ -14,15 +14,12 @@ from typing import Final, TypeAlias
 
 from kvstore.change import Event
 from kvstore.codec.codec import encode_result, read_command
-from kvstore.commands import Get
 from kvstore.results import GetOk
 from kvstore.watches.values import WaitDone, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
-from shoal.node.server.lock_queues import LockQueues
 from shoal.node.state.replica import ANSWER_BYTES_MAX
 from shoal.node.wire.responses import Answer, Done, Oversized, Refused, Retry
 from shoal.node.wire.watch_messages import (
-    WAIT_MAX,
     Cursor,
     WatchResponse,
     decode_wait,
@@ -132,7 +129,6 @@ class PendingWatches:
         self._watches = watches
         self._schedule = schedule
         self._loop = asyncio.get_running_loop()
-        self._locks = LockQueues(watches, self._loop.time)
         # Keyed by the numbers from `watches`. The cursor is set for a `WATCH` and None for a
         # `WAIT`.
         self._replies: dict[int, tuple[Reply, Cursor | None]] = {}
@@ -151,13 +147,11 @@ class PendingWatches:
         index, timeout, encoded = decode_wait(data)
         command, _, actor = read_command(encoded)
         try:
-            if timeout is None and isinstance(command, Get):
-                return self._locks.join(command, index, actor, reply)
             number = self._watches.wait(
                 command,  # type: ignore[arg-type]  # the callee rejects other types
                 index,
                 self._loop.time(),
-                timeout=WAIT_MAX if timeout is None else timeout,
+                timeout=timeout,
                 actor=actor,
             )
         except (TypeError, ValueError) as error:
@@ -191,12 +185,7 @@ class PendingWatches:
         return number
 
     def forget(self, number: int) -> None:
-        """Drop the pending watch, blocking query or lock wait that has the request number `number`.
-
-        No response is sent. An unknown number is ignored.
-        """
-        if self._locks.leave(number):
-            return
+        """Drop a pending request without responding; ignore an unknown number."""
         if self._replies.pop(number, None) is not None:
             self._watches.cancel(number)
 
@@ -221,11 +210,6 @@ class PendingWatches:
         else:
             self._idle_at = revision
         for number in ready:
-            if number not in self._replies:
-                ended = watches.poll(number)
-                assert isinstance(ended, WaitDone)
-                self._locks.changed(ended)
-                continue
             reply, place = self._replies[number]
             if place is not None:
                 news = next_response(watches, number, place)

@@ -17,7 +17,7 @@ from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
 from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, Protocol, TypeAlias
+from typing import Final, Protocol, TypeAlias
 
 from cryptography import x509
 from cryptography.hazmat.primitives import serialization
@@ -27,9 +27,6 @@ from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.x509.oid import NameOID
 
 from shoal.node.wire.tls import TlsStream
-
-if TYPE_CHECKING:
-    from shoal.node.cluster.server_tag import ServerInfo
 
 #: The HKDF `info` string, which separates the CA's private key from other keys that are derived
 #: from the cluster key.
@@ -183,19 +180,6 @@ def read_tls(tls: object, *, serves: bool) -> Certificates:
         raise ValueError(f"tls: can't use {', '.join(map(str, tls))}: {text}") from error
     except OSError as error:
         raise ValueError(f"tls: can't use {', '.join(map(str, tls))}: {error}") from error
-
-
-def encrypting(certificates: Certificates | None) -> Callable[[ServerInfo], TlsStream | None]:
-    """Return a function that creates the TLS stream for a connection to a given server.
-
-    That function returns None if `certificates` is None or the server does not support TLS.
-    """
-
-    def encrypt(known: ServerInfo) -> TlsStream | None:
-        takes = certificates is not None and known.server.takes_tls
-        return certificates.connecting() if certificates is not None and takes else None
-
-    return encrypt
 
 
 def mutual_contexts() -> tuple[ssl.SSLContext, ssl.SSLContext]:

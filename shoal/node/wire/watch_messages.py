@@ -27,11 +27,6 @@ from shoal.node.wire.framing import WireError
 #: Maximum time that a request may wait, in seconds.
 WAIT_MAX: Final = 86400.0
 
-#: The special timeout value, in the encoded `WAIT` request, that marks a wait for a lock. An older
-#: server treats the value as a timeout of one day, and notifies every waiter at each change. That
-#: behaviour is slower but still correct.
-_FOR_LOCK: Final = 1 << 63
-
 
 @frozen
 class Cursor:
@@ -61,27 +56,22 @@ class WatchResponse:
     place: Cursor | None
 
 
-def encode_wait(index: int, timeout: float | None, command: bytes) -> bytes:
+def encode_wait(index: int, timeout: float, command: bytes) -> bytes:
     """Encode the payload of a `WAIT` request (a blocking query).
 
     Args:
         index: The `index` of an earlier result. The server waits for a change after that index.
-        timeout: Seconds after which the server responds even if nothing has changed. If `timeout`
-            is None and `command` is a `Get`, the request waits until the key is not locked. Each
-            server queues such requests by key and ACL token, and responds to the oldest request in
-            a queue first.
+        timeout: Seconds after which the server responds even if nothing has changed.
         command: The encoded read.
 
     >>> decode_wait(encode_wait(7, 2.5, b"get a"))
     (7, 2.5, b'get a')
-    >>> decode_wait(encode_wait(7, None, b"get a"))
-    (7, None, b'get a')
     """
-    milliseconds = _FOR_LOCK if timeout is None else int(timeout * 1000)
+    milliseconds = int(timeout * 1000)
     return index.to_bytes(8, "big") + milliseconds.to_bytes(8, "big") + command
 
 
-def decode_wait(data: bytes) -> tuple[int, float | None, bytes]:
+def decode_wait(data: bytes) -> tuple[int, float, bytes]:
     """Decode a blocking query request into `(index, timeout, command)`; see `encode_wait`.
 
     Raises:
@@ -90,7 +80,7 @@ def decode_wait(data: bytes) -> tuple[int, float | None, bytes]:
     if len(data) < 16:
         raise WireError("the blocking query request is truncated")
     milliseconds = int.from_bytes(data[8:16], "big")
-    timeout = None if milliseconds == _FOR_LOCK else min(milliseconds / 1000, WAIT_MAX)
+    timeout = min(milliseconds / 1000, WAIT_MAX)
     return int.from_bytes(data[:8], "big"), timeout, data[16:]
 
 

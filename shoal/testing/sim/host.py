@@ -11,13 +11,10 @@ from pathlib import Path
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
-from attrs import evolve
-
 from raft import Persist, Stored
 from raft.testing import Disk
 from shoal.engine.backend import CHOSEN
 from shoal.node.cluster.bootstrap import BootstrapState
-from shoal.node.objects.replica import ObjectReplica
 from shoal.testing.errors import refuse
 from shoal.testing.sim.calls import Call, current_call
 from shoal.testing.sim.disk import Disk as Files
@@ -38,10 +35,6 @@ SYNCING: Final = "during fsync"
 #: The minimum and maximum duration of a disk sync, in seconds.
 SYNC = (0.0005, 0.01)
 
-#: The probability that a restarted server forgets the writes that it has applied but whose commit
-#: index it has not persisted. The server applies those writes again when it hears from the leader.
-FORGETTING: Final = 0.25
-
 
 class Directory:
     """The simulated data directory of one Shoal server, which survives process restarts.
@@ -52,7 +45,6 @@ class Directory:
         was_there: Whether the server treats the directory as having existed before the server
             started. If so, a starting server that expects peers checks that no other server runs
             from a copy of the directory. The simulator leaves this False.
-        replica: The replica of the server that runs, or last ran, from this directory.
         owner: The process that has the directory open, or that died with the directory open.
     """
 
@@ -60,28 +52,11 @@ class Directory:
         self.disk = Disk(trailing=1000)
         self.memory = BootstrapState(id_)
         self.was_there = False
-        self.replica = ObjectReplica()
         self.owner: Process | None = None
 
-    def open(self, process: Process, rng: Random) -> None:
-        """Open the directory for a server in `process`, and choose the server's replica.
-
-        Restoring a snapshot and replaying the log would compute the state that the previous server
-        already had, so the new server usually takes over that server's replica. The new server
-        starts with an empty replica instead in these cases:
-
-        - The replica has replicated objects, whose classes belong to the previous process.
-        - The previous server stopped while it was writing a snapshot.
-        - The replica has changes that a replay would not reach; see `FORGETTING`.
-        """
-        self.owner, replica = process, self.replica
-        is_ahead = replica.store.revision > self.disk.hard_state.commit
-        if (
-            replica.instances
-            or replica.store.stats.views
-            or (is_ahead and rng.random() < FORGETTING)
-        ):
-            self.replica = ObjectReplica()
+    def open(self, process: Process) -> None:
+        """Open the directory for a server in `process`."""
+        self.owner = process
 
     def close(self) -> None:
         """Release the directory, so that another server in the same process can open it."""
@@ -90,7 +65,7 @@ class Directory:
     @property
     def stored(self) -> Stored:
         """The persisted Raft state (term, vote, log and snapshot) from which a server starts."""
-        return evolve(self.disk.stored(), applied=self.replica.index)
+        return self.disk.stored()
 
     def write(self, what: Any) -> Any:
         """Store a list of Raft's `Persist` outputs (disk write requests), or a `BootstrapState`.

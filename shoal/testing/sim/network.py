@@ -14,7 +14,6 @@ from typing import Any
 from memberlist import Address, PingCompleted
 from memberlist.testing import Birth, Cluster
 from raft import Message, SendMessage
-from shoal.testing.sim.heartbeats import HeartbeatFilter
 
 #: Seconds after which TCP retransmits a lost segment.
 RETRANSMISSION = 0.2
@@ -50,7 +49,6 @@ class Network(Cluster):
         #: The names of the hosts that connect to store servers without joining the cluster.
         self.clients: set[str] = set()
         self._usual_latency = self.latency
-        self._filters: dict[tuple[str, str], HeartbeatFilter] = {}  # by sender and receiver
 
     def step(self, end: float) -> bool:
         """Run the next action that is due before `end`, and return True.
@@ -97,21 +95,9 @@ class Network(Cluster):
     def route(self, name: str, output: Any) -> None:
         """Handle an output of the state machine `name`: perform the I/O, or report the event."""
         if type(output) is SendMessage:
-            self.send_raft(name, output.message, is_periodic=not self._needs_heartbeats())
+            self.send_raft(name, output.message)
         elif type(output) is not PingCompleted or output.ping is not None:  # not a periodic probe
             super().route(name, output)
-
-    def _needs_heartbeats(self) -> bool:
-        """Return whether the servers need every periodic heartbeat.
-
-        During packet loss, heartbeats prevent elections. While a server has a pending read,
-        heartbeats replace any message that was lost while the read was being confirmed.
-        """
-        for machine in self.machines.values():
-            store = getattr(machine, "store", None)
-            if store is not None and store.machine._reads:  # noqa: SLF001
-                return True
-        return self._loss > 0.0
 
     def wake_by(self, name: str, due: float | None) -> None:
         """Schedule a state machine's `handle_timeout` to run at the time `due` or earlier.
@@ -124,27 +110,19 @@ class Network(Cluster):
 
     # --- connections between the stores
 
-    def send_raft(self, source: str, message: Message, *, is_periodic: bool = False) -> None:
-        """Send a Raft message from `source` to the server `message.to`; the message may be lost.
-
-        If `is_periodic` is true, the simulation may skip the message if it is a redundant
-        heartbeat; see `HeartbeatFilter.select`.
-        """
+    def send_raft(self, source: str, message: Message) -> None:
+        """Send a Raft message from `source` to the server `message.to`; the message may be lost."""
         machine = self.machines[source]
         known = machine.servers.get(message.to)
         to = None if known is None else self._labels.get(known.name)
         if to is None or to not in self.machines:
             return
-        heartbeats = self._filters.get((source, to))
-        if heartbeats is None or heartbeats.store is not machine.store:
-            heartbeats = self._filters[source, to] = HeartbeatFilter(machine.store)
-        for each in heartbeats.select(message, self.now, is_periodic=is_periodic):
-            arrives = None
-            if not self._faulty or (self.reaches(source, to) and not self.loses()):
-                arrives = self.now + self.lag(source, to)
-                self.at(arrives, self._deliver, to, (each.source, machine.cluster, each))
-            if self.witness is not None:
-                self.tell(source, "sent", to=to, method="receive", args=(each,), arrives=arrives)
+        arrives = None
+        if not self._faulty or (self.reaches(source, to) and not self.loses()):
+            arrives = self.now + self.lag(source, to)
+            self.at(arrives, self._deliver, to, (message.source, machine.cluster, message))
+        if self.witness is not None:
+            self.tell(source, "sent", to=to, method="receive", args=(message,), arrives=arrives)
 
     def owner(self, member: str) -> str | None:
         """Return the simulator's name for the cluster member whose protocol name is `member`.

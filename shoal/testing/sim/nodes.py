@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 from random import Random, SystemRandom
@@ -21,11 +21,10 @@ from attrs import define, evolve
 
 from memberlist import Address
 from raft import EntriesCommitted, Message, Persist, SendMessage
-from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart
 from shoal.member.core import MemberCore
-from shoal.node.client.client import StoreClient, data_of
+from shoal.node.client.client import StoreClient
 from shoal.node.client.connection import SILENCE, Unsent, resolve
 from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.machine import NodeMachine
@@ -34,11 +33,9 @@ from shoal.node.objects.replica import Task
 from shoal.node.objects.service import ObjectService
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.server import StoreServer
-from shoal.node.state.replica import Replica
 from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Gone
+from shoal.node.wire.responses import Answer
 from shoal.testing.sim.host import Directory, Host, Writer, current
-from shoal.testing.sim.renewals import RENEWAL, MergedRenewals
 from shoal.testing.sim.trace import Kind
 
 if TYPE_CHECKING:
@@ -58,9 +55,8 @@ HEARTBEATS = 3
 CARE_INTERVAL = 1.5
 
 #: The number of log entries between two snapshots. The number is lower than in production, so that
-#: a restarted server has little log to replay. A server with replicated objects replays its log at
-#: every restart; see `Directory.open`.
-COMPACT_EVERY, COMPACT_EVERY_WITH_OBJECTS = 300, 100
+#: a restarted server has little log to replay.
+COMPACT_EVERY = 100
 
 #: The maximum timeout of a program's call, in seconds. With the default of 30 seconds, no simulated
 #: fault would last long enough to cause an `OutcomeUnknown`, which a longer outage does cause in
@@ -217,7 +213,6 @@ class SimulatedService(StoreServer):
         self._network = current().world.network
         self._name = self._machine.name
         self._wake_by = partial(self._network.wake_by, self._name)
-        self._renewals = MergedRenewals(self._store, self.schedule_flush)
 
     def hear(self, server: str, cluster: str, message: Message) -> None:
         """Deliver a Raft message from `server` to this server, and handle the resulting outputs.
@@ -233,18 +228,6 @@ class SimulatedService(StoreServer):
         else:
             self._schedule_member()
 
-    def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
-        """Start a request.
-
-        Session renewals are merged into one log entry; see `MergedRenewals`.
-        """
-        if kind == RequestKind.WRITE:
-            if data.startswith(RENEWAL):
-                self._renewals.add(data, reply)
-                return 0
-            self._renewals.propose()
-        return super().submit(kind, data, reply)
-
     async def listen(self, listener: Any) -> None:
         """Do nothing, because the simulator passes requests directly to `submit`."""
 
@@ -252,10 +235,8 @@ class SimulatedService(StoreServer):
         """Handle one output of the store; send Raft messages over the simulated network."""
         if type(output) is SendMessage:
             self._network.send_raft(self._name, output.message)
-        elif type(output) is not EntriesCommitted:  # the store has applied them
+        else:
             super().take(output)
-        elif self._renewals.proposed:
-            self._renewals.respond()
 
     def servers_changed(self) -> None:
         """Do nothing, because a simulated server has no connections to other servers."""
@@ -332,11 +313,8 @@ class SimulatedNode(NodeCore, Simulated):
         machine.reconcile_interval = CARE_INTERVAL
         return machine
 
-    def _make_replica(self) -> Replica:
-        return cast("Directory", self._disk).replica
-
     async def _open_disk(self, directory: Path) -> None:
-        self.compact_every = COMPACT_EVERY_WITH_OBJECTS if self._definitions else COMPACT_EVERY
+        self.compact_every = COMPACT_EVERY
         own = self._consensus
         rare = max(own.heartbeat_interval, own.election_timeout / HEARTBEATS)
         self._consensus = evolve(own, heartbeat_interval=rare)
@@ -345,7 +323,7 @@ class SimulatedNode(NodeCore, Simulated):
         kept: Any = host.log_directory(directory)
         if kept.owner is host.process:
             raise CannotStart(f"can't use directory={str(directory)!r}: another node is using it")
-        kept.open(host.process, host.rng)
+        kept.open(host.process)
         self._disk, self._memory = kept, cast("BootstrapFile", _Memory(kept))
         self._listener = cast("socket.socket", _Listener((host.address, 8300)))
 
@@ -385,24 +363,6 @@ async def _loses_watch() -> bool:
 
 class SimulatedRequests(StoreClient):
     """Sends a node's requests to other servers over the simulated network."""
-
-    def write(self, request: bytes, *, timeout: float | None = None) -> Coroutine[Any, Any, bytes]:
-        """Send a write, and return the response; see `StoreClient.write`."""
-        if request.startswith(RENEWAL):
-            return self._renew(request, self._until(timeout))
-        return super().write(request, timeout=timeout)
-
-    async def _renew(self, request: bytes, until: float) -> bytes:
-        """Send a session renewal without a Raft client session; a repetition is harmless."""
-        try:
-            answer, _ = await self._send(RequestKind.WRITE, request, until)
-        except NoAnswer as error:
-            if error.sent:
-                raise OutcomeUnknown(f"{error}; the command may have been applied") from error
-            raise
-        if type(answer) is Gone:
-            return await super().write(request, timeout=until - self.clock.time())
-        return data_of(answer)
 
     async def read(self, *arguments: Any, **options: Any) -> bytes:
         """Send a read request, and return the response.

@@ -1,4 +1,4 @@
-"""A simulated server that restarts has the state that a replay of its log would produce."""
+"""A simulated server that restarts recovers its state from its disk."""
 
 import asyncio
 
@@ -37,19 +37,14 @@ async def write(name, address, *others):
         await asyncio.Future()
 
 
-@pytest.mark.parametrize(("forgetting", "is_replayed"), [(0.0, False), (1.0, True)])
-def test_the_replicas_agree_with_and_without_a_replay(
-    monkeypatch, applied, forgetting, is_replayed
-):
-    monkeypatch.setattr(host, "FORGETTING", forgetting)
-
+def test_a_restarted_server_replays_its_log(applied):
     simulate(write, *RESTARTS, hosts=3, seconds=60, then=lambda cluster: cluster.check_copies())
 
     assert max(applied) > 400
-    assert (len(applied) > 3 * len(set(applied))) == is_replayed
+    assert len(applied) > 3 * len(set(applied))
 
 
-def test_a_stale_read_sometimes_goes_back_in_time_after_a_restart():
+def test_a_stale_read_can_go_back_in_time_after_a_restart():
     async def main(name, address, *others):
         async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
             if name == "n2":
@@ -66,7 +61,7 @@ def test_a_stale_read_sometimes_goes_back_in_time_after_a_restart():
         found = simulate(main, *RESTARTS, hosts=3, seconds=45, seed=seed).found(r"found (\d+)")
         lags |= {written - int(value) for written, value in enumerate(found)}
 
-    assert lags == {0, 1}
+    assert max(lags) == 1
 
 
 def test_two_nodes_cannot_share_a_directory():
