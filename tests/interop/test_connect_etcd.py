@@ -50,6 +50,7 @@ def running(command):
             process.kill()
 
 
+@pytest.mark.essential
 def test_an_etcdctl_lock_blocks_a_shoal_lock(etcd, store):
     with running(etcdctl(etcd, "lock", "theirs")) as holder:
         assert holder.stdout.readline().startswith("theirs/")

@@ -119,6 +119,7 @@ def check_that_suspicions_are_refuted(them: Agent, us: Member) -> None:
     assert us.state("them") == "alive"
 
 
+@pytest.mark.essential
 def test_a_serf_agent_can_join_a_shoal_member_and_leave(pair: tuple[Agent, Member]) -> None:
     them, us = pair
 

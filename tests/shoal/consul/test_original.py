@@ -88,6 +88,7 @@ def lan(consul: Server) -> tuple[str, int]:
 
 
 @without_consul
+@pytest.mark.essential
 def test_a_hashicorp_consul_agent_is_a_healthy_member_of_a_shoal_pool(
     ours: Server, original: Start
 ) -> None:

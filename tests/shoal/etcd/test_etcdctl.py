@@ -25,6 +25,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
     cluster.close()
 
 
+@pytest.mark.essential
 def test_no_write_is_lost_or_duplicated_when_the_leader_is_killed(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -52,6 +52,7 @@ def java(*words: str, text: str = "") -> tuple[str, str]:
     return done.stdout, done.stderr
 
 
+@pytest.mark.essential
 def test_quotas_match_zookeepers_command_line(server: RunningServer) -> None:
     def cli(*commands: str) -> tuple[str, str]:
         main = "org.apache.zookeeper.ZooKeeperMain"

@@ -1,0 +1,96 @@
+# What the stages need: real peers, other programs, and other builds. Sourced by `.ci/run`.
+# shellcheck shell=bash disable=SC2154
+
+# copy DIRECTORY: copy the tracked files and the new ones, but none that Git ignores.
+copy() {
+  mkdir "$1"
+  (cd "$root" && git ls-files --cached --others --exclude-standard -z |
+    while IFS= read -r -d '' file; do
+      if [[ -e "$file" ]]; then printf '%s\0' "$file"; fi
+    done | tar --create --null --files-from=-) | tar --extract --directory "$1"
+}
+
+# once FUNCTION: run a set-up step unless an earlier or concurrent stage has completed it.
+once() (
+  flock 9
+  if [[ ! -e "$work/$1.done" ]]; then
+    "$1" 9>&-
+    touch "$work/$1.done"
+  fi
+) 9>"$work/$1.lock"
+
+# missing WHAT: fail in CI. Elsewhere only warn, and the affected tests skip.
+missing() {
+  echo "could not install $*" >&2
+  [[ -z "${CI:-}" ]]
+}
+
+installed() {
+  local package
+  for package in "$@"; do
+    [[ "$(dpkg-query --show --showformat='${db:Status-Status}' "$package" 2>/dev/null)" == installed ]] ||
+      return 1
+  done
+}
+
+# debian PACKAGE...
+debian() {
+  installed "$@" && return
+  if [[ "$(id -u)" -eq 0 ]] && command -v apt-get >/dev/null; then
+    export DEBIAN_FRONTEND=noninteractive
+    apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@" >/dev/null || true
+  fi
+  installed "$@" || missing "the Debian packages $*"
+}
+
+# conda DIRECTORY ARGUMENT...
+conda() {
+  micromamba create --yes --quiet --prefix "$1" --channel conda-forge "${@:2}" >/dev/null ||
+    missing "${*:2} from conda-forge"
+}
+
+# need_peers PACKAGE...: install real peers. A test that then skips for lack of one fails.
+need_peers() {
+  debian "$@"
+  if installed "$@"; then export SHOAL_REQUIRE_PEERS=1; fi
+}
+
+main_peers=(serf etcd-server etcd-client zookeeper postgresql pgbouncer bind9-dnsutils iproute2 nftables)
+all_peers=("${main_peers[@]}" chromium clickhouse-server clickhouse-client default-jdk-headless
+  golang-go golang-etcd-server-dev golang-github-samuel-go-zookeeper-dev libcurator-recipes-java)
+
+# Debian's Consul is too old.
+install_consul() { conda "$work/consul" consul; }
+
+need_consul() {
+  if [[ -z "${SHOAL_CONSUL:-}" ]] && ! command -v consul >/dev/null; then
+    once install_consul
+    if [[ -x "$work/consul/bin/consul" ]]; then export SHOAL_CONSUL="$work/consul/bin/consul"; fi
+  fi
+}
+
+# Programs that use a Consul, an etcd or a ZooKeeper. Debian's Prometheus cannot query a Consul,
+# but provides `promtool`.
+need_programs() {
+  debian prometheus postgresql patroni python3-consul python3-etcd python3-kazoo
+  if [[ -z "${SHOAL_PROGRAMS:-}" ]]; then
+    conda "$work/programs" vault nomad opentofu traefik prometheus kubernetes-server kubernetes-client
+    export SHOAL_PROGRAMS="$work/programs/bin"
+  fi
+}
+
+# Coverage is measured on the newest Python, where it costs almost nothing. This environment also
+# gets the newest release of each dependency that is not pinned, such as `grpcio`.
+install_newest() {
+  conda "$work/newest" python=3.15
+  "$work/newest/bin/python" -m venv "$work/venv"
+  "$work/venv/bin/pip" install --quiet '.[test,examples]'
+}
+
+# The same source, compiled by mypyc.
+install_compiled() {
+  copy "$work/compiled"
+  cd "$work/compiled"
+  HATCH_BUILD_HOOK_ENABLE_MYPYC=1 "$python" -m pip wheel --quiet --no-deps --wheel-dir dist .
+  PYTHONPATH="$PWD" "$python" -c 'import raft.server.server as s; assert s.__file__.endswith(".so"), s'
+}

@@ -1,0 +1,118 @@
+# The stages, one function each. Sourced by `.ci/run`, which lists them and runs each in the copy.
+# shellcheck shell=bash disable=SC2154,SC2086
+
+export PYTEST_ADDOPTS="-p no:cacheprovider" # concurrent stages share one directory
+briefly=(--hypothesis-profile=few --seeds 1)
+packages=(--ignore=tests/shoal --ignore=shoal)
+
+# --- every change
+
+stage_lint() {
+  .venv/bin/ruff check .
+  .venv/bin/ruff format --check .
+}
+
+stage_types() { .venv/bin/mypy; }
+
+stage_manual() { "$python" docs/site/build.py "$work/manual"; }
+
+# The list of durations shows tests that should be marked `slow`.
+stage_tests() { $pytest --durations=15 --durations-min=0.25; }
+
+# The slow tests of the node, the recipes and the simulator.
+stage_runtime() {
+  $pytest -n 3 "${briefly[@]}" -m 'slow and not smoke and not interop' --durations=10 \
+    tests/shoal/test_node*.py tests/shoal/coordination tests/shoal/objects
+}
+
+# One real client against each server, and each real peer once.
+stage_clients() {
+  need_peers "${main_peers[@]}"
+  need_consul
+  $pytest -n 3 --dist loadfile -m essential --durations=5
+}
+
+stage_released() {
+  if [[ -x ../shared/released/check ]]; then
+    debian "${main_peers[@]}"
+    ../shared/released/check . "$python"
+  else
+    echo "skipped: the earlier releases are not in ../shared/released"
+  fi
+}
+
+stage_demo() {
+  copy "$work/demo"
+  cd "$work/demo"
+  eval "${commands[0]}"
+}
+
+# --- `--full`
+
+# covered NAME PERCENT FILES ARGUMENT...: run tests on the newest Python, and require coverage.
+covered() {
+  once install_newest
+  mkdir "$work/coverage-$1"
+  export COVERAGE_FILE="$work/coverage-$1/data"
+  "$work/venv/bin/python" -m pytest -q --dist worksteal --cov --cov-report= "${briefly[@]}" "${@:4}"
+  "$work/venv/bin/python" -m coverage report --fail-under="$2" --precision=2 --include="$3"
+}
+
+stage_packages_coverage() {
+  covered packages 100 'memberlist/*,serfevents/*,vivaldi/*,raft/*,kvstore/*' \
+    -n 2 -m 'not simulation and not real_time' "${packages[@]}"
+}
+
+stage_runtime_coverage() {
+  debian "${all_peers[@]}"
+  need_consul
+  covered runtime 90 'shoal/*' -n 3 -m 'not interop' --durations=10 shoal tests/shoal
+}
+
+stage_hypothesis() {
+  $pytest --hypothesis-profile=ci -m 'not simulation and not real_time' "${packages[@]}"
+}
+
+# These tests mostly wait, and each file starts its servers once.
+stage_peers() {
+  need_peers "${all_peers[@]}"
+  need_consul
+  $pytest -n 4 --dist loadfile -m interop --ignore=tests/interop/programs --durations=10
+}
+
+stage_programs() {
+  need_peers "${all_peers[@]}"
+  need_consul
+  need_programs
+  $pytest -n 3 --dist loadfile -m interop tests/interop/programs
+}
+
+# Examples and pages that start processes.
+stage_examples() {
+  debian "${all_peers[@]}"
+  $pytest -m 'real_time and not interop' "${packages[@]}"
+}
+
+stage_simulations() { $pytest -m simulation --ignore=tests/shoal --seeds 12 --durations=5; }
+
+# compiled ARGUMENT...: run tests on the compiled build, which covers only Raft and Vivaldi.
+compiled() {
+  once install_compiled
+  cd "$work/compiled"
+  "$python" -m pytest -q --dist worksteal "$@"
+}
+
+stage_compiled() { compiled -n 2 "${briefly[@]}" -m 'not real_time' tests/raft tests/vivaldi; }
+
+stage_compiled_node() {
+  compiled -n 3 -m 'not interop' tests/shoal/test_node*.py tests/shoal/test_smoke.py \
+    tests/shoal/test_replicated_parts.py tests/shoal/objects tests/shoal/coordination/test_recipes.py
+}
+
+stage_cron() { "$python" -m tests.shoal.cron_rounds --rounds 60; }
+
+stage_chaos() { "$python" -m tests.simulation.raft_chaos --steps 1000000; }
+
+stage_fuzz() { "$python" -m tests.fuzz all 30 --jobs 2 --seed "${SHOAL_FUZZ_SEED:-1}"; }
+
+stage_planted() { "$python" -m tests.raft.planted; }
