@@ -5,7 +5,6 @@ Each test is a regression test for a past bug.
 
 from __future__ import annotations
 
-import time
 import tracemalloc
 from collections.abc import Callable
 from decimal import Decimal
@@ -48,22 +47,13 @@ from tests.memberlist.vocabulary import (
     sent,
     suspect,
 )
+from tests.raft.effort import calls_of
 
 
 def entries(count: int, body: bytes) -> bytes:
     """Return a push/pull of `count` entries that are `body` together."""
     head = b"\x06\x83\xa4Join\xc2\xa5Nodes" + encode_uint(count) + b"\xacUserStateLen\x00"
     return head + body
-
-
-def cpu_seconds(action: Callable[[], object]) -> float:
-    """Return an action's CPU time, as the minimum of three runs."""
-    times = []
-    for _ in range(3):
-        begun = time.process_time()
-        action()
-        times.append(time.process_time() - begun)
-    return min(times)
 
 
 # --- bytes of peers never raise --------------------------------------------------------------
@@ -189,10 +179,10 @@ def test_a_small_stream_of_a_million_empty_members_costs_little() -> None:
     data = encode_compressed(entries(1 << 20, b"\x80" * (1 << 20)))
     a = machine("a")
 
-    spent = cpu_seconds(lambda: a.stream_received(accepts(a, now=1.0), data, 1.0))
+    spent = calls_of(lambda: a.stream_received(accepts(a, now=1.0), data, 1.0))
 
     assert len(data) < 4_000
-    assert spent < 0.3
+    assert spent < 50_000  # not one for each member
 
 
 def test_a_small_packet_expands_to_no_more_than_the_largest_one() -> None:

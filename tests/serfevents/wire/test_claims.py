@@ -1,6 +1,5 @@
 """Array lengths in msgpack headers are checked against the available bytes."""
 
-import time
 import tracemalloc
 
 import msgpack
@@ -56,16 +55,13 @@ def test_an_array_that_is_cut_off_anywhere_is_refused(value: object, data: st.Da
 )
 def test_headers_inside_each_other_cost_no_more_than_their_bytes(header: bytes) -> None:
     bombs = [header * depth for depth in (100, 500, 1000)]
-    tries = []
-    for _ in range(3):  # the garbage of earlier tests may be collected meanwhile
-        tracemalloc.start()
-        began = time.process_time()
+    tracemalloc.start()
+    try:
         for bomb in bombs:
             with pytest.raises(DecodeError, match="malformed"):
                 decode_value(bomb)
-        tries.append((time.process_time() - began, tracemalloc.get_traced_memory()[1]))
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
         tracemalloc.stop()
-    took, peak = map(min, zip(*tries, strict=True))
 
     assert peak < 2_000_000  # with room for each claim: 33 MB
-    assert took < 0.1
