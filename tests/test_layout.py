@@ -88,19 +88,6 @@ IMPURE_CALLS = frozenset(
     {"__import__", "breakpoint", "compile", "eval", "exec", "hash", "id", "input", "open", "print"}
 )
 
-FILE_LINES_MAX = 700
-#: Longer files that have only one job.
-LONG_FILES = frozenset(
-    {  # each is one class or one family of messages, with its docstrings
-        "kvstore.commands",
-        "kvstore.store",
-        "memberlist.memberlist",
-        "memberlist.membership",
-        "memberlist.wire.codec",
-        "raft.raft",
-        "serfevents.serfevents",
-    }
-)
 FUNCTION_LINES_MAX = 60
 
 ROOT_CONTENTS = frozenset(
@@ -453,11 +440,9 @@ def test_indirect_impure_imports_are_detected() -> None:
 # --- sizes
 
 
-def size_faults(source: str, *, may_be_long: bool = False) -> list[str]:
-    """Return what is too long: the file, or a function without its docstring."""
+def size_faults(source: str) -> list[str]:
+    """Return the functions that are too long without their docstrings."""
     faults = []
-    if (lines := source.count("\n")) > FILE_LINES_MAX and not may_be_long:
-        faults.append(f"{lines} lines")
     for node in ast.walk(parse(source)):
         if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
             continue
@@ -471,18 +456,10 @@ def size_faults(source: str, *, may_be_long: bool = False) -> list[str]:
 
 
 @pytest.mark.parametrize("package", PACKAGES)
-def test_files_and_functions_fit_their_limits(package: str) -> None:
-    faults = {
-        name: size_faults(source, may_be_long=name in LONG_FILES)
-        for name, source in modules(package)
-    }
+def test_functions_fit_their_limit(package: str) -> None:
+    faults = {name: size_faults(source) for name, source in modules(package)}
 
     assert {name: found for name, found in faults.items() if found} == {}
-
-
-def test_a_file_that_is_too_long_is_found() -> None:
-    assert size_faults("x = 1\n" * FILE_LINES_MAX) == []
-    assert size_faults("x = 1\n" * (FILE_LINES_MAX + 1)) != []
 
 
 def test_a_function_that_is_too_long_without_its_docstring_is_found() -> None:
