@@ -86,8 +86,7 @@ class Config:
             period doubles after each transfer attempt, up to 96 election timeouts.
         reuse_ids: Whether the ID of a removed server may be added again. Use the same value on all
             servers. Reusing an ID is safe only if the server rejoins with all of its persisted
-            state. A removed witness must also rejoin as a witness, because a witness stores log
-            entries without their commands. You must ensure both conditions yourself.
+            state, which you must ensure yourself. A removed witness can rejoin only as a witness.
         disk_timeout: Time after which a leader with a stalled disk steps down. The disk counts as
             stalled while committed entries are waiting to be written and no write completes. A
             value of 0 means four times `election_timeout`. While the leader writes a snapshot, the
@@ -129,8 +128,9 @@ class Config:
         persists_max: Maximum number of `Persist` outputs (disk writes) in flight. A write is in
             flight until the driver (the code that performs the I/O) reports the write as durable.
             At this limit, further state changes are collected into one later `Persist`.
-        trailing_entries: Number of entries that `compact` keeps in memory for slow followers, even
-            though the snapshot already includes those entries.
+        trailing_entries: Maximum number of entries that `compact` keeps in memory for slow
+            followers, even though the snapshot already includes those entries.
+        trailing_bytes: Maximum total size of the `trailing_entries`.
         trailing_size_max: Maximum total size of the entries that a leader's `compact` keeps in
             addition to `trailing_entries`. The leader keeps these entries for a responsive follower
             that is installing a snapshot or is catching up after a snapshot. If the log grows by
@@ -179,6 +179,7 @@ class Config:
     priority_transfer: bool = field(default=True, validator=_flag)
     reuse_ids: bool = field(default=False, validator=_flag)
     disk_timeout: float = field(default=0.0, validator=_number(0, 1e9))
+    trailing_bytes: int = field(default=16 << 20, validator=_count(0, _SIZE_MAX))
 
     def __attrs_post_init__(self) -> None:
         if self.heartbeat_interval >= self.election_timeout:

@@ -301,6 +301,31 @@ class FollowerRegressed:
     id: str
 
 
+@frozen
+class SnapshotDamaged:
+    """This leader's snapshot is damaged, so no follower can install it.
+
+    Call `Raft.compact` with a new snapshot, which may have the same index. `raft.statemachine` does
+    so automatically. Check the disk.
+
+    Attributes:
+        index: The last index that the damaged snapshot covers.
+    """
+
+    index: int
+
+
+@frozen
+class SnapshotNeeded:
+    """A member with an empty log is waiting for a snapshot; see `Raft.may_replay`.
+
+    Attributes:
+        id: The member's server ID.
+    """
+
+    id: str
+
+
 # --- events: reads ---------------------------------------------------------------------------
 
 
@@ -513,6 +538,8 @@ Event: TypeAlias = (
     | TransferFinished
     | LogRegression
     | FollowerRegressed
+    | SnapshotDamaged
+    | SnapshotNeeded
     | BacklogDrained
     | QuiescenceChanged
     | MessageRejected

@@ -153,7 +153,9 @@ def pack_supplement(entries: Entries, snapshot: Configuration | None) -> tuple[b
     support the supplement ignores it.
     """
     configurations = _configurations(entries, snapshot)
-    if not any(each.cluster_id or each.removed for each in configurations):
+    if not any(
+        each.cluster_id or each.removed or each.removed_witnesses for each in configurations
+    ):
         return ()
     return (_SUPPLEMENT, *pack_strings([each.encode() for each in configurations]))
 

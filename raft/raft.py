@@ -7,9 +7,9 @@ protocol itself is in `raft.server`.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from hashlib import sha256
 from random import Random
 from typing import Any
+from zlib import crc32
 
 from attrs import evolve
 
@@ -24,14 +24,20 @@ from raft.arguments import (
     check_type,
 )
 from raft.config import Config
-from raft.entries import TERM_MAX, Entries, LogId, LogIds
+from raft.entries import INDEX_MAX, TERM_MAX, Entries, LogId, LogIds
 from raft.errors import AlreadyBootstrapped, CampaignRefused, CompactionRefused, NotLeader
 from raft.membership.changes import Change, SingleChange, check_id
 from raft.membership.configuration import Configuration
 from raft.messages import Message, TransferLeadership
 from raft.outputs import Cause, Output, Role, SendMessage, SnapshotChunkRequested
-from raft.server.forcing import complete_configuration, force_configuration, is_witness
+from raft.server.forcing import (
+    complete_configuration,
+    force_configuration,
+    force_snapshot,
+    with_cluster_id,
+)
 from raft.server.server import Server
+from raft.server.witnesses import check_roles
 from raft.stats import Stats
 from raft.status import Status, peer_statuses
 from raft.stored import NOTHING_STORED, Snapshot, SnapshotData, SnapshotFile, Stored
@@ -183,6 +189,31 @@ class Raft:
     def last_index(self) -> int:
         """Index of the last log entry, which might not be committed or durable yet."""
         return self._core.log.last_index
+
+    @property
+    def log_size(self) -> int:
+        """The approximate number of bytes that the log's entries take in memory."""
+        return self._core.log.size
+
+    @property
+    def may_replay(self) -> bool:
+        """Whether a member with an empty log may be sent the log from its first entry.
+
+        True by default. Set it to False if the application had data before the first entry. A
+        leader then sends such a member a snapshot, and emits `SnapshotNeeded` while it has none.
+        """
+        return self._core.may_replay
+
+    @may_replay.setter
+    def may_replay(self, value: bool) -> None:
+        check_type(value, bool, "may_replay")
+        self._core.may_replay = value
+
+    @property
+    def compaction_index(self) -> int:
+        """The lowest index that `compact` accepts."""
+        core = self._core
+        return 1 if core.snapshot is None else core.snapshot.index + (not core.is_snapshot_damaged)
 
     @property
     def configuration(self) -> Configuration:
@@ -339,11 +370,14 @@ class Raft:
         self._core.clock(now)
         self._server.reachable(peer)
 
-    def snapshot_failed(self, peer: str, now: float) -> None:
-        """Report that a snapshot could not be sent to a follower; the leader retries later."""
+    def snapshot_failed(self, peer: str, now: float, *, damaged: bool = False) -> None:
+        """Report that a snapshot could not be sent to a follower; the leader retries later.
+
+        Outputs: `SnapshotDamaged` if `damaged` is true and the snapshot has not been replaced.
+        """
         self._core.clock(now)
         if self._server.leader is not None:
-            self._server.leader.replication.snapshot_failed(peer)
+            self._server.leader.replication.snapshot_failed(peer, is_damaged=damaged)
 
     def snapshot_chunk_read(
         self, request: SnapshotChunkRequested, chunk: bytes, now: float
@@ -352,10 +386,11 @@ class Raft:
 
         If the chunk is no longer needed, the chunk is dropped.
 
-        Outputs: `SendMessage` with the chunk.
+        Outputs: `SendMessage` with the chunk, or `SnapshotDamaged`.
 
         Raises:
-            ValueError: The chunk is still needed and does not have the requested size.
+            ValueError: The chunk is still needed and does not have the requested size. If the file
+                is missing or truncated, call `snapshot_failed` with `damaged=True`.
         """
         check_type(request, SnapshotChunkRequested, "request")
         check_type(chunk, bytes, "chunk")
@@ -371,7 +406,12 @@ class Raft:
                 f" snapshot file {request.file.name}: the file is missing or truncated"
             )
         core.clock(now)
-        if is_needed:
+        if not is_needed:
+            return
+        # A follower's refusal of the first chunk does not tell damage from excessive size.
+        if len(chunk) == request.file.size and crc32(chunk) != request.file.checksum:
+            self.snapshot_failed(header.to, now, damaged=True)
+        else:
             core.send(evolve(header, chunk=chunk))
 
     # --- inputs from the application: the log ------------------------------------------------
@@ -448,8 +488,9 @@ class Raft:
     def compact(self, index: int, data: SnapshotData | SnapshotFile, now: float) -> None:
         """Replace the log up to `index` with a snapshot of the application's state at `index`.
 
-        Up to `Config.trailing_entries` compacted entries stay in memory. A leader also keeps up to
-        `Config.trailing_size_max` bytes of entries for followers that catch up from a snapshot.
+        Compacted entries stay in memory within `Config.trailing_entries` and
+        `Config.trailing_bytes`. A leader also keeps up to `Config.trailing_size_max` bytes of
+        entries for followers that catch up from a snapshot.
 
         Args:
             index: The last index that the state includes; at most `applied_index`.
@@ -461,8 +502,8 @@ class Raft:
         Outputs: `Persist` with the snapshot.
 
         Raises:
-            CompactionRefused: `index` is above `applied_index` or not above the last snapshot's
-                index, or `data` is a snapshot file that is still in use.
+            CompactionRefused: `index` is above `applied_index` or below `compaction_index`, or
+                `data` is a snapshot file that is still in use.
         """
         core = self._core
         data = check_snapshot(index, data, streaming=core.streaming)
@@ -470,7 +511,7 @@ class Raft:
             raise CompactionRefused(
                 f"index {index} is not yet applied: compact at `applied_index` or below"
             )
-        if index <= (core.snapshot.index if core.snapshot is not None else 0):
+        if index < self.compaction_index:
             raise CompactionRefused(f"a snapshot at index {index} or later already exists")
         file = SnapshotFile.referred_to(data)
         if file is not None and file.name in self._server.retention.files:
@@ -480,13 +521,19 @@ class Raft:
         term = core.log.term_at(index)
         assert term is not None
         core.snapshot = Snapshot(index, term, configuration, configuration_index, data)
-        base = max(core.log.base_index, index - core.config.trailing_entries)
-        if self._server.leader is not None:
-            base = self._server.leader.replication.keep_for_followers(base)
-        core.log.compact(base)
+        core.is_snapshot_damaged = False
+        self._server.trim_log(core.config.trailing_bytes)
         self._server.durability.compacted(core.snapshot)
         self._server.retention.track(is_restoring=False)
         self.snapshot_restored(index, now)
+
+    def trim_log(self, now: float) -> None:
+        """Free the trailing entries that `compact` has kept in memory for slow followers.
+
+        A leader still keeps the entries for followers that catch up from a snapshot.
+        """
+        self._core.clock(now)
+        self._server.trim_log(0)
 
     def discard_snapshot(self, file: SnapshotFile, now: float) -> None:
         """Request the deletion of a snapshot file that is not in use.
@@ -518,7 +565,14 @@ class Raft:
 
     # --- inputs from the application: the cluster --------------------------------------------
 
-    def bootstrap(self, configuration: Configuration, now: float) -> None:
+    def bootstrap(
+        self,
+        configuration: Configuration,
+        now: float,
+        *,
+        state: SnapshotData | SnapshotFile | None = None,
+        index: int = 1,
+    ) -> None:
         """Bootstrap a new cluster: the configuration becomes the first entry of the log.
 
         Call this method on one voter, or on several voters with the same configuration. The other
@@ -526,12 +580,20 @@ class Raft:
         will join an existing cluster.
 
         If `configuration.cluster_id` is empty, a cluster ID is generated. With one member, the ID
-        is random. With several members, the ID is a hash of the configuration, so two clusters with
-        equal configurations get the same ID.
+        is random. With several members, the ID is a hash of the configuration, `state` and
+        `index`, so servers that differ in these do not form a cluster. If you choose the ID, you
+        must ensure that their states are equal.
+
+        Args:
+            configuration: The first members.
+            now: The current time.
+            state: The application's initial state, in the form that `compact` accepts. It becomes
+                the first snapshot. Every server, including this one, receives `SnapshotInstalled`.
+            index: The log index of `state`. Commands get higher indexes.
 
         Raises:
             AlreadyBootstrapped: The server has a log or a nonzero term.
-            ValueError: The configuration does not contain this server.
+            ValueError: The configuration does not contain this server, or `index` is invalid.
         """
         core = self._core
         check_configuration(configuration)
@@ -542,13 +604,17 @@ class Raft:
                 f"{core.id} already belongs to a cluster (term {core.term}): do not bootstrap a "
                 "restarted server, and add a new server by calling `change` on the leader"
             )
+        data = None if state is None else check_snapshot(index, state, streaming=core.streaming)
+        if index != 1 and (data is None or not 1 <= index <= INDEX_MAX // 2):
+            raise ValueError(f"the first index needs a state, and must be from 1 to 2**62: {index}")
         self._core.clock(now)
         self._server.elections.become_follower(1, None, Cause.FORCED)
-        if not configuration.cluster_id:
-            nonce = b"%d" % core.nonce if configuration.members == (core.id,) else b""
-            digest = sha256(configuration.encode() + nonce).hexdigest()
-            configuration = evolve(configuration, cluster_id=digest[:16])
-        force_configuration(core, self._server.durability, configuration)
+        configuration = with_cluster_id(core, configuration, data, index)
+        if data is None:
+            force_configuration(core, self._server.durability, configuration)
+        else:
+            snapshot = Snapshot(index, 1, configuration, index, data)
+            force_snapshot(core, self._server.durability, snapshot)
 
     def change(
         self,
@@ -665,19 +731,15 @@ class Raft:
         unless `Config.reuse_ids` is true.
 
         Raises:
-            ValueError: This server is a witness, this server cannot be the leader in
-                `configuration`, or the configuration has a different cluster ID.
+            ValueError: This server cannot be the leader in `configuration`, or the configuration
+                lists a witness as a full member or has a different cluster ID.
             CampaignRefused: The term has reached its maximum.
         """
         core = self._core
         check_configuration(configuration)
         if not configuration.is_electable(core.id):
             raise ValueError(f"{core.id} must be a voter that is eligible to be leader")
-        if is_witness(core):
-            raise ValueError(
-                f"{core.id} is a witness, so its log has no commands: force the configuration on a "
-                "server that is not a witness"
-            )
+        check_roles(core, configuration)
         configuration = complete_configuration(core, configuration)
         if core.term + 2 > TERM_MAX:  # One term for the configuration, one for the election.
             raise CampaignRefused("the term has reached its maximum: no new term can begin")

@@ -10,6 +10,7 @@ from __future__ import annotations
 from attrs import frozen
 
 from raft.membership.configuration import Configuration
+from raft.membership.quorum import majority
 from raft.outputs import Role
 from raft.server.core import Core
 from raft.server.leading import Leader
@@ -95,6 +96,24 @@ class Status:
     quiescent: bool
     transferee: str | None
     peers: tuple[PeerStatus, ...]
+
+    def keeps_quorum(self, *, without: str, within: float) -> bool:
+        """Return whether a majority of the voters would be live after the removal of one server.
+
+        Only a leader's status has the answer. A follower is live if it has acknowledged entries
+        from this leader, has not lost them, and has responded in the last `within` seconds.
+
+        Args:
+            without: The ID of the server to remove.
+            within: For example, `Config.election_timeout`.
+        """
+        live = {self.id} | {
+            peer.id
+            for peer in self.peers
+            if peer.match and not peer.regressed and peer.silent_for < within
+        }
+        voters = set(self.configuration.voters) - {without}
+        return len(voters & live) >= majority(len(voters))
 
 
 def peer_statuses(core: Core, leader: Leader | None) -> tuple[PeerStatus, ...]:

@@ -88,9 +88,8 @@ class AddWitness(_WithDetails):
     """Add a witness: a voter that stores no commands and can never be the leader.
 
     A `Change` cannot make a witness an ordinary voter or a learner, because the witness's log lacks
-    the commands. For the same reason, never add a removed witness back as an ordinary voter or a
-    learner, even if `Config.reuse_ids` permits the reuse of its ID. A server that replaces a
-    witness needs an empty disk and a new ID.
+    the commands. The same holds after its removal, even with `Config.reuse_ids`. A full member
+    that replaces a witness needs an empty disk and a new ID.
     """
 
 
@@ -100,7 +99,13 @@ class RemoveMember(_OfOneServer):
 
     Unless `Config.reuse_ids` is set, the removed server's ID cannot be added again while it is in
     `Configuration.removed`, which holds the last 1,024 removed IDs.
+
+    Attributes:
+        keep_id: Whether the ID of a learner may be added again. Use this to undo `AddLearner`. The
+            ID of a voter is never kept.
     """
+
+    keep_id: bool = field(default=False, kw_only=True, repr=False)
 
 
 @attrs.frozen

@@ -21,7 +21,8 @@ Source: Raft dissertation chapter 4; etcd-io/raft confchange/confchange.go.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from itertools import pairwise
+from hashlib import sha256
+from itertools import pairwise, takewhile
 from typing import Any, assert_never
 
 import attrs
@@ -69,6 +70,9 @@ field, and disagree with the other servers about which servers form a quorum.
 _NONE: Mapping[str, Any] = ByServer[str]({})
 _VOTE_FIELDS = 6
 _DETAILS = ("addresses", "metadata", "cluster_id", "removed")
+# `removed_witnesses` is encoded at the start of `removed`, with this prefix on each ID. Servers
+# that do not know the attribute then still decode the configuration.
+_WITNESS_PREFIX = "\0witness "
 _ID_SIZE = ID_BYTES_MAX + 3
 _DETAILS_SIZE = 2 * _ID_SIZE + ADDRESS_BYTES_MAX + METADATA_BYTES_MAX + 6
 _ENCODED_BYTES_MAX = MEMBERS_MAX * (6 * _ID_SIZE + 3 * _DETAILS_SIZE) + 256
@@ -95,6 +99,12 @@ def _removed_ids(servers: Iterable[str]) -> tuple[str, ...]:
     ids = servers if isinstance(servers, str) else tuple(servers)
     _sorted_ids(ids)
     return tuple(ids)
+
+
+def _short_id(server: str) -> str:
+    """Return `server`, or its hash if the ID is too long to follow `_WITNESS_PREFIX`."""
+    data = server.encode()
+    return server if len(data) + len(_WITNESS_PREFIX) <= ID_BYTES_MAX else sha256(data).hexdigest()
 
 
 def _auto_leave(value: bool) -> bool:
@@ -157,9 +167,11 @@ class Configuration:
             attribute is empty.
         removed: The IDs of the last 1,024 removed servers, oldest first. The leader maintains this
             list, unless `Config.reuse_ids` is set.
+        removed_witnesses: The IDs of the last 512 removed witnesses, which may rejoin only as
+            witnesses. They count towards the limit of `removed`.
 
     The lists of members are sorted, so the order in which IDs are passed does not affect equality.
-    Comparison ignores `cluster_id` and `removed`.
+    Comparison ignores `cluster_id`, `removed` and `removed_witnesses`.
 
     Raises:
         ValueError: A value is invalid, an ID is listed twice, or attributes contradict each other.
@@ -178,6 +190,9 @@ class Configuration:
     metadata: Mapping[str, bytes] = field(factory=dict, converter=_metadata, kw_only=True)
     cluster_id: str = field(default="", converter=check_cluster_id, kw_only=True, eq=False)
     removed: tuple[str, ...] = field(default=(), converter=_removed_ids, kw_only=True, eq=False)
+    removed_witnesses: tuple[str, ...] = field(
+        default=(), converter=_removed_ids, kw_only=True, eq=False, repr=False
+    )
 
     def __attrs_post_init__(self) -> None:
         voters, outgoing = set(self.voters), set(self.voters_outgoing)
@@ -234,6 +249,10 @@ class Configuration:
         is_voter = server in self.voters or server in self.voters_outgoing
         return is_voter and server not in self.witnesses
 
+    def was_witness(self, server: str) -> bool:
+        """Return whether `server` is recorded as a removed witness."""
+        return bool(self.removed_witnesses) and _short_id(server) in self.removed_witnesses
+
     def __str__(self) -> str:
         """Return a one-line description in etcd-io/raft's format, extended with witnesses."""
 
@@ -275,19 +294,27 @@ class Configuration:
         Raises:
             ChangeRefused: The configuration does not allow the change.
         """
-        if reuse_ids:
-            return attrs.evolve(self, removed=()).apply(change)
-        return self.apply(change).retiring(self)
+        current = attrs.evolve(self, removed=()) if reuse_ids else self
+        result = current.apply(change).retiring(current, reuse_ids=reuse_ids)
+        kept = {each.id for each in change.changes if type(each) is RemoveMember and each.keep_id}
+        kept.intersection_update(self.learners)
+        return attrs.evolve(result, removed=[id_ for id_ in result.removed if id_ not in kept])
 
-    def retiring(self, previous: Configuration) -> Configuration:
-        """Return a copy of this configuration with an updated list of `removed` server IDs.
+    def retiring(self, previous: Configuration, *, reuse_ids: bool = False) -> Configuration:
+        """Return a copy that records which members of `previous` this configuration removes.
 
-        The list consists of `previous.removed` followed by `previous.members`, without the members
-        of this configuration. Only the last `MEMBERS_MAX` IDs are kept.
+        `removed` and `removed_witnesses` continue the lists of `previous`, without the members of
+        this configuration. If `reuse_ids` is true, `removed` is empty.
         """
         members = set(self.members)
-        gone = [id_ for id_ in (*previous.removed, *previous.members) if id_ not in members]
-        return attrs.evolve(self, removed=gone[-MEMBERS_MAX:])
+        rejoined = set(map(_short_id, members))
+        witnesses = dict.fromkeys(
+            (*previous.removed_witnesses, *map(_short_id, previous.witnesses))
+        )
+        marked = [id_ for id_ in witnesses if id_ not in rejoined][-MEMBERS_MAX // 2 :]
+        former = () if reuse_ids else (*previous.removed, *previous.members)
+        gone = [id_ for id_ in former if id_ not in members][len(marked) - MEMBERS_MAX :]
+        return attrs.evolve(self, removed=gone, removed_witnesses=marked)
 
     def simple(self, changes: Iterable[SingleChange]) -> Configuration:
         """Return the configuration after changes that add or remove at most one voter.
@@ -346,6 +373,7 @@ class Configuration:
             metadata=_only(self.metadata, members),
             cluster_id=self.cluster_id,
             removed=self.removed,
+            removed_witnesses=self.removed_witnesses,
         )
 
     # --- encoding
@@ -366,7 +394,8 @@ class Configuration:
             self.witnesses,
             self.auto_leave,
         )
-        identity = ("", ()) if portable else (self.cluster_id, self.removed)
+        removed = (*(_WITNESS_PREFIX + id_ for id_ in self.removed_witnesses), *self.removed)
+        identity = ("", ()) if portable else (self.cluster_id, removed)
         details = (dict(self.addresses), dict(self.metadata), *identity)
         elements = (ENCODING_VERSION, *votes, *details) if any(details) else (1, *votes)
         return bytes(msgpack.packb(elements))
@@ -381,6 +410,10 @@ class Configuration:
         elements = _unpack_elements(data)
         try:
             details = dict(zip(_DETAILS, elements[_VOTE_FIELDS:], strict=False))
+            removed = _removed_ids(details.get("removed", ()))
+            marked = list(takewhile(lambda id_: id_.startswith(_WITNESS_PREFIX), removed))
+            details["removed"] = removed[len(marked) :]
+            details["removed_witnesses"] = [id_[len(_WITNESS_PREFIX) :] for id_ in marked]
             configuration = cls(*elements[:_VOTE_FIELDS], **details)
         except (ValueError, TypeError):
             raise ValueError("the encoded configuration has invalid members") from None
@@ -497,6 +530,8 @@ class _Draft:
         members = voters | self.learners
         if not members.isdisjoint(before.removed):
             raise ChangeRefused(ChangeRefusal.REMOVED_ID)
+        if any(map(before.was_witness, members - self.witnesses)):
+            raise ChangeRefused(ChangeRefusal.WITNESS_FIXED)
         return Configuration(
             self.voters,
             self.voters_outgoing,
@@ -508,6 +543,7 @@ class _Draft:
             metadata=_only(self.metadata, members),
             cluster_id=self.cluster_id,
             removed=before.removed,
+            removed_witnesses=before.removed_witnesses,
         )
 
     def _update(self, change: AddVoter | AddLearner | AddWitness | UpdateMember) -> None:

@@ -46,6 +46,9 @@ class Core:
             vote or campaign. Persistent.
         log: The entries. Persistent.
         snapshot: The last snapshot. Persistent.
+        is_snapshot_damaged: Whether `snapshot` was found to be damaged, and may be replaced by a
+            snapshot of the same index.
+        may_replay: Whether a member with an empty log may be sent the log from its first entry.
         commit: Index up to which the log is known to be committed (commitIndex).
         applied: Index up to which entries were queued for the application (lastApplied); at most
             `commit`.
@@ -83,6 +86,8 @@ class Core:
         self.regressed = False
         self.log = Log()
         self.snapshot: Snapshot | None = None
+        self.is_snapshot_damaged = False
+        self.may_replay = True
         self.commit = 0
         self.applied = 0
         self.configuration = Configuration()

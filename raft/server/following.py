@@ -15,6 +15,7 @@ from raft.server.core import Core
 from raft.server.durability import Durability
 from raft.server.early_messages import EarlyMessages
 from raft.server.elections import Elections
+from raft.server.witnesses import promotes
 
 
 class Following:
@@ -44,7 +45,7 @@ class Following:
         """Append and acknowledge the leader's entries if the consistency check passes.
 
         The leader's entries replace any conflicting local entries. The message is dropped if its
-        entries are invalid, or if too much data is waiting for the disk.
+        entries are invalid or make this witness a full member, or if the disk is too far behind.
         """
         core, entries = self._core, message.entries
         count = len(entries.payloads)
@@ -55,8 +56,8 @@ class Following:
             core.leader_heard_at = core.now
         else:
             self._elections.heard(message.source)
-        if count and self._durability.is_behind():
-            core.reject(message, "disk behind")
+        if count and (self._durability.is_behind() or (entries.marks and promotes(core, entries))):
+            core.reject(message, "disk behind" if self._durability.is_behind() else "witness")
             return
         prev, log = message.prev_index, core.log
         if prev < core.commit:

@@ -2,24 +2,16 @@
 
 from __future__ import annotations
 
+from hashlib import sha256
+from zlib import crc32
+
 from attrs import evolve
 
 from raft.membership.configuration import Configuration
 from raft.server.core import Core
 from raft.server.durability import Durability
-
-
-def is_witness(core: Core) -> bool:
-    """Return whether this server is a witness in the latest configuration that includes the server.
-
-    Configurations without this server are skipped, because a removed witness still has no commands.
-    """
-    log = core.log
-    configurations = [] if core.snapshot is None else [core.snapshot.configuration]
-    marks = log.marks(log.base_index + 1, log.last_index)
-    configurations += [configuration for _, configuration in marks if configuration is not None]
-    roles = [core.id in each.witnesses for each in configurations if core.id in each.members]
-    return bool(roles) and roles[-1]
+from raft.server.log import Log
+from raft.stored import Snapshot, SnapshotData, SnapshotFile
 
 
 def complete_configuration(core: Core, configuration: Configuration) -> Configuration:
@@ -41,7 +33,35 @@ def complete_configuration(core: Core, configuration: Configuration) -> Configur
         metadata={**metadata, **configuration.metadata},
         cluster_id=core.cluster_id or configuration.cluster_id,
     )
-    return completed if core.config.reuse_ids else completed.retiring(last)
+    return completed.retiring(last, reuse_ids=core.config.reuse_ids)
+
+
+def with_cluster_id(
+    core: Core, configuration: Configuration, state: SnapshotData | None, index: int
+) -> Configuration:
+    """Return a new cluster's `configuration` with a cluster ID.
+
+    The generated ID depends on the initial state, so founders with different states reject each
+    other's messages instead of diverging.
+    """
+    if configuration.cluster_id:
+        return configuration
+    seed = configuration.encode()
+    if configuration.members == (core.id,):
+        seed += b"%d" % core.nonce
+    if state is not None:
+        file = SnapshotFile.referred_to(state)
+        size, checksum = (len(state), crc32(state)) if file is None else (file.size, file.checksum)
+        seed += b" %d %d %d" % (index, size, checksum)
+    return evolve(configuration, cluster_id=sha256(seed).hexdigest()[:16])
+
+
+def force_snapshot(core: Core, durability: Durability, snapshot: Snapshot) -> None:
+    """Begin an empty log with `snapshot`, as if a leader had sent it."""
+    core.log = Log(snapshot.index, snapshot.term)
+    durability.replaced(snapshot, 0)
+    core.snapshot, core.commit = snapshot, snapshot.index
+    core.cluster_id = snapshot.configuration.cluster_id
 
 
 def force_configuration(core: Core, durability: Durability, configuration: Configuration) -> None:

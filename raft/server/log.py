@@ -55,6 +55,17 @@ class Log:
         self.last_index = base_index
         self.last_term = base_term
         self.last_mark = 0
+        # The number of payloads that `size` has measured, and their total size.
+        self._measured = 0, 0
+
+    @property
+    def size(self) -> int:
+        """The bytes that the entries take in memory. Each payload is measured only once."""
+        count, size = self._measured
+        size += sum(map(len, self._payloads[count:]))
+        count = len(self._payloads)
+        self._measured = count, size
+        return size + count * ENTRY_OVERHEAD
 
     @property
     def first_index(self) -> int:
@@ -116,6 +127,10 @@ class Log:
         payloads = self._payloads[begin : last - self.base_index]
         sizes = accumulate(len(payload) + ENTRY_OVERHEAD for payload in reversed(payloads))
         return last - bisect_right(list(sizes), size_max)
+
+    def trailing_base(self, index: int, count_max: int, size_max: int) -> int:
+        """Return the lowest base at which the entries up to `index` fit both limits."""
+        return self.base_within(max(self.base_index, index - count_max), index, size_max)
 
     def marks(self, first: int, last: int) -> tuple[Mark, ...]:
         """Return the no-op entries and configuration entries at indexes `first` to `last`.
@@ -218,6 +233,7 @@ class Log:
         """Remove the entry at `index` and all later entries."""
         assert self.base_index < index <= self.last_index
         del self._payloads[index - self.base_index - 1 :]
+        self._measured = 0, 0
         del self._runs[bisect_left(self._runs, index, key=index_of) :]
         del self._marks[bisect_left(self._marks, index, key=index_of) :]
         self.last_mark = self._marks[-1][0] if self._marks else 0
@@ -256,6 +272,7 @@ class Log:
         if count == 0:
             return
         del self._payloads[:count]
+        self._measured = 0, 0
         self._runs[:] = slice_runs(self._runs, index + 1, self.last_index)
         del self._marks[: bisect_right(self._marks, index, key=index_of)]
         self.last_mark = self._marks[-1][0] if self._marks else 0

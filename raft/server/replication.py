@@ -27,7 +27,13 @@ from raft.messages import (
     InstallSnapshotResponse,
     TimeoutNow,
 )
-from raft.outputs import FollowerRegressed, SendMessage, SnapshotChunkRequested
+from raft.outputs import (
+    FollowerRegressed,
+    SendMessage,
+    SnapshotChunkRequested,
+    SnapshotDamaged,
+    SnapshotNeeded,
+)
 from raft.server.applying import Applying
 from raft.server.core import Core
 from raft.server.durability import Durability
@@ -174,6 +180,8 @@ class Replication:
                 may_commit = True
         if may_commit:
             self.try_commit()
+        if self._core.configuration.witnesses:
+            self._release_to_witnesses()
 
     # --- sending
 
@@ -310,9 +318,25 @@ class Replication:
             return None
         if first <= log.base_index:
             return self._begin_snapshot(peer)
-        entries = self._next_batch(peer) if first <= last else NO_ENTRIES
         peer.paused = True
+        if first == 1 and not (self._core.may_replay or peer.is_witness):
+            return self._instead_of_replay(peer)
+        entries = self._next_batch(peer) if first <= last else NO_ENTRIES
         return self._append_message(peer, entries)
+
+    def _instead_of_replay(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
+        """Return the next message for a follower that must not be sent the log's first entry."""
+        core = self._core
+        if not peer.is_empty:
+            # The leader has only lost track of the follower, which may have the first entry.
+            peer.next = 2
+            return self._append_message(peer)
+        if core.snapshot is not None:
+            return self._begin_snapshot(peer)
+        # Before that commit, an application with durable state can be ahead of the applied index.
+        if core.log.term_at(core.applied) == core.term:
+            core.emit(SnapshotNeeded(peer.id))
+        return None
 
     def _next_batch(self, peer: Progress) -> Entries:
         """Return as many entries as fit in one message (at least one), starting at `peer.next`."""
@@ -328,18 +352,19 @@ class Replication:
         """Return the index of the last entry that may be sent to a witness.
 
         A witness denies its vote to a candidate with a shorter log, but cannot supply the missing
-        entries. If the leader left while a witness was ahead of all remaining full voters (voters
-        that are not witnesses), no server might ever be elected. Therefore, starting at a pending
-        configuration that removes or demotes the leader, a witness receives only entries that a
-        remaining full voter has stored. This limit also defers the commit of that configuration.
+        entries. It therefore receives only entries that are durable on a full voter. The leader
+        does not count as one from the entry that removes or demotes it, which defers the commit of
+        that entry until a successor has it.
         """
         core = self._core
-        last = core.log.last_index
-        index, configuration = core.configuration_at(last)
-        if not configuration.witnesses or configuration.is_electable(core.id):
-            return last
-        stored = [peer.match for peer in self.peers.values() if configuration.is_electable(peer.id)]
-        return max([index - 1, *stored])
+        index, configuration = core.configuration_at(core.log.last_index)
+        limit = self._durability.index
+        if not configuration.is_electable(core.id):
+            limit = min(limit, index - 1)
+        for peer in self.peers.values():
+            if peer.match > limit and configuration.is_electable(peer.id):
+                limit = peer.match
+        return limit
 
     def _release_to_witnesses(self) -> None:
         """Schedule a message to each witness whose next entry is within `_witness_limit`."""
@@ -428,17 +453,21 @@ class Replication:
             return
         if message.refused:
             peer.rejected_size = peer.sending.size
-            self.snapshot_failed(peer.id)
+            # A snapshot that is too large is refused at its first chunk.
+            self.snapshot_failed(peer.id, is_damaged=peer.sending.acked > 0)
         elif peer.sending.acknowledged(message.offset, self._core.now):
             self.nudge(peer)
 
-    def snapshot_failed(self, follower: str) -> None:
+    def snapshot_failed(self, follower: str, *, is_damaged: bool = False) -> None:
         """Abort the snapshot transfer to `follower`, if there is one.
 
         Replication to the follower is paused until the follower responds to a heartbeat.
         """
-        peer = self.peers.get(follower)
+        core, peer = self._core, self.peers.get(follower)
         if peer is not None and peer.state is SNAPSHOT:
+            if is_damaged and peer.sending.snapshot is core.snapshot:
+                core.is_snapshot_damaged = True
+                core.emit(SnapshotDamaged(peer.sending.index))
             peer.probe()
             peer.paused = True
 
@@ -472,7 +501,7 @@ class Replication:
             peer.next <= last or (peer.sent_commit < core.commit and peer.sent_commit < peer.match)
         ):
             self.nudge(peer)
-        if core.configuration.witnesses and core.log.last_mark > core.applied:
+        if core.configuration.witnesses:
             self._release_to_witnesses()
         if peer.id == self._transfer.to and peer.match == last:
             self.hand_over(peer)
@@ -548,6 +577,7 @@ class Replication:
         if message.hint_term:
             hint, _ = log.last_not_above(hint, message.hint_term)
         if peer.state is not SNAPSHOT and peer.rejected(message.index, hint):
+            peer.is_empty = message.index == 1 or hint == 0
             self.nudge(peer)
 
     def set_regressed(self, peer: Progress, *, is_regressed: bool) -> None:

@@ -45,6 +45,7 @@ def restore(core: Core, stored: Stored) -> LogRegression | None:
         )
     covered = snapshot.index if snapshot is not None else 0
     last = core.log.last_index
+    core.log.compact(core.log.trailing_base(covered, covered, core.config.trailing_bytes))
     core.applied = min(max(stored.applied, covered), last)
     core.commit = min(max(state.commit, core.applied), last)
     index, configuration = core.configuration_at(core.applied)

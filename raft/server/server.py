@@ -170,6 +170,16 @@ class Server:
             sending = [replication.sending_file(peer) for peer in replication.peers]
         self.retention.collect([file.name for file in sending if file is not None])
 
+    def trim_log(self, size_max: int) -> None:
+        """Discard the entries that the snapshot covers, except for `size_max` trailing bytes."""
+        core = self.core
+        if core.snapshot is None or core.snapshot.index == core.log.base_index:
+            return
+        base = core.log.trailing_base(core.snapshot.index, core.config.trailing_entries, size_max)
+        if self.leader is not None:
+            base = self.leader.replication.keep_for_followers(base)
+        core.log.compact(base)
+
     def reload(self, config: Config) -> None:
         """Replace this server's `Config` without a restart."""
         core = self.core

@@ -193,7 +193,7 @@ class SnapshotReceiving:
         self._proposals.replaced(snapshot.index, snapshot.term)
         core.log = Log(snapshot.index, snapshot.term)
         self._durability.replaced(snapshot, core.applied)
-        core.snapshot = snapshot
+        core.snapshot, core.is_snapshot_damaged = snapshot, False
         core.commit = snapshot.index
 
     def _answer(self, message: InstallSnapshot, offset: int, *, refused: bool = False) -> None:

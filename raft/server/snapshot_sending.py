@@ -20,6 +20,7 @@ class SnapshotSending:
     """The transfer of one snapshot to one follower.
 
     Attributes:
+        snapshot: The snapshot that is being sent.
         file: The file with the snapshot's data; None if the data is in memory, or if the follower
             is a witness and so receives no data.
         index: Last index that the snapshot covers.
@@ -29,7 +30,7 @@ class SnapshotSending:
     """
 
     def __init__(self, snapshot: Snapshot, config: Config, now: float, *, is_witness: bool) -> None:
-        self._snapshot = snapshot
+        self.snapshot = snapshot
         self._config = config
         # A witness needs the index and the configuration of a snapshot, not its data.
         self.file = file = None if is_witness else snapshot.file
@@ -60,7 +61,7 @@ class SnapshotSending:
         If the snapshot is in a file, the message's `chunk` is empty, and the driver must read the
         data.
         """
-        config, snapshot = self._config, self._snapshot
+        config, snapshot = self._config, self.snapshot
         chunks = config.snapshot_chunks_max if self.acked else 1
         if not self._chunk_size:
             self._chunk_size = chunk_size(config, snapshot.configuration, to, source)

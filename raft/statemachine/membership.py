@@ -9,6 +9,10 @@ promotes the learner once the learner has caught up. The requesting server resen
 its own cluster configuration reflects the requested change, or until the request fails or times
 out.
 
+The leader removes a voter only after a majority of the remaining voters has responded. Otherwise it
+appends a refusal, from which the requesting server learns the outcome. When an addition times out,
+the requesting server and the leader each undo it, in case the other one has failed.
+
 Source: Raft dissertation 4.2.1.
 """
 
@@ -16,12 +20,13 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from enum import IntEnum
 from math import inf
 from random import Random
 from typing import Any
 
 import msgpack
-from attrs import astuple, define, frozen
+from attrs import astuple, define, evolve, field, frozen
 
 from raft.errors import RaftError
 from raft.membership.changes import (
@@ -41,6 +46,22 @@ from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
 from raft.statemachine.state import MEMBERSHIP
 
 _NONCE_BYTES = 8
+_NO_QUORUM = (
+    "removing {} would leave no live majority of voters: remove the failed servers first, or pass"
+    " force=True"
+)
+
+
+class Mode(IntEnum):
+    """The variant of a removal. Servers that do not know a mode ignore the entry."""
+
+    NORMAL = 0
+    FORCE = 1
+    """Remove the server even if no live majority remains."""
+    UNDO = 2
+    """Remove the server only if it is a learner, and allow its ID to be added again."""
+    REFUSED = 3
+    """Not a request: the leader has refused to remove the server."""
 
 
 @frozen
@@ -60,13 +81,15 @@ class Goal:
     is_member: bool
     address: str | None = None
     metadata: bytes | None = None
+    mode: Mode = field(default=Mode.NORMAL, converter=Mode)
 
     def __attrs_post_init__(self) -> None:
         UpdateMember(self.server, address=self.address, metadata=self.metadata)
 
     def encode(self, nonce: bytes) -> bytes:
         """Return the payload of the log entry that requests this membership change."""
-        return MEMBERSHIP + nonce + bytes(msgpack.packb(astuple(self)))
+        fields = astuple(self)
+        return MEMBERSHIP + nonce + bytes(msgpack.packb(fields if self.mode else fields[:-1]))
 
     @classmethod
     def decode(cls, entry: bytes) -> Goal | None:
@@ -84,6 +107,8 @@ class Goal:
         `configuration` already meets the goal.
         """
         server = self.server
+        if self.mode is Mode.UNDO:
+            return RemoveMember(server, keep_id=True) if server in configuration.learners else None
         if not self.is_member:
             return RemoveMember(server) if server in configuration.members else None
         if server not in configuration.members:
@@ -92,6 +117,10 @@ class Goal:
         if not has_address or self.metadata not in (None, configuration.metadata.get(server, b"")):
             return UpdateMember(server, address=self.address, metadata=self.metadata)
         return None if server in configuration.voters else PromoteLearner(server)
+
+    def undone(self) -> Goal:
+        """Return the goal that removes the learner that this goal has added."""
+        return Goal(self.server, False, mode=Mode.UNDO)
 
 
 @define
@@ -102,13 +131,21 @@ class _Request:
         is_committed: Whether this server has applied the log entry that carries the request. Until
             the entry is applied, this server's configuration may be out of date, and so cannot show
             whether the request has succeeded.
+        is_new: Whether the server to add was not a member when that entry was first applied.
+        is_refused: Whether the leader has refused the removal.
+        own_term: The term in which this server was the leader when the request was made, or 0.
+        original: The goal that timed out, if `goal` now undoes it.
     """
 
     number: int
     goal: Goal
     context: Any
     deadline: float
+    own_term: int = 0
     is_committed: bool = False
+    is_new: bool = False
+    is_refused: bool = False
+    original: Goal | None = None
 
 
 @define
@@ -117,7 +154,9 @@ class _Assignment:
 
     goal: Goal
     term: int
+    began: float
     deadline: float
+    is_new: bool
     catch_up: CatchUp | None = None
 
 
@@ -155,8 +194,13 @@ class Membership:
 
     def request(self, number: int, goal: Goal, context: Any, now: float) -> None:
         """Ask the leader to add or remove `goal.server`, and start the request's timeout."""
-        entry = goal.encode(self._rng.randbytes(_NONCE_BYTES))
-        self.pending[entry] = _Request(number, goal, context, now + self._timeout)
+        raft = self._raft
+        own_term = raft.term if raft.leader == raft.id else 0
+        self._submit(_Request(number, goal, context, now + self._timeout, own_term), now)
+
+    def _submit(self, request: _Request, now: float) -> None:
+        entry = request.goal.encode(self._rng.randbytes(_NONCE_BYTES))
+        self.pending[entry] = request
         self._outbox.add(entry, now)
         self.due = min(self.due, now + self._raft.config.heartbeat_interval)
 
@@ -166,13 +210,22 @@ class Membership:
         If this server submitted the request, mark the request as committed. If this server is
         currently the leader and its term is `term`, schedule the requested configuration change.
         """
-        raft = self._raft
-        if (request := self.pending.get(entry)) is not None:
-            request.is_committed = True
-        if self._is_leader_of(term) and (goal := Goal.decode(entry)) is not None:
+        raft, goal = self._raft, Goal.decode(entry)
+        if goal is None:
+            return
+        if goal.mode is Mode.REFUSED:
+            for waiting in self.pending.values():
+                if waiting.is_committed and waiting.goal == Goal(goal.server, False):
+                    waiting.is_refused = True
+            return
+        is_new = goal.is_member and goal.server not in raft.configuration.members
+        if (request := self.pending.get(entry)) is not None and not request.is_committed:
+            request.is_committed, request.is_new = True, is_new
+        if self._is_leader_of(term):
             known = self._assignments.get(goal.server)
             if known is None or (known.goal, known.term) != (goal, term):
-                self._assignments[goal.server] = _Assignment(goal, term, now + self._timeout)
+                deadline = now + self._timeout
+                self._assignments[goal.server] = _Assignment(goal, term, now, deadline, is_new)
             self.due = min(self.due, now + raft.config.heartbeat_interval)
 
     def handle_timeout(self, now: float) -> None:
@@ -188,9 +241,15 @@ class Membership:
             if not self._pursue(assignment, now):
                 del self._assignments[server]
         for entry, request in list(self.pending.items()):
-            if (outcome := self._outcome(request, now)) is not None:
-                del self.pending[entry]
-                self._outbox.discard(entry)
+            if (outcome := self._outcome(request, now)) is None:
+                continue
+            del self.pending[entry]
+            self._outbox.discard(entry)
+            if request.is_new and now >= request.deadline and isinstance(outcome, RequestFailed):
+                deadline = now + self._raft.config.forward_limit
+                goal, number, context = request.goal, request.number, request.context
+                self._submit(_Request(number, goal.undone(), context, deadline, original=goal), now)
+            else:
                 self._emit(outcome)
         is_busy = self.pending or self._assignments
         self.due = now + self._raft.config.heartbeat_interval if is_busy else inf
@@ -206,14 +265,36 @@ class Membership:
         not the leader in the Raft term `assignment.term`.
         """
         raft = self._raft
+        if assignment.is_new and now >= assignment.deadline:
+            assignment.goal, assignment.is_new = assignment.goal.undone(), False
+            assignment.deadline = now + self._timeout
         step = assignment.goal.next_step(raft.configuration)
         if step is None or now >= assignment.deadline or not self._is_leader_of(assignment.term):
             return False
         if self._refusal(step):
             return False
+        if not self._keeps_quorum(assignment, now):
+            is_waiting = now - assignment.began < raft.config.election_timeout
+            return is_waiting or not self._refuse(assignment.goal, now)
         if not isinstance(step, PromoteLearner) or self._has_caught_up(assignment, now):
             with suppress(RaftError):  # Another change or a leadership transfer is in progress.
                 raft.change([step], now)
+        return True
+
+    def _keeps_quorum(self, assignment: _Assignment, now: float) -> bool:
+        """Return False for a removal that too few of the other voters have responded since."""
+        raft, goal = self._raft, assignment.goal
+        if goal != Goal(goal.server, False) or goal.server not in raft.configuration.voters:
+            return True
+        within = min(now - assignment.began, raft.config.election_timeout)
+        return raft.status().keeps_quorum(without=goal.server, within=within)
+
+    def _refuse(self, goal: Goal, now: float) -> bool:
+        """Append the refusal of a removal; return whether the log has accepted it."""
+        try:
+            self._raft.propose(evolve(goal, mode=Mode.REFUSED).encode(bytes(_NONCE_BYTES)), now)
+        except RaftError:
+            return False
         return True
 
     def _has_caught_up(self, assignment: _Assignment, now: float) -> bool:
@@ -240,15 +321,20 @@ class Membership:
 
     def _outcome(self, request: _Request, now: float) -> RequestCompleted | RequestFailed | None:
         """Return the outcome of a membership change request, or None while it is pending."""
+        number, context, configuration = request.number, request.context, self._raft.configuration
+        timed_out = RequestFailed(number, "the membership change timed out", True, context)
         if request.is_committed:
-            step = request.goal.next_step(self._raft.configuration)
+            step = request.goal.next_step(configuration)
             if step is None:
-                return RequestCompleted(request.number, None, request.context)
+                # The learner may have been promoted just before the addition was undone.
+                is_undone = request.original and request.original.next_step(configuration)
+                return timed_out if is_undone else RequestCompleted(number, None, context)
+            if request.is_refused:
+                # A copy of a forwarded request may still reach a leader that has a live majority.
+                is_open = not self._is_leader_of(request.own_term)
+                return RequestFailed(number, _NO_QUORUM.format(step.id), is_open, context)
             if refusal := self._refusal(step):
                 # The failure is indeterminate, because a resent entry may still reach a leader
                 # whose configuration allows the step.
-                return RequestFailed(request.number, refusal, True, request.context)
-        if now < request.deadline:
-            return None
-        reason = "the membership change timed out"
-        return RequestFailed(request.number, reason, True, request.context)
+                return RequestFailed(number, refusal, True, context)
+        return None if now < request.deadline else timed_out

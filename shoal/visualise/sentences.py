@@ -228,6 +228,8 @@ _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     "SnapshotInstalled": "{node} replaces its state with a snapshot.",
     "TransferFinished": "{node}'s leadership transfer has ended: {outcome}.",
     "LogRegression": "{node} lost entries that it had acknowledged: it no longer votes.",
+    "SnapshotDamaged": "{node} finds that its snapshot is damaged.",
+    "SnapshotNeeded": "{node} needs a snapshot for a new member.",
     "FollowerRegressed": "{node} learns that a follower lost entries and no longer votes.",
     "SnapshotChunkRequested": "{node} reads a chunk of its snapshot for a follower.",
     "BacklogDrained": "{node} accepts proposals again.",
