@@ -27,11 +27,14 @@ promotes and removes servers. See `raft/README.md` for the manual.
 from __future__ import annotations
 
 from raft.statemachine.applier import Application, Applier, ChunkedApplication
+from raft.statemachine.control import Control
 from raft.statemachine.driver import pump
 from raft.statemachine.inline import InlineStateMachine
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,
+    DigestMismatch,
+    Halted,
     Output,
     Query,
     RequestCompleted,
@@ -39,6 +42,7 @@ from raft.statemachine.outputs import (
     Restore,
     TakeSnapshot,
     Task,
+    VersionActivated,
 )
 from raft.statemachine.settings import Settings
 
@@ -47,6 +51,9 @@ __all__ = [
     "Applier",
     "Apply",
     "ChunkedApplication",
+    "Control",
+    "DigestMismatch",
+    "Halted",
     "InlineStateMachine",
     "Output",
     "Query",
@@ -57,5 +64,6 @@ __all__ = [
     "Settings",
     "TakeSnapshot",
     "Task",
+    "VersionActivated",
     "pump",
 ]

@@ -6,13 +6,22 @@ Each such unit of work is a `Task`: an `Apply`, `Query`, `TakeSnapshot` or `Rest
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from hashlib import blake2b
 from itertools import chain
 from typing import Any, Protocol, cast
 
-from raft.entries import Entries
+from raft.entries import NO_ENTRIES, Entries
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
+from raft.statemachine.control import CHECK, CONTROL, check_range, unpack
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
-from raft.statemachine.state import SessionState, read_header, split_header
+from raft.statemachine.state import (
+    CannotApply,
+    Results,
+    SessionState,
+    read_control,
+    read_header,
+    split_header,
+)
 from raft.stored import Snapshot, SnapshotData, SnapshotFile
 from raft.wal.streaming import SnapshotFiles
 
@@ -37,6 +46,14 @@ class Application(Protocol):
       `restore_chunks` may receive the data split differently than `snapshot_chunks` yielded it.
       If the file of a streamed snapshot is damaged, the iterator `chunks` raises an exception
       before yielding its last chunk.
+    - The attribute `supported_versions = (lowest, highest)` declares the behaviours that this code
+      implements. `apply` then takes a third argument: the version in force at its entry. A cluster
+      starts at version 1, and activates a higher one once every member supports it.
+    - `upgrade(version: int) -> None` migrates the state when `version` is activated. It is called
+      once for each version, in order, and only if `supported_versions` is declared.
+    - `state_digest() -> bytes` returns a value that is equal on servers with equal states, in every
+      release that supports the version in force. A server whose digest differs from that of an
+      agreeing majority fails all requests; see `DigestMismatch`.
     """
 
     def apply(self, index: int, command: bytes, /) -> bytes | None:
@@ -80,14 +97,22 @@ class Applier(SessionState):
 
     Raises:
         TypeError: The application lacks a required method, or is a class instead of an instance.
+        ValueError: `supported_versions` is not a range of versions.
     """
 
-    __slots__ = ("_is_chunked", "_is_durable", "_snapshots", "application")
+    __slots__ = ("_batch", "_is_chunked", "_is_durable", "_snapshots", "application")
 
     def __init__(
         self, application: Application | ChunkedApplication, snapshots: SnapshotFiles | None = None
     ) -> None:
-        super().__init__()
+        declared = getattr(application, "supported_versions", None)
+        super().__init__(
+            None if declared is None else {self.name: check_range(declared, "supported_versions")}
+        )
+        if hasattr(application, "state_digest"):
+            self.digested.add(self.name)
+            self._has_news = True
+        self._batch = NO_ENTRIES
         if isinstance(application, type):
             raise TypeError(f"application must be an instance, not the class {application!r}")
         durable = ("load_checkpoint", "save_checkpoint")
@@ -102,6 +127,11 @@ class Applier(SessionState):
         self.application = cast("Any", application)  # The optional methods are not typed.
         if self._is_durable and (checkpoint := self.application.load_checkpoint()):
             self.index, self.sessions, _ = read_header(checkpoint)
+            self.adopt(read_control(checkpoint))
+            try:
+                self.check_supported(self.control)
+            except CannotApply as error:
+                self.halt(self.index + 1, error)
 
     @property
     def digest(self) -> object:
@@ -129,6 +159,8 @@ class Applier(SessionState):
         match task:
             case Apply(entries):
                 return self._apply_all(entries)
+            case Query() | TakeSnapshot() if self.halted is not None:
+                return None  # the state machine fails the request
             case Query(_, query):
                 try:
                     return self.application.query(query)
@@ -137,7 +169,7 @@ class Applier(SessionState):
             case TakeSnapshot(index):
                 self._check_reached(index)
                 # A durable state can be ahead of the log that is being replayed.
-                return self._take_snapshot() if self.index == index else None
+                return self._take_snapshot() if self.index == index and not self._is_early else None
             case Restore(snapshot):
                 return self._install(snapshot)
             case _:
@@ -151,17 +183,43 @@ class Applier(SessionState):
             session still has that result. For an entry from
             `ReplicatedStateMachine.propose_internal`, None. In all other cases, a
             `raft.sessions.Outcome` such as `SessionRegistered` or `SessionExpired`.
+
+        Raises:
+            CannotApply: This code does not know the entry or its version.
         """
         outcome = self.begin(index, entry)
         if type(outcome) is Execute:
-            result = self.application.apply(index, outcome.payload)
+            result = self._execute(index, outcome.payload)
             result = b"" if result is None else _check_bytes(result, "apply")
             self.sessions.executed(result)
             return result
         if isinstance(outcome, bytes):
-            self.application.apply(index, outcome)
+            self._execute(index, outcome)
             return None
         return outcome.response if type(outcome) is Duplicate else outcome
+
+    def _execute(self, index: int, command: bytes) -> Any:
+        if self.supported:
+            return self.application.apply(index, command, self.control.version(self.name))
+        return self.application.apply(index, command)
+
+    def upgrade(self, name: str, version: int) -> None:
+        """Call the application's `upgrade`, if it has one."""
+        if name == self.name and hasattr(self.application, "upgrade"):
+            self.application.upgrade(version)
+
+    def start_digest(self, name: str, index: int) -> bytes | None:  # noqa: ARG002
+        """Return a hash of the application's `state_digest`, unless a later check follows at once.
+
+        Replaying a log therefore costs one digest per `Apply` task at most.
+        """
+        batch = self._batch
+        for position in range(index + 1 - batch.first_index, len(batch.payloads)):
+            entry = batch.payloads[position]
+            if entry[:1] == CONTROL and unpack(entry[1:])[:1] == (CHECK,):
+                return None
+        digest = _check_bytes(self.application.state_digest(), "state_digest")
+        return blake2b(digest, digest_size=16).digest()
 
     def snapshot(self) -> bytes:
         """Return a snapshot of the Raft client sessions and the application's state."""
@@ -184,8 +242,10 @@ class Applier(SessionState):
         `data` is a value that the `snapshot` method returned.
         """
         index, sessions, offset = read_header(data)
+        self.check_supported(control := read_control(data))
         self._restore_application(iter([bytes(data[offset:])]))
         self.index, self.sessions = index, sessions
+        self.adopt(control)
 
     def _restore_application(self, chunks: Iterator[bytes]) -> None:
         if self._is_chunked:
@@ -199,40 +259,43 @@ class Applier(SessionState):
         chunks = self._snapshots.read(snapshot)
         header, rest = split_header(chunks)
         index, sessions, _ = read_header(header)
+        self.check_supported(control := read_control(header))
         self._restore_application(chain([rest] if rest else [], chunks))
         for _ in chunks:  # Verify the checksum even if the application stopped reading early.
             pass
         self.index, self.sessions = index, sessions
+        self.adopt(control)
 
-    def _apply_all(self, entries: Entries) -> tuple[object, ...]:
-        """Apply the entries that are not applied yet; return one result per command in `entries`.
-
-        A command's result is None if the command was already applied (its index is at most
-        `self.index`). The result is also None if the leader proposed the command with
-        `ReplicatedStateMachine.propose_internal`.
-        """
+    def _apply_all(self, entries: Entries) -> tuple[object, ...] | Results:
+        if self.halted is not None:
+            return self.results()
         self._check_reached(entries.first_index - 1)
-        included = self.index
-        results = [
-            self.apply(index, entry) if index > included else None
-            for index, entry in entries.commands()
-        ]
-        if entries.last_index > included:
-            self._advance(entries.last_index)
-        return tuple(results)
+        included, self._batch = self.index, entries
+        results = self.apply_entries(entries)
+        self._batch = NO_ENTRIES
+        last = entries.last_index if self.halted is None else self.halted.index - 1
+        if last > included:
+            self._advance(last)
+        return results
 
-    def _install(self, snapshot: Snapshot) -> None:
+    def _install(self, snapshot: Snapshot) -> Results | None:
         """Restore a snapshot, unless the log is already applied up to the snapshot's index."""
-        if snapshot.index > self.index:
-            if snapshot.file is not None:
-                self._restore_file(snapshot)
-            elif snapshot.data:  # A witness receives snapshots without data.
-                self.restore(snapshot.data)
-            self._advance(snapshot.index)
+        if snapshot.index > self.index and self.halted is None:
+            try:
+                if snapshot.file is not None:
+                    self._restore_file(snapshot)
+                elif snapshot.data:  # A witness receives snapshots without data.
+                    self.restore(snapshot.data)
+                self._advance(snapshot.index)
+            except CannotApply as error:
+                self.halt(self.index + 1, error)
+        results = self.results()
+        return results if isinstance(results, Results) else None
 
     def _advance(self, index: int) -> None:
         self.index = index
-        if self._is_durable:
+        # Before its first activation, a new cluster has nothing to store at a supported version.
+        if self._is_durable and not self._is_early:
             self.application.save_checkpoint(self.header())
 
     def _check_reached(self, index: int) -> None:

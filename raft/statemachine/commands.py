@@ -62,6 +62,7 @@ class Commands:
     Attributes:
         pending: The unfinished commands by request number, in the order of their deadlines.
         registration: The encoded `Register` request that is in flight, or None.
+        is_paused: Whether commands stay queued.
     """
 
     def __init__(self, outbox: Outbox, rng: Random, emit: Callable[[Output], None]) -> None:
@@ -74,6 +75,7 @@ class Commands:
         self._sent: dict[bytes, _Command] = {}
         self._session: Session | None = None
         self.registration: bytes | None = None
+        self.is_paused = False
 
     @property
     def due(self) -> float:
@@ -97,7 +99,7 @@ class Commands:
                 self.registration = request_entry(encode_request(Register()), nonce)
                 self._outbox.add(self.registration, now)
             return
-        while self._queued:
+        while self._queued and not self.is_paused:
             command = next(iter(self._queued.values()))
             try:
                 command.serial, request = session.command(command.payload)
@@ -136,6 +138,12 @@ class Commands:
             self._fail(next(iter(self.pending.values())), "the command timed out")
         if not self.pending:
             self._end_registration()
+
+    def fail_all(self, reason: str) -> None:
+        """Fail every pending command."""
+        for command in list(self.pending.values()):
+            self._fail(command, reason)
+        self._end_registration()
 
     def _on_session_expired(self, command: _Command) -> None:
         """Handle a command whose Raft client session has expired.

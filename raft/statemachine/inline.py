@@ -50,7 +50,7 @@ class InlineStateMachine(ReplicatedStateMachine):
             )
         self.applier = Applier(application, snapshots)
         self._snapshots = snapshots
-        super().__init__(*arguments, **options)
+        super().__init__(*arguments, status=self.applier.status(), **options)
 
     def poll(self) -> Output | None:
         """Return the next output for the driver, or None.

@@ -29,6 +29,7 @@ from raft.messages import AppendEntries, Message, Propose
 from raft.outputs import (
     ConfigurationChanged,
     EntriesCommitted,
+    LeaderChanged,
     MessageRejected,
     Persist,
     ProposalsExpired,
@@ -41,7 +42,9 @@ from raft.outputs import (
 )
 from raft.raft import Raft
 from raft.statemachine.commands import Commands
+from raft.statemachine.control import CONTROL, HOLD, Control, control_entry
 from raft.statemachine.membership import Goal, Membership
+from raft.statemachine.monitor import Monitor
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import (
     Apply,
@@ -54,12 +57,18 @@ from raft.statemachine.outputs import (
     Task,
 )
 from raft.statemachine.settings import Settings
-from raft.statemachine.state import INTERNAL, MEMBERSHIP, milliseconds, request_entry
+from raft.statemachine.snapshots import Snapshots
+from raft.statemachine.state import (
+    INTERNAL,
+    MEMBERSHIP,
+    ReplicaStatus,
+    Results,
+    milliseconds,
+    request_entry,
+)
 from raft.stored import (
     NOTHING_STORED,
     Snapshot,
-    SnapshotData,
-    SnapshotFile,
     Stored,
     for_application,
 )
@@ -69,6 +78,7 @@ ENTRY_OVERHEAD: Final = 44
 
 _DEFAULT_CONFIG: Final = Config()
 _DEFAULT_SETTINGS: Final = Settings()
+_NO_STATUS: Final = ReplicaStatus()
 _WITH_ENTRIES: Final = (AppendEntries, Propose)
 _WITNESS: Final = "a witness has no application state: send the request to another server"
 
@@ -99,6 +109,8 @@ class ReplicatedStateMachine:
         snapshot_due: A function without side effects that decides when to take a snapshot. If
             given, the function is called instead of `Settings.is_snapshot_due`, with the same
             arguments.
+        status: The result of `Applier.status()`. Required if the application has
+            `supported_versions` or `state_digest`.
 
     Attributes:
         raft: The server's `Raft`, from which you can read state such as `leader` and `status()`.
@@ -118,16 +130,18 @@ class ReplicatedStateMachine:
         settings: Settings = _DEFAULT_SETTINGS,
         initial: Configuration | Iterable[str] = (),
         snapshot_due: Callable[[int, int, int], bool] | None = None,
+        status: ReplicaStatus = _NO_STATUS,
     ) -> None:
         check_type(settings, Settings, "settings")
         if not isinstance(initial, Configuration):
             addresses = initial if isinstance(initial, Mapping) else {}
             initial = Configuration(voters=initial, addresses=addresses)
         self.settings = settings
+        # Followers forward their control entries, whatever they do with commands.
+        self._forwards = settings.forwarding or bool(status.supported or status.digested)
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
         self.now = now
         self._outputs: deque[Output] = deque()
-        self._snapshot_due = snapshot_due or settings.is_snapshot_due
         # Request numbers start above an earlier process's numbers, if it used the same clock.
         self._number = milliseconds(now) << 20
         # The number and the context of `execute` requests, by term and index.
@@ -138,10 +152,6 @@ class ReplicatedStateMachine:
         self._queries: set[int] = set()
         # The last index covered by a queued task, and by a finished task.
         self._dispatched = self._applied = min(stored.applied, raft.last_index)
-        self._snapshot_task: TakeSnapshot | None = None
-        self._size_since_snapshot = 0
-        # The index and the size of the latest snapshot, cached because `Snapshot.size` is slow.
-        self._snapshot_index = self._snapshot_size = 0
         self._is_witness = id in raft.configuration.witnesses
         # The seed includes the last log position. If an earlier process of this server applied an
         # entry with a nonce, the position has changed since that process started, so this process
@@ -151,11 +161,14 @@ class ReplicatedStateMachine:
         emit, self._outbox = self._outputs.append, Outbox(raft)
         self._commands = Commands(self._outbox, nonces, emit)
         self._membership = Membership(raft, self._outbox, nonces, emit, settings.membership_timeout)
+        self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
+        self._monitor = Monitor(raft, emit, settings.digest_interval)
         if stored.snapshot is not None and stored.applied <= stored.snapshot.index:
             self._applied = 0
             self._restore(stored.snapshot)
         if initial.members and not (raft.term or raft.last_index):
             raft.bootstrap(initial, now)
+        self.update(status, now)
 
     # --- queries
 
@@ -163,6 +176,16 @@ class ReplicatedStateMachine:
     def applied_index(self) -> int:
         """The index of the last log entry that the application's state is known to include."""
         return self._applied
+
+    @property
+    def control(self) -> Control:
+        """The record of versions and digests, as of `applied_index`."""
+        return self._monitor.status.control
+
+    @property
+    def problem(self) -> str:
+        """Why this server fails requests: it has halted or diverged. "" if it is ready to serve."""
+        return self._monitor.problem
 
     def check_invariants(self) -> None:
         """Assert the internal invariants; for tests."""
@@ -185,20 +208,24 @@ class ReplicatedStateMachine:
             self._outputs.append(Apply(output.entries))
         elif type(output) is not Persist:
             self._translate(output)
+        elif output.snapshot is not None:
+            self._snapshots.writes.append((output.seq, output.snapshot.index))
         return output
 
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
         due = self.raft.next_timeout()
-        if not self._commands.pending and self._membership.due == inf:
-            return due
-        own = min(self._outbox.due, self._commands.due, self._membership.due)
-        return own if due is None else min(due, own)
+        own = self._monitor.due
+        if self._commands.pending or self._membership.due != inf:
+            own = min(own, self._outbox.due, self._commands.due, self._membership.due)
+        return due if own == inf or (due is not None and due <= own) else own
 
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due at `now`; an early call is harmless."""
         now = self._clock(now)
         self.raft.handle_timeout(now)
+        if self._monitor.due <= now:
+            self._monitor.step(self._applied, now)
         commands, membership, outbox = self._commands, self._membership, self._outbox
         if commands.pending or commands.registration is not None or membership.due != inf:
             self._follow_leader()
@@ -234,6 +261,8 @@ class ReplicatedStateMachine:
     def persisted(self, seq: int, now: float) -> None:
         """Report that every `Persist` up to and including number `seq` is durable."""
         self.raft.persisted(seq, self._clock(now))
+        if self._snapshots.writes:
+            self._snapshots.persisted(seq)
         self._follow_leader()
 
     def unreachable(self, peer: str, now: float) -> None:
@@ -287,19 +316,42 @@ class ReplicatedStateMachine:
         elif type(task) is Query:
             _check_open(task.request in self._queries, task)
             self._queries.remove(task.request)
-            if isinstance(result, Exception):
+            if self._monitor.problem:
+                self._fail_query(task, self._monitor.problem)
+            elif isinstance(result, Exception):
                 self._fail_query(task, f"the application's query raised {result!r}")
             else:
                 self._outputs.append(RequestCompleted(task.request, result, task.context))
         elif type(task) is TakeSnapshot:
-            self._on_snapshot(task, result, now)
+            _check_open(task == self._snapshots.task, task)
+            self._snapshots.finished(task.index, result, now)
+            if self._snapshots.wanted > task.index:
+                self._snapshots.start_if_due(self._applied, self._dispatched)
         elif type(task) is Restore:
-            _check_open(self._applied < task.snapshot.index <= self._dispatched, task)
-            self._applied, self._size_since_snapshot = task.snapshot.index, 0
-            self.raft.snapshot_restored(task.snapshot.index, now)
-            self._commands.on_restored()
+            self._on_restored(task, result, now)
         else:
             raise TypeError(f"task must be a Task, not {type(task).__name__}")
+
+    def update(self, status: ReplicaStatus, now: float) -> None:
+        """Report a change of `SessionState.supported` or `digested` that no task has made."""
+        monitor, now = self._monitor, self._clock(now)
+        monitor.update(status, now)
+        self._commands.is_paused = monitor.is_early
+        if monitor.problem:
+            self._commands.fail_all(monitor.problem)
+            for number, context in self._proposals.values():
+                self._outputs.append(RequestFailed(number, monitor.problem, True, context))
+            self._proposals.clear()
+        if status.halted is not None:
+            self._snapshots.fail(monitor.problem)
+        monitor.step(self._applied, now)
+
+    def report_digest(self, name: str, index: int, digest: bytes, now: float) -> None:
+        """Report a digest that `SessionState.start_digest` has left to the background."""
+        _check_bytes(digest, "digest")
+        now = self._clock(now)
+        self._monitor.report(name, index, digest, now)
+        self._monitor.step(self._applied, now)
 
     # --- requests
 
@@ -332,8 +384,8 @@ class ReplicatedStateMachine:
         if self.raft.leader == self.raft.id:  # only the leader appends the command to its own log
             self._check_backlog()
         now, number = self._clock(now), self._next_number()
-        if self._is_witness:
-            self._outputs.append(RequestFailed(number, _WITNESS, False, context))
+        if refusal := self._refusal:
+            self._outputs.append(RequestFailed(number, refusal, False, context))
             return number
         self._commands.submit(number, command, context, now + self.settings.request_timeout)
         self._commands.send(now)
@@ -394,6 +446,8 @@ class ReplicatedStateMachine:
         now = self._clock(now)
         if self._dispatched - self._applied > self.settings.unapplied_max:
             self._check_backlog()
+        if self._monitor.problem or self._monitor.is_early:
+            raise self._not_serving()
         entry = self.raft.propose(request_entry(request, milliseconds(now)), now)
         self._number = number = self._number + 1
         self._proposals[entry.term, entry.index] = (number, context)
@@ -412,7 +466,49 @@ class ReplicatedStateMachine:
         _check_bytes(command, "command")
         now = self._clock(now)
         self._check_backlog()
+        if self._monitor.problem or self._monitor.is_early:
+            raise self._not_serving()
         return self.raft.propose(INTERNAL + command, now)
+
+    def take_snapshot(self, now: float, *, context: Any = None) -> int:
+        """Take a snapshot that covers every entry that this server knows to be committed.
+
+        The request completes, with the snapshot's index, once such a snapshot is durable. It fails
+        if the server has halted or the application skips the snapshot.
+
+        Returns:
+            The request number.
+        """
+        self._clock(now)
+        number, halted = self._next_number(), self._monitor.status.halted
+        if halted is not None:
+            self._outputs.append(RequestFailed(number, halted.reason, False, context))
+        else:
+            self._snapshots.request(number, context, self._dispatched)
+            self._snapshots.start_if_due(self._applied, self._dispatched)
+        return number
+
+    def hold_versions(self, held: bool, now: float, *, context: Any = None) -> int:
+        """Hold back the activation of versions in the whole cluster, or allow it again.
+
+        While activation is held, servers can be upgraded and can return to the previous release.
+        Only the leader accepts this call.
+
+        Returns:
+            The request number.
+
+        Raises:
+            ProposalDropped: This server is not the leader (`NotLeader`), or cannot accept the
+                proposal.
+        """
+        check_type(held, bool, "held")
+        now = self._clock(now)
+        if self._monitor.problem:
+            raise self._not_serving()
+        entry = self.raft.propose(control_entry(HOLD, self.control.hold_generation + 1, held), now)
+        number = self._next_number()
+        self._proposals[entry.term, entry.index] = (number, context)
+        return number
 
     def add_server(
         self,
@@ -500,7 +596,7 @@ class ReplicatedStateMachine:
 
     def _adjusted(self, config: Config) -> Config:
         check_type(config, Config, "config")
-        return evolve(config, forwarding=True) if self.settings.forwarding else config
+        return evolve(config, forwarding=True) if self._forwards else config
 
     def _clock(self, now: float) -> float:
         """Advance `self.now` to `now`, but never backwards; return the resulting time."""
@@ -527,6 +623,16 @@ class ReplicatedStateMachine:
         snapshot = self.raft.snapshot  # The entries that a pending `Restore` covers do not count.
         return snapshot is None or self._dispatched - snapshot.index > limit
 
+    @property
+    def _refusal(self) -> str:
+        return _WITNESS if self._is_witness else self._monitor.problem
+
+    def _not_serving(self) -> ProposalDropped:
+        leader = self.raft.leader
+        error = NotLeader(None if leader == self.raft.id else leader)
+        error.args = (self._monitor.problem or "no supported version has been activated yet",)
+        return error
+
     def _check_accepting(self, pending: int) -> None:
         raft = self.raft
         if not self.settings.forwarding and raft.leader != raft.id:
@@ -541,8 +647,8 @@ class ReplicatedStateMachine:
     def _request_membership(self, goal: Goal, context: Any, now: float) -> int:
         self._check_accepting(len(self._membership.pending))
         now, number = self._clock(now), self._next_number()
-        if self._is_witness:
-            self._outputs.append(RequestFailed(number, _WITNESS, False, context))
+        if refusal := self._refusal:
+            self._outputs.append(RequestFailed(number, refusal, False, context))
         else:
             self._membership.request(number, goal, context, now)
         return number
@@ -562,8 +668,11 @@ class ReplicatedStateMachine:
                 self._fail_proposals(ids, indeterminate=False)
             case ProposalsExpired(ids):
                 self._fail_proposals(ids, indeterminate=True)
-            case ConfigurationChanged(configuration) if self.raft.id in configuration.witnesses:
-                self._is_witness = True
+            case ConfigurationChanged(configuration):
+                self._is_witness = self._is_witness or self.raft.id in configuration.witnesses
+                self._monitor.step(self._applied, self.now)
+            case LeaderChanged():
+                self._monitor.step(self._applied, self.now)
             case _:
                 pass
 
@@ -572,8 +681,8 @@ class ReplicatedStateMachine:
         self._outputs.append(Restore(for_application(snapshot)))
 
     def _dispatch_query(self, query: Query) -> None:
-        if self._is_witness:
-            self._fail_query(query, _WITNESS)
+        if refusal := self._refusal:
+            self._fail_query(query, refusal)
         else:
             self._queries.add(query.request)
             self._outputs.append(query)
@@ -596,6 +705,12 @@ class ReplicatedStateMachine:
         Complete the requests that waited for these entries. If a snapshot is due, queue a
         `TakeSnapshot` task.
         """
+        status = None
+        if type(results) is Results:
+            results, status = results.values, results.status
+            if status.halted is not None:
+                self._on_halted(entries, results, status, now)
+                return
         count = len(entries.payloads)
         last = self._applied + count
         if entries.first_index != self._applied + 1 or last > self._dispatched:
@@ -605,17 +720,37 @@ class ReplicatedStateMachine:
         if not isinstance(results, (tuple, list)) or len(results) != count:
             raise TypeError(f"result must be a tuple of length {count}: one element per command")
         self._applied = last
-        self._size_since_snapshot += entries.size
+        snapshots = self._snapshots
+        snapshots.size += entries.size
+        if status is not None:
+            self._on_status(entries, status, now)
         self._match(entries, results, now)
-        if self._snapshot_task is None:
-            snapshot = self.raft.snapshot
-            if snapshot is not None and snapshot.index != self._snapshot_index:
-                self._snapshot_index, self._snapshot_size = snapshot.index, snapshot.size
-            index, size = self._snapshot_index, self._snapshot_size
-            if last > index and self._snapshot_due(last - index, self._size_since_snapshot, size):
-                self._snapshot_task = TakeSnapshot(self._dispatched)
-                self._size_since_snapshot = 0
-                self._outputs.append(self._snapshot_task)
+        snapshots.start_if_due(last, self._dispatched)
+
+    def _on_status(self, entries: Entries, status: ReplicaStatus, now: float) -> None:
+        for _, entry in entries.commands():
+            if entry[:1] == CONTROL:
+                self._monitor.on_committed(entry)
+        if status.control.active != self.control.active:
+            self._snapshots.wanted = max(self._snapshots.wanted, self._applied)
+        self.update(status, now)
+
+    def _on_halted(self, entries: Entries, results: Any, status: ReplicaStatus, now: float) -> None:
+        assert status.halted is not None
+        self._applied = max(self._applied, status.halted.index - 1)
+        self._match(entries, results, now)
+        self._on_status(entries, status, now)
+
+    def _on_restored(self, task: Restore, result: object, now: float) -> None:
+        index = task.snapshot.index
+        if not isinstance(result, Results) or result.status.halted is None:
+            _check_open(self._applied < index <= self._dispatched, task)
+            self._applied, self._snapshots.size = index, 0
+            self._commands.on_restored()
+        self.raft.snapshot_restored(index, now)
+        if isinstance(result, Results):
+            self.update(result.status, now)
+            self._commands.send(now)
 
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
         proposals, commands = self._proposals, self._commands
@@ -631,22 +766,6 @@ class ReplicatedStateMachine:
                 commands.on_applied(entry, result)
         if commands.pending:
             commands.send(now)
-
-    def _on_snapshot(
-        self, task: TakeSnapshot, data: SnapshotData | SnapshotFile | None, now: float
-    ) -> None:
-        """Compact the log with `data`, the result of a finished `TakeSnapshot` task.
-
-        The log is not compacted if `data` is None, or if a snapshot from the leader already covers
-        `task.index`.
-        """
-        _check_open(task == self._snapshot_task, task)
-        latest = self.raft.snapshot
-        if data is not None and (latest is None or latest.index < task.index):
-            self.raft.compact(task.index, data, now)
-        elif isinstance(data, SnapshotFile):
-            self.raft.discard_snapshot(data, now)
-        self._snapshot_task = None
 
 
 def _check_bytes(value: object, name: str) -> None:

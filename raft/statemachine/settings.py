@@ -52,6 +52,9 @@ class Settings:
         forwarding: Whether followers forward requests to the leader. If true, `Config.forwarding`
             is turned on automatically. If false, only the leader accepts commands and membership
             changes.
+        digest_interval: Minimum time between two comparisons of the application's digests. The
+            interval triples while no command is applied, and is at least 20 times the leader's
+            time for the last comparison.
     """
 
     snapshot_entries: int = field(default=10_000, validator=_positive)
@@ -61,6 +64,7 @@ class Settings:
     requests_max: int = field(default=16_384, validator=_positive)
     unapplied_max: int = field(default=1 << 17, validator=_positive)
     forwarding: bool = field(default=True, validator=_flag)
+    digest_interval: float = field(default=10.0, validator=_positive)
 
     def is_snapshot_due(self, entries: int, size: int, snapshot_size: int) -> bool:
         """Return whether the log has grown enough for a new snapshot, according to these settings.

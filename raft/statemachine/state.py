@@ -5,29 +5,50 @@
                            of `raft.sessions`; for `Register`, the time field may hold a nonce
                INTERNAL    a command that the leader proposed without a session
                MEMBERSHIP  a request to the leader to add or remove a server
-    snapshot   version (1 byte), index (7 bytes), size of the session table (8 bytes), the session
+               CONTROL     a change to the record of versions and digests; see `control`
+    snapshot   format (1 byte), index (7 bytes), size of the session table (8 bytes), the session
                table, the application's snapshot
 
 The proposer is the server that submits the request. A nonce lets that server recognize its own
 `Register` entry.
 
-The entry format and the snapshot format both have version 0. An entry stores its format version in
-the upper four bits of its first byte.
+An entry has format 0, which it stores in the upper four bits of its first byte. The record of
+versions is a msgpack extension at the end of the session table, where Shoal 0.3 ignores it. The
+snapshot has format 0 until a version is activated, and then format 2, which Shoal 0.3 rejects.
+Format 1 marks the replicated objects of `shoal`.
 
 Source: Raft dissertation 6.3 (sessions are part of the replicated state).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
 
+import msgpack
+from attrs import evolve, field, frozen
+
+from raft.entries import Entries
+from raft.errors import RaftError
 from raft.sessions.outcomes import Outcome, RequestMalformed
+from raft.sessions.requests import Command, decode_request
 from raft.sessions.table import Sessions
+from raft.statemachine.control import (
+    CHECK,
+    CONTROL,
+    NO_CONTROL,
+    UNDECLARED,
+    Control,
+    Ranges,
+    unpack,
+)
+from raft.statemachine.outputs import Halted
 from raft.stored import SnapshotData
 
-#: The version of the entry and snapshot formats.
+#: The format of entries, and of snapshots before the first activation.
 VERSION: Final = 0
+#: The snapshot formats that this release reads.
+FORMATS: Final = (VERSION, 2)
 REQUEST, INTERNAL, MEMBERSHIP = b"\x00", b"\x01", b"\x02"
 _WORD: Final = 8
 _REQUEST_OFFSET: Final = 1 + _WORD
@@ -60,16 +81,27 @@ def read_header(data: SnapshotData) -> tuple[int, Sessions, int]:
     """Return a snapshot's index, its session table, and the offset of the application's data.
 
     Raises:
-        ValueError: `data` does not begin with a valid header of the format version `VERSION`.
+        ValueError: `data` does not begin with a valid header in one of the `FORMATS`.
     """
-    if len(data) < 2 * _WORD or data[0] != VERSION:
+    if len(data) < 2 * _WORD or data[0] not in FORMATS:
         raise ValueError(
-            f"the data is not a raft.statemachine snapshot of version {VERSION}: the data begins "
+            f"the data is not a raft.statemachine snapshot of version 0 or 2: the data begins "
             f"with {bytes(data[:_WORD])!r}"
         )
     offset = 2 * _WORD + int.from_bytes(data[_WORD : 2 * _WORD], "big")
     sessions = Sessions.restore(bytes(data[2 * _WORD : offset]))
-    return int.from_bytes(data[:_WORD], "big"), sessions, offset
+    return int.from_bytes(data[1:_WORD], "big"), sessions, offset
+
+
+def read_control(data: SnapshotData) -> Control:
+    """Return the record of versions in a snapshot whose header `read_header` accepts.
+
+    Raises:
+        ValueError: The record is invalid.
+    """
+    end = 2 * _WORD + int.from_bytes(data[_WORD : 2 * _WORD], "big")
+    last = unpack(bytes(data[2 * _WORD : end]))[-1]
+    return Control.decode(last.data) if isinstance(last, msgpack.ExtType) else NO_CONTROL
 
 
 def split_header(chunks: Iterator[bytes]) -> tuple[bytes, bytes]:
@@ -78,51 +110,228 @@ def split_header(chunks: Iterator[bytes]) -> tuple[bytes, bytes]:
     for chunk in chunks:
         data += chunk
         size = 2 * _WORD + int.from_bytes(data[_WORD : 2 * _WORD], "big")
-        if len(data) >= size or data[0] != VERSION:
+        if len(data) >= size or data[0] not in FORMATS:
             break
     return bytes(data[:size]), bytes(data[size:])
 
 
-class SessionState:
-    """A replica's applied index, and the session table that detects duplicate commands.
+class CannotApply(RaftError):
+    """An entry or a snapshot needs another release. The replica's state is unchanged."""
 
-    This is the base class of the classes that apply log entries. A subclass calls `begin` for each
-    entry, to find out whether the application must execute the entry.
+
+@frozen
+class ReplicaStatus:
+    """What a replica tells its `ReplicatedStateMachine`; see `SessionState` for the fields.
 
     Attributes:
-        index: The index of the last applied entry.
-        sessions: The client sessions, with the results that their clients have not acknowledged.
+        digests: New digests: the name, the index of the check, and the digest.
     """
 
-    __slots__ = ("index", "sessions")
+    name: str = "application"
+    supported: Ranges = field(factory=dict)
+    digested: tuple[str, ...] = ()
+    control: Control = NO_CONTROL
+    halted: Halted | None = None
+    digests: tuple[tuple[str, int, bytes], ...] = ()
 
-    def __init__(self) -> None:
+
+@frozen
+class Results:
+    """The result of an `Apply` or `Restore` task that changed the replica's status.
+
+    Attributes:
+        values: One result per applied command. There are fewer if the replica has halted.
+        status: The status after the task.
+    """
+
+    values: Sequence[object]
+    status: ReplicaStatus
+
+
+class SessionState:
+    """A replica's applied index, its client sessions, and its record of versions and digests.
+
+    This is the base class of the classes that apply log entries. A subclass implements `apply`,
+    and calls `begin` there to find out whether the application must execute the entry.
+
+    Attributes:
+        name: The name of the replica's main state, without which the server cannot serve.
+        index: The index of the last applied entry.
+        sessions: The client sessions, with the results that their clients have not acknowledged.
+        control: The record of versions and digests at `index`.
+        supported: The lowest and highest version that this code supports, by name.
+        digested: The names for which `start_digest` is called.
+        halted: Why nothing more is applied, or None.
+    """
+
+    __slots__ = (
+        "_digests",
+        "_has_news",
+        "_is_early",
+        "control",
+        "digested",
+        "halted",
+        "index",
+        "sessions",
+        "supported",
+    )
+
+    name = "application"
+
+    def __init__(self, supported: Ranges | None = None) -> None:
         self.index = 0
         self.sessions = Sessions()
+        self.supported = dict(supported or {})
+        self.digested: set[str] = set()
+        self.halted: Halted | None = None
+        self._digests: dict[str, tuple[str, int, bytes]] = {}
+        self.control = NO_CONTROL
+        self._is_early = self._range(self.name)[0] > 1
+        self._has_news = bool(supported)
 
-    def begin(self, index: int, entry: bytes) -> Outcome | bytes:
+    # --- for subclasses
+
+    def apply(self, index: int, entry: bytes, /) -> Any:
+        """Apply one log entry, and return its result."""
+        raise NotImplementedError
+
+    def requires(self, name: str) -> bool:
+        """Return whether an unsupported version of `name` halts the whole replica."""
+        return name == self.name
+
+    def upgrade(self, name: str, version: int) -> None:
+        """Migrate the state of `name` to `version`. This is called once for each new version."""
+
+    def start_digest(self, name: str, index: int) -> bytes | None:
+        """Return the digest of `name` at the current entry, `index`.
+
+        To compute it in the background, return None and call
+        `ReplicatedStateMachine.report_digest` later.
+        """
+        raise NotImplementedError
+
+    # --- entries
+
+    def begin(self, index: int, entry: bytes) -> Outcome | bytes | None:
         """Apply a log entry to the Raft client sessions, and return what the caller must execute.
 
-        Even a malformed entry has the same outcome on every server.
+        Even a malformed request has the same outcome on every server.
 
         Returns:
             `Execute` if the entry is a new command. The caller must then execute the payload and
             pass the result to `sessions.executed`. For an `INTERNAL` entry (an entry without a
             client session), the return value is the command as bytes. The caller must execute that
             command without recording a result. Any other outcome needs no execution.
+
+        Raises:
+            CannotApply: This code does not know the entry or its version.
         """
-        self.index = index
         kind = entry[:1]
+        if self._is_early and _is_command(entry):
+            raise self._unsupported(self.name, self.control.version(self.name))
         if kind == REQUEST and len(entry) >= _REQUEST_OFFSET:
+            self.index = index
             return self.sessions.apply(index, entry[_REQUEST_OFFSET:])
-        if kind == INTERNAL:
-            return entry[1:]
-        version = entry[0] >> 4 if entry else VERSION
-        if version == VERSION:
-            return RequestMalformed("not an entry of this version")
-        return RequestMalformed(f"an entry of version {version}, not {VERSION}")
+        if kind == CONTROL:
+            self._apply_control(index, unpack(entry[1:]))
+            return None
+        if kind > CONTROL:
+            raise CannotApply(
+                f"log entry {index} has format {entry[0] >> 4} and kind {entry[0] & 15}, which this"
+                " release does not know: install the release that the other servers run"
+            )
+        self.index = index
+        return entry[1:] if kind == INTERNAL else RequestMalformed("not an entry of this version")
+
+    def apply_entries(self, entries: Entries) -> tuple[object, ...] | Results:
+        """Run an `Apply` task. A command that is already applied has the result None."""
+        results: list[object] = []
+        if self.halted is None:
+            included, apply, index = self.index, self.apply, 0
+            try:
+                for index, entry in entries.commands():
+                    results.append(apply(index, entry) if index > included else None)
+            except CannotApply as error:
+                self.halt(index, error)
+        return self.results(results)
+
+    def halt(self, index: int, error: CannotApply) -> None:
+        """Apply nothing from `index` on."""
+        self.halted, self._has_news = Halted(index, str(error)), True
+
+    def results(self, values: Sequence[object] = ()) -> tuple[object, ...] | Results:
+        """Return the result of a task, together with the status if that has changed."""
+        if not self._has_news and self.halted is None:
+            return tuple(values)
+        status = evolve(self.status(), digests=tuple(self._digests.values()))
+        self._has_news = False
+        self._digests.clear()
+        return Results(values, status)
+
+    def status(self) -> ReplicaStatus:
+        """Return the argument `status` of `ReplicatedStateMachine`."""
+        digested = tuple(sorted(self.digested))
+        return ReplicaStatus(self.name, dict(self.supported), digested, self.control, self.halted)
+
+    def _apply_control(self, index: int, fields: tuple[Any, ...]) -> None:
+        before, control = self.control, self.control.after(index, fields)
+        if control is None:
+            raise CannotApply(
+                f"log entry {index} is a control entry that this release does not know: install"
+                " the release that the other servers run"
+            )
+        if control.active is not before.active:
+            name = fields[1]
+            if control.version(name) > self._range(name)[1] and self.requires(name):
+                raise self._unsupported(name, control.version(name))
+        self.index, self._has_news = index, True
+        self.adopt(control)
+        if control.active is not before.active:
+            for version in range(before.version(name), control.version(name)):
+                self.upgrade(name, version + 1)
+        elif fields[0] == CHECK and (name := fields[1]) in self.digested:
+            if (digest := self.start_digest(name, index)) is not None:
+                self._digests[name] = name, index, digest
+
+    def _range(self, name: str) -> tuple[int, int]:
+        return self.supported.get(name, UNDECLARED)
+
+    def _unsupported(self, name: str, version: int) -> CannotApply:
+        low, high = self._range(name)
+        return CannotApply(
+            f"the log needs {name} version {version}, but this server supports versions {low} to"
+            f" {high}: run a release that supports version {version}"
+        )
+
+    # --- snapshots
+
+    def check_supported(self, control: Control) -> None:
+        """Raise `CannotApply` unless this code supports the versions in a snapshot's record."""
+        for name in filter(self.requires, (self.name, *control.active)):
+            low, high = self._range(name)
+            if not low <= control.version(name) <= high:
+                raise self._unsupported(name, control.version(name))
+
+    def adopt(self, control: Control) -> None:
+        """Replace the record of versions and digests."""
+        self._has_news = self._has_news or control != self.control
+        self.control = control
+        self._is_early = control.version(self.name) < self._range(self.name)[0]
 
     def header(self) -> bytes:
-        """Return the snapshot header, which encodes the applied index and the session table."""
-        table = self.sessions.export()
-        return self.index.to_bytes(_WORD, "big") + len(table).to_bytes(_WORD, "big") + table
+        """Return the snapshot header: the applied index, the sessions and the record."""
+        table, control = self.sessions.export(), self.control
+        if control != NO_CONTROL:
+            table = msgpack.packb((*unpack(table), msgpack.ExtType(0, control.encode())))
+        start = bytes([FORMATS[bool(control.active)]]) + self.index.to_bytes(_WORD - 1, "big")
+        return start + len(table).to_bytes(_WORD, "big") + table
+
+
+def _is_command(entry: bytes) -> bool:
+    try:
+        is_request = entry[:1] == REQUEST
+        return entry[:1] == INTERNAL or (
+            is_request and isinstance(decode_request(entry[_REQUEST_OFFSET:]), Command)
+        )
+    except ValueError:
+        return False

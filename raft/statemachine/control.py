@@ -1,0 +1,248 @@
+"""The replicated record of versions and digests, and the control entries that change it.
+
+A control entry is the byte `CONTROL` followed by a msgpack array:
+
+    PUBLISH   server, {name: [lowest, highest]}, generation of the hold, whether it is held
+    ACTIVATE  name, version
+    HOLD      generation, whether activation is held
+    CHECK     name, voters
+    REPORT    name, index of the CHECK entry, server, digest
+    FORGET    servers
+
+Servers of Shoal 0.3 skip these entries and omit the record from their snapshots, so after an
+upgrade the servers' records can differ. The effect of ACTIVATE therefore does not depend on the
+record, and PUBLISH repeats the hold.
+
+Source: Ra's machine versions, Kafka's KIP-584, and etcd's corruption check.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping
+from typing import Any, Final, TypeAlias
+
+import msgpack
+from attrs import evolve, field, frozen
+
+CONTROL: Final = b"\x03"
+PUBLISH, ACTIVATE, HOLD, CHECK, REPORT, FORGET = range(6)
+
+#: The highest version that can be declared.
+VERSION_MAX: Final = 1 << 16
+
+#: The range of an application that declares none.
+UNDECLARED: Final = (1, 1)
+
+#: Number of checks per name that still accept the report of a slow server.
+_CHECKS_KEPT: Final = 4
+
+Ranges: TypeAlias = Mapping[str, tuple[int, int]]
+
+
+def control_entry(kind: int, *fields: object) -> bytes:
+    """Return a control entry."""
+    return CONTROL + bytes(msgpack.packb((kind, *fields)))
+
+
+def check_range(value: Any, name: str) -> tuple[int, int]:
+    """Return `value` if it is a range of versions; otherwise raise `ValueError`."""
+    if not _is_range(value):
+        raise ValueError(
+            f"{name} must be a tuple (lowest, highest) of integers from 1 to {VERSION_MAX}, "
+            f"not {value!r}"
+        )
+    return value[0], value[1]
+
+
+def _is_range(value: object) -> bool:
+    match value:
+        case tuple((int(low), int(high))):
+            return 1 <= low <= high <= VERSION_MAX
+        case _:
+            return False
+
+
+def _all_text(values: Any) -> bool:
+    return all(type(value) is str for value in values)
+
+
+@frozen
+class Check:
+    """One comparison of digests, taken at the log index `index`."""
+
+    index: int
+    voters: tuple[str, ...]
+    digests: Mapping[str, bytes]
+
+    @property
+    def agreed(self) -> bytes | None:
+        """The digest that a majority of the voters has reported, or None."""
+        votes = Counter(self.digests[voter] for voter in self.voters if voter in self.digests)
+        return next((each for each, count in votes.items() if 2 * count > len(self.voters)), None)
+
+    @property
+    def is_disputed(self) -> bool:
+        """Whether digests differ and none has a majority."""
+        return len(set(self.digests.values())) > 1 and self.agreed is None
+
+
+@frozen
+class Control:
+    """What the log says about versions and digests, up to some index. Treat it as immutable.
+
+    Attributes:
+        active: The version in force, by name. A name that is absent is at version 1.
+        ranges: The versions that each server supports: `{server: {name: (lowest, highest)}}`.
+        is_held: Whether an operator holds activation back.
+        diverged: The servers that differ from an agreeing majority, with the log index at which
+            each first differed: `{name: {server: index}}`.
+        disputed: By name, a log index at which the servers differed and no digest had a majority.
+    """
+
+    active: Mapping[str, int] = field(factory=dict)
+    ranges: Mapping[str, Ranges] = field(factory=dict)
+    is_held: bool = False
+    diverged: Mapping[str, Mapping[str, int]] = field(factory=dict)
+    disputed: Mapping[str, int] = field(factory=dict)
+    hold_generation: int = 0
+    checks: Mapping[str, tuple[Check, ...]] = field(factory=dict, repr=False)
+
+    def version(self, name: str) -> int:
+        """Return the version of `name` that is in force."""
+        return self.active.get(name, 1)
+
+    def range_of(self, server: str, name: str) -> tuple[int, int]:
+        """Return the range that `server` has published for `name`, or `(1, 1)`."""
+        return self.ranges.get(server, {}).get(name, UNDECLARED)
+
+    def supports(self, server: str, name: str) -> bool:
+        """Return whether `server` has published support for the version of `name` in force."""
+        low, high = self.range_of(server, name)
+        return low <= self.version(name) <= high
+
+    def after(self, index: int, entry: tuple[Any, ...]) -> Control | None:  # noqa: PLR0911
+        """Return the record after a decoded control entry; None if the entry is not understood."""
+        match entry:
+            case (int(kind), str(server), dict(ranges), int(generation), bool(held), *_) if (
+                kind == PUBLISH and _all_text(ranges) and all(map(_is_range, ranges.values()))
+            ):
+                return evolve(self, ranges={**self.ranges, server: ranges})._held(generation, held)
+            case (int(kind), str(name), int(version)) if (
+                kind == ACTIVATE and version <= VERSION_MAX
+            ):
+                is_new = version > self.version(name)
+                return evolve(self, active={**self.active, name: version}) if is_new else self
+            case (int(kind), int(generation), bool(held)) if kind == HOLD:
+                return self._held(max(generation, self.hold_generation + 1), held)
+            case (int(kind), str(name), tuple(voters)) if kind == CHECK and _all_text(voters):
+                return self._checked(name, Check(index, voters, {}))
+            case (int(kind), str(name), int(at), str(server), bytes(digest)) if kind == REPORT:
+                return self._reported(name, at, server, digest)
+            case (int(kind), tuple(servers)) if kind == FORGET and _all_text(servers):
+                return self._without(servers)
+            case _:
+                return None
+
+    def _held(self, generation: int, held: bool) -> Control:
+        if generation <= self.hold_generation:
+            return self
+        return evolve(self, is_held=held, hold_generation=min(generation, 1 << 62))
+
+    def _checked(self, name: str, check: Check) -> Control:
+        earlier, disputed = self.checks.get(name, ()), self.disputed
+        if earlier and earlier[-1].is_disputed:  # the missing reports did not arrive
+            disputed = {name: earlier[-1].index, **disputed}
+        checks = {**self.checks, name: (*earlier, check)[-_CHECKS_KEPT:]}
+        return evolve(self, checks=checks, disputed=disputed)
+
+    def _reported(self, name: str, index: int, server: str, digest: bytes) -> Control:
+        checks = {check.index: check for check in self.checks.get(name, ())}
+        if index not in checks:
+            return self
+        check = checks[index] = evolve(
+            checks[index], digests={**checks[index].digests, server: digest}
+        )
+        differing, disputed = dict(self.diverged.get(name, {})), dict(self.disputed)
+        if (agreed := check.agreed) is not None:
+            if disputed.get(name, 0) <= index:
+                disputed.pop(name, None)
+            for each, reported in check.digests.items():
+                if any(later.index > index and each in later.digests for later in checks.values()):
+                    continue
+                if reported == agreed:
+                    differing.pop(each, None)
+                else:
+                    differing.setdefault(each, index)
+        elif check.is_disputed and check.digests.keys() >= set(check.voters):
+            disputed.setdefault(name, index)
+        return evolve(
+            self,
+            checks={**self.checks, name: tuple(checks.values())},
+            diverged=_nonempty({**self.diverged, name: differing}),
+            disputed=disputed,
+        )
+
+    def _without(self, servers: tuple[str, ...]) -> Control:
+        def kept(by_server: Mapping[str, Any]) -> dict[str, Any]:
+            return {server: value for server, value in by_server.items() if server not in servers}
+
+        diverged = _nonempty({name: kept(each) for name, each in self.diverged.items()})
+        return evolve(self, ranges=kept(self.ranges), diverged=diverged)
+
+    def encode(self) -> bytes:
+        """Return the record as a snapshot stores it."""
+        checks = {
+            name: [(check.index, check.voters, check.digests) for check in each]
+            for name, each in self.checks.items()
+        }
+        fields = self.active, self.ranges, self.is_held, self.diverged, self.disputed
+        return bytes(msgpack.packb((*fields, self.hold_generation, checks)))
+
+    @classmethod
+    def decode(cls, data: bytes) -> Control:
+        """Return the record that `encode` wrote. A later release may append fields.
+
+        Raises:
+            ValueError: `data` is malformed.
+        """
+        try:
+            active, ranges, held, diverged, disputed, generation, checks = unpack(data)[:7]
+            return cls(
+                _numbers(active),
+                {
+                    server: {name: check_range(each, name) for name, each in own.items()}
+                    for server, own in ranges.items()
+                },
+                bool(held),
+                {name: _numbers(each) for name, each in diverged.items()},
+                _numbers(disputed),
+                int(generation),
+                {
+                    name: tuple(Check(int(at), tuple(who), dict(what)) for at, who, what in each)
+                    for name, each in checks.items()
+                },
+            )
+        except (AttributeError, OverflowError, TypeError, ValueError) as error:
+            raise ValueError(f"the record of versions is invalid: {error}") from None
+
+
+def unpack(data: bytes) -> tuple[Any, ...]:
+    """Decode a msgpack array; return `()` if `data` is not one."""
+    try:
+        fields = msgpack.unpackb(data, use_list=False)
+    except (TypeError, ValueError):
+        return ()
+    return fields if type(fields) is tuple else ()
+
+
+def _numbers(by_name: Any) -> dict[str, int]:
+    return {name: int(number) for name, number in by_name.items()}
+
+
+def _nonempty(by_name: Mapping[str, Mapping[str, int]]) -> dict[str, Mapping[str, int]]:
+    return {name: each for name, each in by_name.items() if each}
+
+
+#: The record of a log without control entries.
+NO_CONTROL: Final = Control()

@@ -1,0 +1,237 @@
+"""One server's part in activating versions and comparing digests; see `control` for the entries.
+
+Every server publishes its ranges and reports its digests. The leader also activates versions,
+starts checks, and removes former members from the record.
+
+A server that does not serve still campaigns, because its log may be the only one that can win an
+election. As leader, it transfers leadership to a server that can serve.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+from attrs import define
+
+from raft.errors import ProposalDropped, RaftError
+from raft.raft import Raft
+from raft.statemachine.control import (
+    ACTIVATE,
+    CHECK,
+    CONTROL,
+    FORGET,
+    PUBLISH,
+    REPORT,
+    UNDECLARED,
+    Control,
+    control_entry,
+)
+from raft.statemachine.outbox import Outbox
+from raft.statemachine.outputs import DigestMismatch, Output, VersionActivated
+from raft.statemachine.state import ReplicaStatus
+
+#: Without new commands, checks are this many times less frequent.
+_IDLE_FACTOR: Final = 3
+
+#: The pause after a check is at least this many times the leader's time for the check.
+_COST_FACTOR: Final = 20
+
+
+@define
+class _Schedule:
+    started: float
+    #: The number of applied entries, apart from control entries, when the last check started.
+    activity: int
+    #: Seconds from the start of the last check until the leader had its digest.
+    cost: float | None = 0.0
+
+
+class Monitor:
+    """Proposes control entries, and reports changes of the record as events.
+
+    Attributes:
+        status: The replica's latest status.
+        problem: Why this server does not serve, or "".
+        is_early: Whether the version in force is below the application's range, as in a new
+            cluster before its first activation.
+        due: When `step` must be called next.
+    """
+
+    def __init__(self, raft: Raft, emit: Callable[[Output], None], interval: float) -> None:
+        self._raft = raft
+        self._emit = emit
+        self._interval = interval
+        self._outbox = Outbox(raft)
+        self.status = ReplicaStatus()
+        self.problem = ""
+        self.is_early = False
+        self.due = inf
+        # The entries in the outbox. The key is the name of a report, or None for the publication.
+        self._sent: dict[str | None, bytes] = {}
+        self._published_term = self._led_term = 0
+        self._schedules: dict[str, _Schedule] = {}
+        self._control_entries = 0
+        self._transfer_at = -inf
+
+    def update(self, status: ReplicaStatus, now: float) -> None:
+        """Take the replica's new status, and emit the events that it implies."""
+        before, self.status = self.status, status
+        control, name = status.control, status.name
+        for each, version in control.active.items():
+            if version != before.control.version(each):
+                self._emit(VersionActivated(each, version))
+        self._emit_mismatches(before.control, control)
+        self.is_early = control.version(name) < status.supported.get(name, UNDECLARED)[0]
+        self.problem = ""
+        if status.halted is not None:
+            self.problem = status.halted.reason
+            if before.halted is None:
+                self._emit(status.halted)
+        elif index := control.diverged.get(name, {}).get(self._raft.id):
+            self.problem = f"this server's {name} differs from the majority's at log index {index}"
+        for digested, at, digest in status.digests:
+            self.report(digested, at, digest, now)
+
+    def _emit_mismatches(self, before: Control, control: Control) -> None:
+        for name, servers in control.diverged.items():
+            for server, index in servers.items():
+                if server not in before.diverged.get(name, {}):
+                    self._emit(DigestMismatch(name, index, server))
+        for name, index in control.disputed.items():
+            if name not in before.disputed:
+                self._emit(DigestMismatch(name, index, None))
+
+    def report(self, name: str, index: int, digest: bytes, now: float) -> None:
+        """Send this server's digest for the check at `index`."""
+        schedule = self._schedules.get(name)
+        if schedule is not None and schedule.cost is None:
+            schedule.cost = now - schedule.started
+        self._send(name, control_entry(REPORT, name, index, self._raft.id, digest), now)
+
+    def on_committed(self, entry: bytes) -> None:
+        """Handle a committed control entry."""
+        self._control_entries += 1
+        for key in [key for key, sent in self._sent.items() if sent == entry]:
+            self._outbox.discard(self._sent.pop(key))
+
+    def step(self, applied: int, now: float) -> None:
+        """Do what the status, the leader, the members and the time require."""
+        raft = self._raft
+        self.due = inf
+        members = raft.configuration
+        if raft.id not in members.members or raft.id in members.witnesses:
+            while self._sent:
+                self._outbox.discard(self._sent.popitem()[1])
+            return
+        self._outbox.follow_leader(now)
+        self._outbox.handle_timeout(now)
+        self._publish(now)
+        if raft.leader == raft.id:
+            try:
+                self._lead(applied, now)
+            except ProposalDropped:
+                self.due = now + raft.config.heartbeat_interval
+        self.due = min(self.due, self._outbox.due)
+
+    def _send(self, key: str | None, entry: bytes, now: float) -> None:
+        if self._sent.get(key) != entry:
+            self._outbox.discard(self._sent.get(key, b""))
+            self._sent[key] = entry
+            self._outbox.add(entry, now)
+
+    def _publish(self, now: float) -> None:
+        """Publish the ranges if the record differs, and once per term while an upgrade is pending.
+
+        A new leader may have lost the record; see `control`.
+        """
+        raft, status = self._raft, self.status
+        control, own = status.control, status.supported
+        if raft.leader is None:
+            return
+        is_repeated = self._published_term == raft.term
+        differs = control.ranges.get(raft.id, {}) != own
+        if status.halted is not None:  # the record no longer changes
+            is_due = not is_repeated
+        else:
+            is_pending = any(high > control.version(name) for name, (_, high) in own.items())
+            is_due = differs or (is_pending and not is_repeated)
+        if is_due:
+            self._published_term = raft.term
+            hold = control.hold_generation, control.is_held
+            self._send(None, control_entry(PUBLISH, raft.id, dict(own), *hold), now)
+
+    def _lead(self, applied: int, now: float) -> None:
+        if self.problem:
+            self._hand_over(now)
+        if self.status.halted is None:
+            entries = self._decisions()
+            if entries and self._is_current(applied):
+                self._raft.propose_many(entries, now)
+            self._check(applied, now)
+
+    def _decisions(self) -> list[bytes]:
+        raft, control = self._raft, self.status.control
+        members = raft.configuration
+        peers = set(members.members) - {raft.id, *members.witnesses}
+        entries = []
+        for name, (_, own) in self.status.supported.items():
+            common = min([own, *(control.range_of(peer, name)[1] for peer in peers)])
+            if common > control.version(name) and not control.is_held:
+                entries.append(control_entry(ACTIVATE, name, common))
+        known = set(control.ranges).union(*control.diverged.values())
+        if gone := sorted(known.difference(members.members)):
+            entries.append(control_entry(FORGET, gone))
+        return entries
+
+    def _is_current(self, applied: int) -> bool:
+        """Return whether no unapplied entry can change the record, apart from this server's own."""
+        raft = self._raft
+        if applied + 1 < raft.first_index:
+            return False
+        own = self._sent.values()
+        unapplied = raft.entries(applied + 1, raft.last_index).commands()
+        return not any(entry[:1] == CONTROL and entry not in own for _, entry in unapplied)
+
+    def _check(self, applied: int, now: float) -> None:
+        raft = self._raft
+        if self._led_term != raft.term:
+            self._led_term = raft.term
+            self._schedules.clear()
+        members = raft.configuration
+        if len(members.members) - len(members.witnesses) < 2:
+            return
+        activity = applied - self._control_entries
+        for name in self.status.digested:
+            last = self._schedules.setdefault(name, _Schedule(now, -1))
+            pause = self._interval * (_IDLE_FACTOR if activity == last.activity else 1)
+            if last.cost is None:  # the digest is still being computed, or was abandoned
+                pause = self._interval * _COST_FACTOR
+            else:
+                pause = max(pause, last.cost * _COST_FACTOR)
+            if now >= last.started + pause:
+                raft.propose(control_entry(CHECK, name, members.all_voters), now)
+                last = self._schedules[name] = _Schedule(now, activity, None)
+            # A command does not call `step`, so look again after one interval at the latest.
+            rest = last.started + pause - now
+            self.due = min(self.due, now + min(rest, self._interval))
+
+    def _hand_over(self, now: float) -> None:
+        raft, control, name = self._raft, self.status.control, self.status.name
+        timeout = raft.config.election_timeout
+        if now >= self._transfer_at:
+            self._transfer_at = now + 2 * timeout
+            candidates = [
+                peer.id
+                for peer in raft.status().peers
+                if raft.configuration.is_electable(peer.id)
+                and peer.silent_for < timeout
+                and peer.id not in control.diverged.get(name, {})
+            ]
+            if candidates:
+                with suppress(RaftError):  # another transfer is in progress
+                    # The choice varies, in case a candidate is down or has halted too.
+                    raft.transfer(candidates[int(now / timeout / 2) % len(candidates)], now)
+        self.due = self._transfer_at
