@@ -6,7 +6,7 @@ A control entry is the byte `CONTROL` followed by a msgpack array:
     ACTIVATE  name, version
     HOLD      generation, whether activation is held
     CHECK     name, voters
-    REPORT    name, index of the CHECK entry, server, digest
+    REPORT    name, index of the CHECK entry, server, label, digest
     FORGET    servers
 
 Servers of Shoal 0.3 skip these entries and omit the record from their snapshots, so after an
@@ -69,22 +69,23 @@ def _all_text(values: Any) -> bool:
 
 @frozen
 class Check:
-    """One comparison of digests, taken at the log index `index`."""
+    """One comparison at the log index `index`. `digests` holds each server's (label, digest)."""
 
     index: int
     voters: tuple[str, ...]
-    digests: Mapping[str, bytes]
+    digests: Mapping[str, tuple[str, bytes]]
 
     @property
-    def agreed(self) -> bytes | None:
+    def agreed(self) -> tuple[str, bytes] | None:
         """The digest that a majority of the voters has reported, or None."""
         votes = Counter(self.digests[voter] for voter in self.voters if voter in self.digests)
         return next((each for each, count in votes.items() if 2 * count > len(self.voters)), None)
 
     @property
     def is_disputed(self) -> bool:
-        """Whether digests differ and none has a majority."""
-        return len(set(self.digests.values())) > 1 and self.agreed is None
+        """Whether digests with the same label differ, and none has a majority."""
+        distinct = set(self.digests.values())
+        return len(distinct) > len({label for label, _ in distinct}) and self.agreed is None
 
 
 @frozen
@@ -127,7 +128,7 @@ class Control:
             case (int(kind), str(server), dict(ranges), int(generation), bool(held), *_) if (
                 kind == PUBLISH and _all_text(ranges) and all(map(_is_range, ranges.values()))
             ):
-                return evolve(self, ranges={**self.ranges, server: ranges})._held(generation, held)
+                return evolve(self._held(generation, held), ranges={**self.ranges, server: ranges})
             case (int(kind), str(name), int(version)) if (
                 kind == ACTIVATE and version <= VERSION_MAX
             ):
@@ -137,8 +138,10 @@ class Control:
                 return self._held(max(generation, self.hold_generation + 1), held)
             case (int(kind), str(name), tuple(voters)) if kind == CHECK and _all_text(voters):
                 return self._checked(name, Check(index, voters, {}))
-            case (int(kind), str(name), int(at), str(server), bytes(digest)) if kind == REPORT:
-                return self._reported(name, at, server, digest)
+            case (int(kind), str(name), int(at), str(server), str(label), bytes(digest)) if (
+                kind == REPORT
+            ):
+                return self._reported(name, at, server, (label, digest))
             case (int(kind), tuple(servers)) if kind == FORGET and _all_text(servers):
                 return self._without(servers)
             case _:
@@ -156,7 +159,7 @@ class Control:
         checks = {**self.checks, name: (*earlier, check)[-_CHECKS_KEPT:]}
         return evolve(self, checks=checks, disputed=disputed)
 
-    def _reported(self, name: str, index: int, server: str, digest: bytes) -> Control:
+    def _reported(self, name: str, index: int, server: str, digest: tuple[str, bytes]) -> Control:
         checks = {check.index: check for check in self.checks.get(name, ())}
         if index not in checks:
             return self
@@ -172,7 +175,7 @@ class Control:
                     continue
                 if reported == agreed:
                     differing.pop(each, None)
-                else:
+                elif reported[0] == agreed[0]:
                     differing.setdefault(each, index)
         elif check.is_disputed and check.digests.keys() >= set(check.voters):
             disputed.setdefault(name, index)

@@ -49,7 +49,7 @@ class InlineStateMachine(ReplicatedStateMachine):
                 " StreamingStorage, or neither"
             )
         self.applier = Applier(application, snapshots)
-        self._snapshots = snapshots
+        self._files = snapshots
         super().__init__(*arguments, status=self.applier.status(), **options)
 
     def poll(self) -> Output | None:
@@ -62,7 +62,7 @@ class InlineStateMachine(ReplicatedStateMachine):
             output: Any = super().poll()
             if type(output) in _TASKS:
                 self.finished(output, self.applier.run(output), self.now)
-            elif type(output) is SnapshotChunkRequested and self._snapshots is not None:
-                self.snapshot_chunk_read(output, self._snapshots.read_chunk(output), self.now)
+            elif type(output) is SnapshotChunkRequested and self._files is not None:
+                self.snapshot_chunk_read(output, self._files.read_chunk(output), self.now)
             else:
                 return output  # type: ignore[no-any-return]

@@ -160,9 +160,11 @@ class ReplicatedStateMachine:
         nonces = Random(f"{rng.getrandbits(64)} {id} {now} {position}")
         emit, self._outbox = self._outputs.append, Outbox(raft)
         self._commands = Commands(self._outbox, nonces, emit)
-        self._membership = Membership(raft, self._outbox, nonces, emit, settings.membership_timeout)
         self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
         self._monitor = Monitor(raft, emit, settings.digest_interval)
+        self._membership = Membership(
+            raft, self._outbox, nonces, emit, settings.membership_timeout, self._monitor.unsupported
+        )
         if stored.snapshot is not None and stored.applied <= stored.snapshot.index:
             self._applied = 0
             self._restore(stored.snapshot)
@@ -346,11 +348,17 @@ class ReplicatedStateMachine:
             self._snapshots.fail(monitor.problem)
         monitor.step(self._applied, now)
 
-    def report_digest(self, name: str, index: int, digest: bytes, now: float) -> None:
-        """Report a digest that `SessionState.start_digest` has left to the background."""
+    def report_digest(
+        self, name: str, index: int, digest: bytes, now: float, *, label: str = ""
+    ) -> None:
+        """Report a digest that `SessionState.start_digest` has left to the background.
+
+        Only digests with the same `label` are compared.
+        """
+        check_type(label, str, "label")
         _check_bytes(digest, "digest")
         now = self._clock(now)
-        self._monitor.report(name, index, digest, now)
+        self._monitor.report(name, index, label, digest, now)
         self._monitor.step(self._applied, now)
 
     # --- requests
@@ -523,7 +531,7 @@ class ReplicatedStateMachine:
 
         The request completes when `server` is a voter. You can call this method on a follower too,
         unless `Settings.forwarding` is false. On a witness (a voter without application state), the
-        request always fails.
+        request always fails. It also fails if `server` does not support the version in force.
 
         Args:
             server: The id of the new server, or of a member whose address or metadata is to change.

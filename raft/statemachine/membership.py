@@ -146,6 +146,7 @@ class _Request:
     is_new: bool = False
     is_refused: bool = False
     original: Goal | None = None
+    reason: str = "the membership change timed out"
 
 
 @define
@@ -169,6 +170,8 @@ class Membership:
         rng: Generates the nonce that makes each request's log entry unique.
         emit: Called with each `RequestCompleted` or `RequestFailed`, to queue it for the driver.
         timeout: The timeout of each request, in seconds.
+        unsupported: Returns why a server cannot apply the log, "" if it can, or None if the
+            server has not published its versions yet.
 
     Attributes:
         pending: The requests submitted at this server, keyed by the payloads of their log entries.
@@ -182,7 +185,9 @@ class Membership:
         rng: Random,
         emit: Callable[[Output], None],
         timeout: float,
+        unsupported: Callable[[str], str | None],
     ) -> None:
+        self._unsupported = unsupported
         self._raft = raft
         self._outbox = outbox
         self._rng = rng
@@ -248,7 +253,9 @@ class Membership:
             if request.is_new and now >= request.deadline and isinstance(outcome, RequestFailed):
                 deadline = now + self._raft.config.forward_limit
                 goal, number, context = request.goal, request.number, request.context
-                self._submit(_Request(number, goal.undone(), context, deadline, original=goal), now)
+                undo = _Request(number, goal.undone(), context, deadline, original=goal)
+                undo.reason = request.reason
+                self._submit(undo, now)
             else:
                 self._emit(outcome)
         is_busy = self.pending or self._assignments
@@ -276,7 +283,9 @@ class Membership:
         if not self._keeps_quorum(assignment, now):
             is_waiting = now - assignment.began < raft.config.election_timeout
             return is_waiting or not self._refuse(assignment.goal, now)
-        if not isinstance(step, PromoteLearner) or self._has_caught_up(assignment, now):
+        if not isinstance(step, PromoteLearner) or (
+            self._has_caught_up(assignment, now) and self._unsupported(step.id) == ""
+        ):
             with suppress(RaftError):  # Another change or a leadership transfer is in progress.
                 raft.change([step], now)
         return True
@@ -322,9 +331,12 @@ class Membership:
     def _outcome(self, request: _Request, now: float) -> RequestCompleted | RequestFailed | None:
         """Return the outcome of a membership change request, or None while it is pending."""
         number, context, configuration = request.number, request.context, self._raft.configuration
-        timed_out = RequestFailed(number, "the membership change timed out", True, context)
+        timed_out = RequestFailed(number, request.reason, True, context)
         if request.is_committed:
             step = request.goal.next_step(configuration)
+            if isinstance(step, PromoteLearner) and (reason := self._unsupported(step.id)):
+                request.deadline, request.reason = now, reason
+                return evolve(timed_out, reason=reason)
             if step is None:
                 # The learner may have been promoted just before the addition was undone.
                 is_undone = request.original and request.original.next_step(configuration)

@@ -93,7 +93,7 @@ class Monitor:
         elif index := control.diverged.get(name, {}).get(self._raft.id):
             self.problem = f"this server's {name} differs from the majority's at log index {index}"
         for digested, at, digest in status.digests:
-            self.report(digested, at, digest, now)
+            self.report(digested, at, "", digest, now)
 
     def _emit_mismatches(self, before: Control, control: Control) -> None:
         for name, servers in control.diverged.items():
@@ -104,12 +104,25 @@ class Monitor:
             if name not in before.disputed:
                 self._emit(DigestMismatch(name, index, None))
 
-    def report(self, name: str, index: int, digest: bytes, now: float) -> None:
+    def unsupported(self, server: str) -> str | None:
+        """Return why `server` cannot apply the log, "" if it can, or None if that is unknown."""
+        control, name = self.status.control, self.status.name
+        if control.supports(server, name):
+            return ""
+        if server not in control.ranges:
+            return None
+        low, high = control.range_of(server, name)
+        return (
+            f"{name} version {control.version(name)} is active, but {server} supports versions"
+            f" {low} to {high}"
+        )
+
+    def report(self, name: str, index: int, label: str, digest: bytes, now: float) -> None:
         """Send this server's digest for the check at `index`."""
         schedule = self._schedules.get(name)
         if schedule is not None and schedule.cost is None:
             schedule.cost = now - schedule.started
-        self._send(name, control_entry(REPORT, name, index, self._raft.id, digest), now)
+        self._send(name, control_entry(REPORT, name, index, self._raft.id, label, digest), now)
 
     def on_committed(self, entry: bytes) -> None:
         """Handle a committed control entry."""
@@ -187,13 +200,15 @@ class Monitor:
         return entries
 
     def _is_current(self, applied: int) -> bool:
-        """Return whether no unapplied entry can change the record, apart from this server's own."""
+        """Return whether no unapplied entry of another server changes the record or the members."""
         raft = self._raft
         if applied + 1 < raft.first_index:
             return False
         own = self._sent.values()
-        unapplied = raft.entries(applied + 1, raft.last_index).commands()
-        return not any(entry[:1] == CONTROL and entry not in own for _, entry in unapplied)
+        unapplied = raft.entries(applied + 1, raft.last_index)
+        if any(members and index > raft.configuration_index for index, members in unapplied.marks):
+            return False
+        return not any(entry[:1] == CONTROL and entry not in own for entry in unapplied.payloads)
 
     def _check(self, applied: int, now: float) -> None:
         raft = self._raft

@@ -61,8 +61,7 @@ class Snapshots:
 
     def finished(self, index: int, data: SnapshotData | SnapshotFile | None, now: float) -> None:
         """Compact the log with the task's result, unless a later snapshot has been installed."""
-        latest = self._raft.snapshot
-        if latest is not None and latest.index >= index:
+        if index < self._raft.compaction_index:
             if isinstance(data, SnapshotFile):
                 self._raft.discard_snapshot(data, now)
         elif data is not None:

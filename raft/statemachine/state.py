@@ -290,7 +290,8 @@ class SessionState:
             for version in range(before.version(name), control.version(name)):
                 self.upgrade(name, version + 1)
         elif fields[0] == CHECK and (name := fields[1]) in self.digested:
-            if (digest := self.start_digest(name, index)) is not None:
+            digest = self.start_digest(name, index)
+            if digest is not None:
                 self._digests[name] = name, index, digest
 
     def _range(self, name: str) -> tuple[int, int]:

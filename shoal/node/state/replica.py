@@ -119,7 +119,7 @@ class Replica(SessionState):
         if isinstance(outcome, bytes):
             self._change(index, outcome, None)
             return None
-        return _answer(outcome)
+        return Done(b"") if outcome is None else _answer(outcome)
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002 - for subclasses
         """Return whether a server may be promoted to voter once it has caught up.

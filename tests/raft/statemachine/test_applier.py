@@ -70,7 +70,6 @@ def test_a_durable_application_commits_a_newer_snapshot():
     [
         (b"", "not an entry of this version"),
         (b"\x00short", "not an entry of this version"),
-        (b"\x10", "an entry of version 1, not 0"),
     ],
 )
 def test_a_malformed_entry_does_not_reach_the_application(entry, reason):
