@@ -15,6 +15,8 @@ disk keeps its name, but gets a new server ID.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
   a learner as soon as a majority of the other voters is reachable. The server is promoted again
   once it has the whole log.
+- A server that an operator has removed (see `removals`) leaves the configuration as soon as a
+  majority of the remaining voters is reachable, and is not added again.
 - A server that has left is removed, and so is a dead learner. The old server ID of a member that
   has lost its disk is removed once the member's new server ID is a voter.
 
@@ -83,6 +85,7 @@ class Autopilot:
             `Replica.may_vote`.
         roster: A function that returns a server's operator-assigned role, such as voter. If
             `roster` is None, the autopilot chooses the voters.
+        is_removed: A function that returns whether an operator has removed a server.
     """
 
     def __init__(
@@ -91,7 +94,9 @@ class Autopilot:
         election_timeout: float,
         may_vote: Callable[..., bool],
         roster: Roster | None = None,
+        is_removed: Callable[[str], bool] = lambda _: False,
     ) -> None:
+        self._is_removed = is_removed
         self._roster = roster
         self._cluster = cluster
         self._may_vote = may_vote
@@ -120,7 +125,7 @@ class Autopilot:
             has_left = known.status is MemberStatus.LEFT
             if id_ not in voters or has_left or known.server.stage is Stage.REGRESSED:
                 return False
-        return True
+        return not any(map(self._is_removed, voters))
 
     def next_change(
         self, status: Status, servers: Mapping[str, ServerInfo], now: float
@@ -156,7 +161,7 @@ class Autopilot:
 
     def _assignment(self, id_: str, servers: Mapping[str, ServerInfo]) -> Assignment:
         if self._roster is None:
-            return Assignment.VOTER
+            return Assignment.REMOVED if self._is_removed(id_) else Assignment.VOTER
         return self._roster(id_, servers[id_].name if id_ in servers else name_in(id_))
 
     def _ordered_change(self, status: Status, servers: Mapping[str, ServerInfo]) -> Change | None:

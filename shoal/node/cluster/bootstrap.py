@@ -25,6 +25,11 @@ After promising B, a common server could start to bootstrap A only if another co
 already started (rule 2), so none can be the first to start. No common server therefore bootstraps
 A. The common servers are a majority of A (rule 3), so A cannot have elected a leader.
 
+A cluster is chosen once a majority of its initial voters has started to bootstrap it: rules 1 and 3
+then exclude every later promise. A server writes no Raft state until its cluster is chosen. If the
+others form a cluster without it, for example because it crashed, it therefore has no log or vote to
+discard, and joins them like a new server.
+
 `expect` is the number of servers needed to bootstrap, and must be more than half of the servers
 that are started. Otherwise, two disjoint sets of servers that have not discovered each other could
 each form a cluster.
@@ -146,6 +151,29 @@ def next_bootstrap_state(
     minimum = expect // 2 + 1 if accept_majority else expect
     pledge = _next_promise(memory, expect, minimum, servers)
     return None if pledge is None else evolve(memory, pledges=(*memory.pledges, pledge))
+
+
+def is_chosen(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> bool:
+    """Return whether a server with a cluster ID may start Raft in that cluster."""
+    if not memory.founds:
+        return True
+    stages = {
+        id_: known.server.stage
+        for id_, known in servers.items()
+        if known.server.cluster == memory.cluster and known.server.stage is not Stage.PLEDGED
+    }
+    started = {memory.id, *stages}.intersection(memory.founders)
+    return Stage.MEMBER in stages.values() or 2 * len(started) > len(memory.founders)
+
+
+def join_instead(
+    memory: BootstrapState, servers: Mapping[str, ServerInfo]
+) -> BootstrapState | None:
+    """Return the state in which a server whose cluster is not chosen joins an existing cluster."""
+    for known in servers.values():
+        if known.is_alive and known.server.stage is Stage.MEMBER:
+            return evolve(memory, cluster=known.server.cluster, founds=False)
+    return None
 
 
 def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:

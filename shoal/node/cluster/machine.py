@@ -31,7 +31,13 @@ from raft import (
     Stored,
 )
 from serfevents import MembersChanged, NameConflictDecided, NameConflictSeen
-from shoal.node.cluster.bootstrap import BootstrapState, is_stuck, next_bootstrap_state
+from shoal.node.cluster.bootstrap import (
+    BootstrapState,
+    is_chosen,
+    is_stuck,
+    join_instead,
+    next_bootstrap_state,
+)
 from shoal.node.cluster.clone_detection import DETECTION_TIMEOUT, CloneDetector
 from shoal.node.cluster.outputs import (
     BootstrapStuck,
@@ -150,9 +156,9 @@ class NodeMachine(SerfAgent):
         # The bootstrap state that gossip may advertise. `_memory` is newer while a save is pending.
         self._saved_state = self._memory
         self._memory_count = self._memory_written = 0
-        # The cluster ID, once the ID has been persisted. The ID never changes afterwards.
-        self._cluster = "" if keeping is None else keeping.memory.cluster
-        self._is_led = False
+        # The cluster ID, once it is persisted and the cluster is chosen. It never changes again.
+        self._cluster = ""
+        self._is_led = self._is_removed = False
         self._reported: set[str] = set()
         self._started_at = self._reconcile_at = now
         self.reconcile_interval = RECONCILE_INTERVAL
@@ -179,8 +185,7 @@ class NodeMachine(SerfAgent):
             name, address, config, events, rng=rng, now=now, tags=self._all_tags(), **options
         )
         self._members_changed()
-        if self._cluster:
-            self._enter(now)
+        self._enter_if_chosen(now)
 
     # --- queries
 
@@ -216,7 +221,7 @@ class NodeMachine(SerfAgent):
             return due
         if due is None or self._reconcile_at < due:
             due = self._reconcile_at
-        own = self.store.next_timeout() if self._clone_detector.is_clear else None
+        own = self.store.next_timeout() if self.takes_part else None
         return due if own is None or due < own else own
 
     def handle_timeout(self, now: float) -> None:
@@ -229,7 +234,7 @@ class NodeMachine(SerfAgent):
         is_due = self._reconcile_at <= (now + self.reconcile_interval / 2 if is_gossip_due else now)
         if is_due:
             self._look()
-        is_active = self._clone_detector.is_clear
+        is_active = self.takes_part
         if is_active:
             self.store.handle_timeout(now)
         if is_due:
@@ -251,13 +256,17 @@ class NodeMachine(SerfAgent):
         has had a leader. This method keeps returning False until the new cluster ID has been
         persisted.
         """
-        if not self._advance(now) or not self._clone_detector.is_clear:
+        if not self._advance(now) or not self.takes_part:
             return False
         if self._cluster:
             return self._cluster == cluster
         memory, known = self._memory, self.servers.get(server)
-        if memory is None or memory.cluster:  # not a server, or the cluster ID is being persisted
+        if memory is None:
             return False
+        if memory.cluster:
+            if memory.cluster == cluster and self._is_written:
+                self._enter(self._now)  # the sender has seen that the cluster is chosen
+            return bool(self._cluster)
         if known is not None and (known.server.stage, known.server.cluster) == (
             Stage.MEMBER,
             cluster,
@@ -297,9 +306,7 @@ class NodeMachine(SerfAgent):
         self._memory_written = number
         if self._is_written:
             self._saved_state = self._memory
-            if self._memory is not None and self._memory.cluster:
-                self._cluster = self._memory.cluster
-                self._enter(self._now)
+            self._enter_if_chosen(self._now)
             self._announce()
 
     def allow_founding(self, allowed: bool, now: float) -> None:
@@ -328,6 +335,12 @@ class NodeMachine(SerfAgent):
             and len(store.raft.configuration.voters) > 1
         ):
             store.step_down(self._now)
+
+    def retire(self, now: float) -> None:
+        """Stop participating in Raft, because an operator has removed this server."""
+        if self._advance(now):
+            self._is_removed = True
+            self._announce()
 
     # --- inputs of the member
 
@@ -406,6 +419,13 @@ class NodeMachine(SerfAgent):
         self._memory_count += 1
         self._outputs.append(SaveBootstrapState(self._memory_count, memory))
 
+    def _enter_if_chosen(self, now: float) -> None:
+        memory, store = self._memory, self.store
+        if memory is None or store is None or not memory.cluster:
+            return
+        if store.raft.term or store.raft.last_index or is_chosen(memory, self.servers):
+            self._enter(now)
+
     def _enter(self, now: float) -> None:
         """Start to participate in the Raft cluster, and emit `ClusterEntered`.
 
@@ -417,6 +437,7 @@ class NodeMachine(SerfAgent):
         assert memory is not None
         assert store is not None
         assert self._server_options is not None
+        self._cluster = memory.cluster
         self._reconciler = Reconciler(store, memory, self._server_options.roster)
         is_new = not store.raft.last_index
         founders = memory.founders if is_new else ()
@@ -437,6 +458,12 @@ class NodeMachine(SerfAgent):
         if not memory.cluster:
             if self._may_found:
                 self._found(memory, keeping)
+            return
+        if not self._cluster:
+            self._enter_if_chosen(self._now)
+        if not self._cluster:
+            if (joining := join_instead(memory, self.servers)) is not None:
+                self._remember(joining)
             return
         is_led = self._is_led or store.raft.leader is not None or store.raft.commit_index > 1
         has_regressed = store.raft.regressed
@@ -469,12 +496,18 @@ class NodeMachine(SerfAgent):
 
     @property
     def takes_part(self) -> bool:
-        """Whether this server participates in Raft.
+        """Whether this server participates in Raft: it has no clone, and was not removed."""
+        return self._clone_detector.is_clear and not self._is_removed
 
-        The value is False while this server may have a clone: another server that runs from a copy
-        of this server's data directory, and therefore has the same Raft ID.
-        """
-        return self._clone_detector.is_clear
+    @property
+    def is_removed(self) -> bool:
+        """Whether this server has learned that an operator removed it; see `retire`."""
+        return self._is_removed
+
+    @property
+    def has_roster(self) -> bool:
+        """Whether the application chooses the voters, as the etcd and ZooKeeper servers do."""
+        return self._server_options is not None and self._server_options.roster is not None
 
     @property
     def copy_of(self) -> str:

@@ -16,6 +16,7 @@ from raft import CampaignRefused, ChangePending, ChangeRefused, ProposalDropped
 from shoal.node.cluster.autopilot import Autopilot
 from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.node.cluster.outputs import ClusterForeign
+from shoal.node.cluster.removals import is_removed
 from shoal.node.cluster.roster import Roster
 from shoal.node.cluster.server_tag import ServerInfo, Stage
 from shoal.node.state.replicated_store import ReplicatedStore
@@ -41,7 +42,13 @@ class Reconciler:
         self._store = store
         self._memory = memory
         timeout = store.raft.config.election_timeout
-        self._autopilot = Autopilot(memory.cluster, timeout, store.replica.may_vote, roster)
+        self._autopilot = Autopilot(
+            memory.cluster,
+            timeout,
+            store.replica.may_vote,
+            roster,
+            lambda server: is_removed(store.replica.store, memory.cluster, server),
+        )
         self._knew_leader = False  # whether a leader has been known since startup
         # The index of the last configuration whose commit was announced to all servers. The initial
         # configuration is at index 1.

@@ -39,7 +39,7 @@ class Stage(Enum):
     The server must catch up as a learner before it votes again.
     """
     LOOKING = "looking"
-    """The server does not participate in Raft, because it might have a clone.
+    """The server does not participate in Raft, because it was removed or might have a clone.
 
     A clone is another server that runs from a copy of the same data directory. The server is still
     checking for a clone, or has found one; see `clone_detection`.
