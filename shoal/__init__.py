@@ -201,18 +201,9 @@ __all__ = [
 ]
 
 
-def _version() -> str:
-    from importlib.metadata import PackageNotFoundError, version  # noqa: PLC0415 - it takes a while
-
-    try:
-        return version("shoal")
-    except PackageNotFoundError:  # a source checkout that is not installed
-        return "0+checkout"
-
-
 def _load(name: str) -> object:
     if name == "__version__":
-        return _version()
+        return import_module("shoal.engine.release").release()
     if name == "sync":
         return import_module("shoal.sync")
     if name == "txn":

@@ -20,8 +20,8 @@ from shoal.process.menu import choose
 COMMANDS = {
     "cluster": "run several members with faults, and show failure detection",
     "serve": "run a server of a replicated store",
-    "kv": "use the store of a running cluster: keys, watches, locks, backups",
-    "store": "recover a store when a majority of its servers is lost",
+    "kv": "use the store of a running cluster: keys, watches, locks, exports",
+    "store": "inspect, resize, back up and recover a replicated store",
     "members": "list the members of a running cluster",
     "agent": "run a member of a Serf cluster, with Serf's own flags",
     "consul": "run a Consul agent, or use one",

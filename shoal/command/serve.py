@@ -17,6 +17,7 @@ from shoal import metrics
 from shoal.errors import CannotStart, NotRunning, describe_os_error
 from shoal.member.options import read_address
 from shoal.net.addresses import format_address
+from shoal.node.admin.service import REMOVED
 from shoal.node.cluster.bootstrap import is_bootstrapped
 from shoal.node.cluster.server_tag import ServerInfo, name_in
 from shoal.node.core import NodeCore, is_disk_full
@@ -28,7 +29,7 @@ from shoal.process.run import run
 
 LOGGER = logging.getLogger("shoal.serve")
 
-#: The prefix of the status line when this server is a voter and its cluster has a leader.
+#: The prefix of the status line when this server is a voter that has caught up with a leader.
 READY = "the store is ready"
 
 #: The default Prometheus port, used if `--metrics` specifies no port.
@@ -186,7 +187,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         type=text,
         metavar="HOST:PORT",
         help="serve http://HOST:PORT/metrics for Prometheus, and /ready for readiness checks; "
-        "/ready returns 200 while this server is a voter and knows of a leader, and 503 otherwise",
+        "/ready returns 200 while this server is a voter that has caught up with a leader",
     )
     add(
         "--profile",
@@ -287,6 +288,8 @@ def status(node: NodeCore, expect: int) -> str:
     raft = machine.store.raft
     names = {id_: known.name for id_, known in machine.servers.items()}
     here = {id_ for id_, known in machine.servers.items() if known.is_alive}
+    if machine.is_removed:
+        return REMOVED
     if not machine.cluster:
         own = machine.servers.get(raft.id)  # without --expect the node decides
         return describe_bootstrap_wait(
@@ -297,6 +300,8 @@ def status(node: NodeCore, expect: int) -> str:
     voters = raft.configuration
     if raft.id not in voters.voters or (voters.is_joint and raft.id not in voters.voters_outgoing):
         return "catching up with the leader; not a voter yet"
+    if not node.is_caught_up:
+        return "catching up with the leader"
     return f"{READY}, and {names.get(raft.leader, raft.leader)} leads"
 
 

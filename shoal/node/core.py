@@ -39,6 +39,7 @@ from shoal.metrics import render
 from shoal.net.addresses import format_address
 from shoal.net.local_address import reachable
 from shoal.net.sockets import tcp_listener
+from shoal.node.admin.service import AdminService
 from shoal.node.client.client import StoreClient
 from shoal.node.client.local import LocalClient
 from shoal.node.client.store import ShoalBackend
@@ -176,6 +177,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._memory: BootstrapFile | None = None
         self._listener: socket.socket | None = None
         self._service: StoreServer | None = None
+        self._admin: AdminService | None = None
         self._client: StoreClient | None = None
         self._local_client: LocalClient | None = None
         # The task that closes a server whose disk failed.
@@ -205,6 +207,8 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._client = self.make_client(local)
         if self._service is not None:
             self._local_client = LocalClient(self._client, self._service, self.machine)
+            self._admin = AdminService(self.machine, self._service, self._client)
+            self._service.admin = self._admin
             self._backend.server_started()
             if issubclass(self.replica, ObjectReplica):
                 self._service.objects = self.object_service(
@@ -400,7 +404,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         # Detach everything before the first `await`, so a concurrent `close` finds nothing to
         # close.
         asker, self._client = self._client, None
-        service, self._service = self._service, None
+        service, self._service, self._admin = self._service, None, None
         disk, self._disk = self._disk, None
         listener, self._listener = self._listener, None
         try:
@@ -487,7 +491,14 @@ class NodeCore(CoordinationAPI, MemberCore):
         assert self.machine.store is not None
         if self._service.objects is not None:
             figures += render(self._service.objects.metrics())
+        if self._admin is not None:
+            figures += render(self._admin.metrics())
         return figures + render(store_metrics(self.machine.store, self._service.timings))
+
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether this server has applied the writes that it missed while it had no leader."""
+        return self._admin is not None and self._admin.is_caught_up
 
     def _store_client(self) -> StoreClient:
         self._running()

@@ -161,6 +161,34 @@ class Node(Member, CoordinationAPI):
         """
         return await self._run(self._backend.status(check_request_timeout(timeout)))
 
+    async def remove_server(self, name: str) -> None:
+        """Remove a running or stopped server, and return once the change is committed.
+
+        A removed server stops serving. It can join again with an empty directory. Removing it a
+        second time does nothing.
+
+        Args:
+            name: The server's name, or its ID if several servers have that name.
+
+        Raises:
+            Refused: There is no such server, no majority of the remaining voters responds, or the
+                leader's release lacks the command.
+            OutcomeUnknown: No leader confirmed the removal in time. It may still take effect.
+        """
+        await self._backend.administer(lambda admin: admin.remove_server(name))
+
+    async def transfer_leadership(self, to: str | None = None) -> str:
+        """Make the voter named `to` the leader, and return the new leader's name.
+
+        By default, the most up-to-date follower takes over.
+
+        Raises:
+            Refused: `to` is not a voter or does not respond, or the leader's release lacks the
+                command.
+            OutcomeUnknown: No leader confirmed the transfer in time.
+        """
+        return await self._backend.administer(lambda admin: admin.transfer_leadership(to))
+
     def replicated(self, name: str, cls: type[_T]) -> Replicated[_T]:
         """Return a handle for calling methods of the replicated object `name` on the servers.
 

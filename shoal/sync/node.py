@@ -128,6 +128,14 @@ class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
         """
         return Replicated(self._original.replicated(name, cls)._caller, self._run)
 
+    def remove_server(self, name: str) -> None:
+        """Remove a server from the cluster; see `shoal.Node.remove_server`."""
+        self._run(self._original.remove_server(name))
+
+    def transfer_leadership(self, to: str | None = None) -> str:
+        """Make another voter the leader; see `shoal.Node.transfer_leadership`."""
+        return self._run(self._original.transfer_leadership(to))
+
     def status(self, *, timeout: float = 3.0) -> ClusterStatus:
         """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.
 

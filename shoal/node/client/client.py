@@ -120,6 +120,11 @@ class StoreClient:
         self._over = ""
 
     @property
+    def servers(self) -> Mapping[str, ServerInfo]:
+        """The known servers by ID."""
+        return self._servers()
+
+    @property
     def clusters(self) -> frozenset[str]:
         """The cluster IDs that live servers advertise. Bootstrapping servers are ignored."""
         tags = (known.server for known in self._servers().values() if known.is_alive)

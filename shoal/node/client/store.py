@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from hashlib import sha256
-from typing import Final
+from typing import TYPE_CHECKING, Final, TypeVar
 from urllib.parse import quote
 from uuid import uuid4
 
@@ -31,6 +31,11 @@ from shoal.node.client.client import OversizedResponse, StoreClient
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
 from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_wait, encode_watch
+
+if TYPE_CHECKING:
+    from shoal.node.admin.client import AdminClient
+
+_T = TypeVar("_T")
 
 #: The lock delay, as a fraction of a session's TTL. When a session expires, its locks cannot be
 #: acquired until the lock delay has passed. The delay gives the former holder's in-flight requests
@@ -173,6 +178,15 @@ class ShoalBackend(Backend):
                 raise Refused("the server does not report its status: upgrade it to version 0.2")
             return status
         return ClusterStatus(None, (), (), has_quorum)
+
+    async def administer(self, work: Callable[[AdminClient], Awaitable[_T]]) -> _T:
+        """Run operator commands on the client's event loop."""
+        from shoal.node.admin.client import AdminClient  # noqa: PLC0415 - `shoal kv` starts faster
+
+        async def run() -> _T:
+            return await work(AdminClient(self._client()))
+
+        return await self.run(run())
 
     async def append(self, prefix: str, value: bytes) -> None:
         """Store `value` under a new key: `prefix` followed by the revision of this write."""

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Final, Protocol
 
 from raft import EntriesCommitted, LeaderChanged, LogRegression, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
+from shoal.node.admin.messages import PREFIX as ADMIN_PREFIX
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.outputs import SaveBootstrapState
 from shoal.node.cluster.server_tag import name_in
@@ -43,8 +44,7 @@ from shoal.storage.log_directory import LogDirectory
 if TYPE_CHECKING:
     from shoal.node.objects.service import ObjectService
 
-#: The first request number for `RequestKind.RELAY` requests. The value is higher than the number of
-#: any other request, so the numbers never collide.
+#: The first request number for requests that run as tasks; above all other request numbers.
 _RELAYED: Final = 1 << 62
 
 #: The number of connections to accept per event-loop iteration. Evicting a connection takes up to
@@ -57,6 +57,14 @@ class Answering(Protocol):
 
     def write_frames(self) -> None:
         """Write the queued responses."""
+
+
+class Administrator(Protocol):
+    """Runs operator commands; see `AdminService`."""
+
+    async def handle(self, data: bytes) -> Answer: ...
+
+    def close(self) -> None: ...
 
 
 class StoreServer:
@@ -84,6 +92,7 @@ class StoreServer:
         warnings: Logs why connections were closed, at most once a minute for each reason.
         objects: Serves the replicated objects; None if this server does not support replicated
             objects.
+        admin: Runs operator commands; None until the node has started.
     """
 
     def __init__(
@@ -133,6 +142,7 @@ class StoreServer:
         )
         self._server: asyncio.Server | None = None
         self.objects: ObjectService | None = None
+        self.admin: Administrator | None = None
 
     async def listen(self, listener: socket.socket) -> None:
         """Accept connections from now on."""
@@ -155,6 +165,8 @@ class StoreServer:
         self._watches.close()
         if self.objects is not None:
             self.objects.close()
+        if self.admin is not None:
+            self.admin.close()
         for task in self._relayed.values():
             task.cancel()
         self._peers.end()
@@ -198,17 +210,38 @@ class StoreServer:
             return -self._watches.wait(data, reply)
         elif kind == RequestKind.WATCH:
             return -self._watches.watch(data, reply)
-        elif kind == RequestKind.RELAY:
-            number = next(self._relay_numbers)
-            task = self._relayed[number] = self._loop.create_task(self._pass_on(data, reply))
-            task.add_done_callback(lambda _: self._relayed.pop(number))
-            return number
+        elif kind == RequestKind.RELAY or (
+            kind == RequestKind.STALE and data.startswith(ADMIN_PREFIX)
+        ):
+            handler = self._relay if kind == RequestKind.RELAY else self._administer
+            return self._spawn(handler, data, reply)
         else:
             answer = self._read_stale(data) if kind == RequestKind.STALE else Done(b"")
             self._loop.call_soon(reply, answer)
             return 0
         self._waiting[number] = reply
         return number
+
+    def track(self, number: int, reply: Reply) -> None:
+        """Call `reply` with the response to a request that was made directly to the store."""
+        self._waiting[number] = reply
+        self.schedule_flush()
+
+    def _spawn(
+        self, handler: Callable[[bytes], Awaitable[Answer]], data: bytes, reply: Reply
+    ) -> int:
+        async def respond() -> None:
+            reply(await handler(data))
+
+        number = next(self._relay_numbers)
+        task = self._relayed[number] = self._loop.create_task(respond())
+        task.add_done_callback(lambda _: self._relayed.pop(number))
+        return number
+
+    async def _administer(self, data: bytes) -> Answer:
+        return (
+            Retry("the server is starting") if self.admin is None else await self.admin.handle(data)
+        )
 
     def _read_stale(self, data: bytes) -> Answer:
         if data == STATUS_REQUEST:
@@ -235,12 +268,9 @@ class StoreServer:
         )
 
     def _absence(self) -> Answer:
-        """Return the error response to send while clone detection keeps this server inactive.
-
-        A clone is another server that runs from a copy of this server's data directory. The
-        response is `Retry` while this server is still checking for a clone, and `Refused` if a
-        clone was found.
-        """
+        """Return the response of a server that does not participate in Raft."""
+        if self._machine.is_removed:
+            return Retry(f"{self._machine.name} was removed from the cluster")
         if name := self._machine.copy_of:
             return Refused(f"{name} runs on a copy of this server's directory")
         return Retry(
@@ -255,14 +285,6 @@ class StoreServer:
             self._relayed[number].cancel()
         elif number in self._waiting:
             self._waiting[number] = lambda _: None
-
-    async def _pass_on(self, data: bytes, reply: Reply) -> None:
-        """Pass a `RELAY` request to the `relay` callback, and respond with the callback's result.
-
-        The application supplies the callback, for example to forward the request to another
-        cluster.
-        """
-        reply(await self._relay(data))
 
     # --- the state machine
 
@@ -285,7 +307,7 @@ class StoreServer:
         self._deferred.append(callback)
         self.schedule_flush()
 
-    def _schedule_member(self) -> None:
+    def schedule_member(self) -> None:
         """Schedule a call of `_flush`, and make that call also process pending gossip outputs."""
         self._is_member_due = True
         self.schedule_flush()
@@ -394,7 +416,7 @@ class StoreServer:
 
     def _bootstrap_state_saved(self, number: int) -> None:
         self._machine.bootstrap_state_saved(number, self._loop.time())
-        self._schedule_member()
+        self.schedule_member()
 
     # --- other servers
 
@@ -410,7 +432,7 @@ class StoreServer:
         """Return whether to accept Raft messages from the sender of the handshake `greeting`."""
         self._machine.connected(greeting.id, self._loop.time())
         admitted = self._machine.admit(greeting.id, greeting.cluster, self._loop.time())
-        self._schedule_member()
+        self.schedule_member()
         return admitted
 
     def receive(self, server: str, body: bytes) -> None:

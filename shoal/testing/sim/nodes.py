@@ -226,7 +226,7 @@ class SimulatedService(StoreServer):
             if not self._is_scheduled:
                 self._flush()
         else:
-            self._schedule_member()
+            self.schedule_member()
 
     async def listen(self, listener: Any) -> None:
         """Do nothing, because the simulator passes requests directly to `submit`."""

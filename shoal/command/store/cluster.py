@@ -1,0 +1,78 @@
+"""The `shoal store` commands that inspect and change a running cluster."""
+
+from __future__ import annotations
+
+import argparse
+import json
+from collections.abc import Sequence
+
+import msgspec
+
+from shoal.command.store.connection import add_cluster, operate
+from shoal.node.admin.messages import Overview, ServerStatus
+from shoal.parsing.text import printable
+from shoal.process.arguments import Parser, utf8
+from shoal.process.terminal import table, terminal_width
+
+
+def status(parser: Parser, arguments: Sequence[str]) -> int:
+    """Run `shoal store status`."""
+    parser.description = (
+        "List each server with its role, its version, the committed entries that it lacks, and "
+        "the time since its last response to the leader. The exit code is 1 without a quorum."
+    )
+    parser.add_argument("--json", action="store_true", help="print JSON instead of a table")
+    options = _parse(parser, arguments)
+    overview = operate(parser, options, lambda admin: admin.status())
+    if options.json:
+        print(json.dumps(msgspec.to_builtins(overview), indent=2))
+    else:
+        heads = ("name", "address", "role", "version", "lag", "last contact", "state")
+        print(table(heads, [_row(server) for server in overview.servers], terminal_width()))
+        print(f"\n{_tolerance(overview)}")
+    return 0 if overview.has_quorum else 1
+
+
+def remove(parser: Parser, arguments: Sequence[str]) -> int:
+    """Run `shoal store remove`."""
+    parser.description = (
+        "Remove a running or stopped server. The command refuses unless a majority of the "
+        "remaining voters responds. The server can join again with an empty directory."
+    )
+    parser.add_argument("name", type=utf8, metavar="NAME", help="the server's name or ID")
+    options = _parse(parser, arguments)
+    operate(parser, options, lambda admin: admin.remove_server(options.name))
+    print(f"removed {printable(options.name)}")
+    return 0
+
+
+def transfer(parser: Parser, arguments: Sequence[str]) -> int:
+    """Run `shoal store transfer`."""
+    parser.description = "Make another voter the leader."
+    about = "the new leader (default: the most up-to-date follower)"
+    parser.add_argument("name", type=utf8, nargs="?", metavar="NAME", help=about)
+    options = _parse(parser, arguments)
+    leader = operate(parser, options, lambda admin: admin.transfer_leadership(options.name))
+    print(f"{printable(leader)} is the leader")
+    return 0
+
+
+def _parse(parser: Parser, arguments: Sequence[str]) -> argparse.Namespace:
+    add_cluster(parser)
+    return parser.parse_args(arguments)
+
+
+def _row(server: ServerStatus) -> list[str]:
+    contact = None if server.last_contact is None else f"{server.last_contact:.1f} s"
+    cells = server.name, server.address, server.role, server.release, server.lag, contact
+    shown = ["-" if cell is None else printable(str(cell)) for cell in cells]
+    return [*shown, printable(server.problem) or "healthy"]
+
+
+def _tolerance(overview: Overview) -> str:
+    voters = [each for each in overview.servers if each.role in ("leader", "follower")]
+    healthy = f"{sum(not each.problem for each in voters)} of {len(voters)} voters are healthy"
+    if not overview.has_quorum:
+        return f"{healthy}: the cluster has no quorum."
+    spare = overview.failure_tolerance
+    return f"{healthy}: the cluster tolerates {spare} more failure{'' if spare == 1 else 's'}."

@@ -1,0 +1,1 @@
+"""Operator commands for a running cluster: status, removal, leadership, snapshots and backups."""

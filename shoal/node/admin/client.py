@@ -1,0 +1,109 @@
+"""Sends operator commands to a cluster."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, TypeVar
+
+import msgspec
+
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.errors import Refused
+from shoal.node.admin.errors import TryAgain, Unsupported
+from shoal.node.admin.messages import (
+    ANY,
+    LEADER,
+    PREFIX,
+    Command,
+    GetStatus,
+    Overview,
+    Remove,
+    Transfer,
+    encode_request,
+)
+from shoal.node.client.client import data_of
+from shoal.node.cluster.server_tag import name_in
+from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.responses import Retry
+
+if TYPE_CHECKING:
+    from shoal.node.client.client import StoreClient
+
+_T = TypeVar("_T")
+
+
+class AdminClient:
+    """The operator commands. Use it on the event loop of `client`."""
+
+    def __init__(self, client: StoreClient) -> None:
+        self._client = client
+
+    async def call(self, target: str, command: Command, result: type[_T]) -> _T:
+        """Run a command on `target` (a server ID, `LEADER` or `ANY`), retrying until the timeout.
+
+        Raises:
+            Refused: The command was rejected, or the servers are too old for it.
+            NoAnswer: No response arrived in time.
+        """
+        request = encode_request(target, command)
+        response = await self._client.read(request, kind=RequestKind.STALE)
+        if response.startswith(PREFIX):
+            return _decode(response, result)
+        # During an upgrade, another server may know the command.
+        for server in [id_ for id_, known in self._client.servers.items() if known.is_alive]:
+            with suppress(TryAgain, Unsupported):
+                return await self._send_once(server, request, result)
+        raise Unsupported("the server")
+
+    async def ask(self, server: str, command: Command, result: type[_T]) -> _T:
+        """Run a command on the server with this ID, directly and without retrying.
+
+        Raises:
+            TryAgain: The server is unreachable, or cannot run the command at the moment.
+            Refused: The command was rejected; `Unsupported` if the server is too old for it.
+        """
+        return await self._send_once(server, encode_request(ANY, command), result)
+
+    async def _send_once(self, server: str, request: bytes, result: type[_T]) -> _T:
+        try:
+            answer = await self._client.read_from(server, request)
+        except ConnectionError as error:
+            raise TryAgain(f"{name_in(server)} does not respond") from error
+        if isinstance(answer, Retry):
+            raise TryAgain(answer.reason)
+        if not (response := data_of(answer)).startswith(PREFIX):
+            raise Unsupported(name_in(server))
+        return _decode(response, result)
+
+    async def status(self) -> Overview:
+        """Return the state of every server. The call does not need a quorum."""
+        return await self.call(ANY, GetStatus(), Overview)
+
+    async def remove_server(self, name: str) -> None:
+        """Remove a server; see `Node.remove_server`."""
+        await self._change(Remove(_checked(name)))
+
+    async def transfer_leadership(self, name: str | None) -> str:
+        """Transfer leadership; see `Node.transfer_leadership`."""
+        return await self._change(Transfer(None if name is None else _checked(name)))
+
+    async def _change(self, command: Command) -> str:
+        try:
+            return await self.call(LEADER, command, str)
+        except NoAnswer as error:
+            if error.sent:
+                raise OutcomeUnknown(f"{error}; the command may have taken effect") from error
+            raise
+
+
+def _checked(name: str) -> str:
+    if not isinstance(name, str):
+        raise TypeError(f"a server's name must be a string, not {type(name).__name__}")
+    return name
+
+
+def _decode(response: bytes, result: type[_T]) -> _T:
+    try:
+        return msgspec.msgpack.decode(response[len(PREFIX) :], type=result)
+    except (ValueError, msgspec.DecodeError, RecursionError) as error:
+        raise Refused(f"the server's response cannot be read: {error}") from error

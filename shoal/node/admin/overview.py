@@ -1,0 +1,88 @@
+"""Combines the servers' reports into the status of the cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from raft import Status
+from shoal.net.addresses import format_address
+from shoal.node.admin.messages import OLD_RELEASE, Follower, Overview, Report, ServerStatus
+from shoal.node.cluster.server_tag import ServerInfo, name_in
+
+
+def followers(status: Status, within: float) -> dict[str, Follower]:
+    """Return a leader's view of the members; a reachable one responded in the last `within` s."""
+    # A new leader resets `silent_for`, so only `match` shows that a member has responded at all.
+    return {
+        peer.id: Follower(
+            peer.match,
+            peer.silent_for,
+            peer.match > 0 and peer.silent_for < within and not peer.regressed,
+        )
+        for peer in status.peers
+    }
+
+
+def combine(
+    cluster: str, own: Report, reports: Mapping[str, Report | str], known: Mapping[str, ServerInfo]
+) -> Overview:
+    """Return the status of a cluster.
+
+    Args:
+        cluster: The cluster ID.
+        own: The report of this server, whose view applies if no leader has reported.
+        reports: By server ID, its report, `OLD_RELEASE`, or why it sent no report.
+        known: The servers that gossip lists.
+    """
+    leaders = [it for id_, it in reports.items() if isinstance(it, Report) and it.leader == id_]
+    view = max(leaders, key=lambda report: report.term, default=own)
+    leader = view.leader if leaders or reports.get(view.leader or "") == OLD_RELEASE else None
+    servers = [
+        _server(id_, reports.get(id_, "does not respond"), view, leader, known.get(id_))
+        for id_ in sorted({*view.voters, *view.learners, *reports})
+    ]
+    healthy = sum(not each.problem for each in servers if each.id in view.voters)
+    spare = healthy - (len(view.voters) // 2 + 1)
+    has_quorum = leader is not None and spare >= 0
+    return Overview(
+        cluster=cluster,
+        leader=next((each.name for each in servers if each.id == leader), None),
+        has_quorum=has_quorum,
+        failure_tolerance=spare if has_quorum else 0,
+        servers=tuple(each for each in servers if each.role != "none" or _is_running(each, known)),
+    )
+
+
+def _is_running(server: ServerStatus, known: Mapping[str, ServerInfo]) -> bool:
+    is_alive = server.id in known and known[server.id].is_alive
+    return is_alive and not server.problem.endswith("does not respond")
+
+
+def _server(
+    id_: str, report: Report | str, view: Report, leader: str | None, known: ServerInfo | None
+) -> ServerStatus:
+    role = "follower" if id_ in view.voters else "learner" if id_ in view.learners else "none"
+    release = lag = last_contact = None
+    if isinstance(report, Report):
+        release, problem = report.release, report.problem
+        lag = max(0, view.commit_index - report.applied_index) if leader else None
+    elif report == OLD_RELEASE:
+        release, problem = report, ""
+    else:
+        problem = report
+    if id_ == leader:
+        role, lag, last_contact = "leader", 0, 0.0
+    elif (seen := view.followers.get(id_)) is not None:
+        lag, last_contact = max(0, view.commit_index - seen.match), round(seen.silent_for, 3)
+        if not seen.is_reachable:
+            problem = problem or "does not respond to the leader"
+    return ServerStatus(
+        name=name_in(id_) if known is None else known.name,
+        id=id_,
+        address=None if known is None else format_address(known.address),
+        role=role,
+        release=release,
+        lag=lag,
+        last_contact=last_contact,
+        problem=problem,
+    )

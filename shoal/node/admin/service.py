@@ -1,0 +1,212 @@
+"""Runs operator commands on a server, and tracks whether the server has caught up."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final, assert_never
+
+from raft import Role
+from shoal.engine.release import release
+from shoal.errors import Refused
+from shoal.metrics import Family, gauge
+from shoal.node.admin import messages
+from shoal.node.admin.client import AdminClient
+from shoal.node.admin.errors import TryAgain, Unsupported
+from shoal.node.admin.membership import LeaderCommands
+from shoal.node.admin.messages import ANY, LEADER, OLD_RELEASE, AnyCommand, Overview, Report
+from shoal.node.admin.overview import combine, followers
+from shoal.node.cluster.server_tag import Stage, name_in
+from shoal.node.wire import responses
+from shoal.node.wire.responses import Answer, Done, Retry
+
+if TYPE_CHECKING:
+    from shoal.node.client.client import StoreClient
+    from shoal.node.cluster.machine import NodeMachine
+    from shoal.node.server.server import StoreServer
+
+LOGGER = logging.getLogger("shoal.node")
+
+#: Seconds for which a server waits for another server's report.
+REPORT_TIMEOUT: Final = 2.0
+
+#: Seconds between checks of the contact with the leader, before and after catching up.
+STARTUP_INTERVAL, INTERVAL = 0.1, 1.0
+
+#: Seconds without a leader after which a server asks the others whether it was removed.
+REMOVAL_INTERVAL: Final = 2.0
+
+REMOVED: Final = "this server was removed; to add it again, start it with an empty directory"
+
+
+class AdminService:
+    """The operator commands of one server.
+
+    Attributes:
+        is_caught_up: Whether the server has applied everything that was committed when it started,
+            or when it last regained a leader.
+    """
+
+    def __init__(self, machine: NodeMachine, server: StoreServer, client: StoreClient) -> None:
+        assert machine.store is not None
+        self._machine, self._store, self._raft = machine, machine.store, machine.store.raft
+        self._server = server
+        self._peers = AdminClient(client)
+        self._leader = LeaderCommands(machine, server.schedule_member)
+        self._loop = asyncio.get_running_loop()
+        self.is_caught_up = False
+        self._monitor = self._loop.create_task(self._monitor_forever())
+
+    def close(self) -> None:
+        """Stop the background work."""
+        self._monitor.cancel()
+
+    def metrics(self) -> Iterator[Family]:
+        """Yield the leader's view of the voters; nothing on another server."""
+        if self._raft.role is not Role.LEADER:
+            return
+        voters = self._raft.configuration.voters
+        seen = followers(self._raft.status(), self._raft.config.election_timeout)
+        down = sum(id_ in voters and not each.is_reachable for id_, each in seen.items())
+        yield gauge("shoal_store_voters_down", "Voters that do not respond to the leader.", down)
+        spare = max(0, (len(voters) - 1) // 2 - down)
+        yield gauge("shoal_store_failure_tolerance", "How many more voters may fail.", spare)
+
+    # --- commands
+
+    async def handle(self, data: bytes) -> Answer:
+        """Run or relay an encoded request, and return the response."""
+        if (request := messages.decode_request(data)) is None:
+            return responses.Refused(
+                f"{self._machine.name} runs Shoal {release()}, which lacks this command"
+            )
+        target, command = request
+        try:
+            return Done(messages.encode_result(await self._run_on(target, command)))
+        except TryAgain as error:
+            return Retry(str(error))
+        except Refused as error:
+            return responses.Refused(str(error))
+
+    async def _run_on(self, target: str, command: AnyCommand) -> object:
+        server = self._raft.leader if target == LEADER else target
+        if server is None:
+            raise TryAgain("the cluster has no leader")
+        if server not in (ANY, self._raft.id):
+            return await self._peers.ask(server, command, object)
+        return await self._run(command)
+
+    async def _run(self, command: AnyCommand) -> object:
+        match command:
+            case messages.GetStatus():
+                return await self._overview()
+            case messages.GetReport():
+                return self._report()
+            case messages.IsRemoved(server):
+                return self._leader.is_removed(server)
+            case messages.Remove(name):
+                return await self._leader.remove(name)
+            case messages.Transfer(to):
+                return await self._leader.transfer(to)
+            case _:
+                assert_never(command)
+
+    async def _perform(self, start: Callable[[float], int]) -> None:
+        """Start a request of the store, and wait until it succeeds."""
+        done: asyncio.Future[Answer] = self._loop.create_future()
+        self._server.track(
+            start(self._loop.time()),
+            lambda answer: None if done.done() else done.set_result(answer),
+        )
+        match await done:
+            case Retry(reason):
+                raise TryAgain(reason)
+            case responses.Refused(reason):
+                raise Refused(reason)
+
+    async def _catch_up(self) -> None:
+        """Wait until this server has applied every write that was acknowledged before the call."""
+        await self._perform(lambda now: self._store.query(b"", now))
+
+    # --- status
+
+    def _report(self) -> Report:
+        status = self._raft.status()
+        problem = "" if self.is_caught_up else "is catching up"
+        if status.leader is None:
+            problem = "has no leader"
+        return Report(
+            release=release(),
+            term=status.term,
+            leader=status.leader,
+            commit_index=status.commit_index,
+            applied_index=status.applied_index,
+            voters=tuple(status.configuration.all_voters),
+            learners=tuple(status.configuration.learners),
+            problem=problem,
+            followers=followers(status, self._raft.config.election_timeout),
+        )
+
+    async def _overview(self) -> Overview:
+        machine = self._machine
+        if not self._raft.configuration.voters:
+            raise TryAgain(f"{machine.name} does not belong to a cluster yet")
+        running = (id_ for id_, known in machine.servers.items() if known.is_alive)
+        others = sorted({*self._raft.configuration.members, *running} - {self._raft.id})
+        reports = await asyncio.gather(*map(self._report_of, others))
+        own = self._report()
+        by_id = {self._raft.id: own, **dict(zip(others, reports, strict=True))}
+        return combine(machine.cluster, own, by_id, machine.servers)
+
+    async def _report_of(self, server: str) -> Report | str:
+        known = self._machine.servers.get(server)
+        if known and known.server.stage is Stage.MEMBER and not self._is_ours(server):
+            return "belongs to another cluster"
+        try:
+            async with asyncio.timeout(REPORT_TIMEOUT):
+                return await self._peers.ask(server, messages.GetReport(), Report)
+        except Unsupported:
+            return OLD_RELEASE
+        except TimeoutError:
+            return "does not respond"
+        except (TryAgain, Refused) as error:
+            return str(error).removeprefix(f"{name_in(server)} ")
+
+    def _is_ours(self, server: str) -> bool:
+        return self._machine.servers[server].server.cluster == self._machine.cluster
+
+    # --- catching up
+
+    async def _monitor_forever(self) -> None:
+        raft, ask_at = self._raft, self._loop.time() + REMOVAL_INTERVAL
+        while True:
+            await asyncio.sleep(INTERVAL if self.is_caught_up else STARTUP_INTERVAL)
+            now = self._loop.time()
+            is_recent = now - raft.leader_heard_at < 2 * raft.config.election_timeout
+            if raft.role is Role.LEADER or (raft.leader is not None and is_recent):
+                ask_at = now + REMOVAL_INTERVAL
+                if not self.is_caught_up and self._machine.takes_part:
+                    with suppress(TryAgain, Refused):
+                        await self._catch_up()
+                        self.is_caught_up = True
+                continue
+            self.is_caught_up = False
+            if now >= ask_at and self._machine.cluster and not self._machine.has_roster:
+                if await self._was_removed():
+                    LOGGER.error("%s: %s", self._machine.name, REMOVED)
+                    self._machine.retire(self._loop.time())
+                    self._server.schedule_member()
+                    return
+                ask_at = self._loop.time() + REMOVAL_INTERVAL
+
+    async def _was_removed(self) -> bool:
+        """Ask the other servers, because the leader sends nothing to a removed server."""
+        own, servers = self._raft.id, self._machine.servers
+        for id_ in [id_ for id_, it in servers.items() if it.is_alive and self._is_ours(id_)]:
+            with suppress(TryAgain, Refused, TimeoutError):
+                async with asyncio.timeout(REPORT_TIMEOUT):
+                    if id_ != own and await self._peers.ask(id_, messages.IsRemoved(own), bool):
+                        return True
+        return False
