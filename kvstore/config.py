@@ -14,12 +14,12 @@ import attrs
 
 from kvstore.acl.access import AclMode
 
-FEATURE_LEVEL: Final = 2
+FEATURE_LEVEL: Final = 3
 """The highest `feature_level` that this release supports; `Configure` refuses a higher level.
 
 Level 2 adds the options `counted_from` (consecutive revision numbers, as in etcd) and
 `writes_reset_locks`. Level 2 also allows keys longer than 64 KiB, and transactions nested more than
-32 levels deep.
+32 levels deep. Level 3 adds `history_bytes` and `soft_quotas`.
 """
 
 KEY_SIZE_LIMIT: Final = 4 * 1024 * 1024
@@ -44,7 +44,6 @@ class Config:
 
     - the number of keys, sessions, policies and tokens (to limit keys, use the `SetQuota` command);
     - the number of directories that have a counter for sequential keys (see `Create`);
-    - the size of the history in bytes (see `history_changes` and `history_age`);
     - the number of keys that one command may select.
 
     Attributes:
@@ -94,6 +93,12 @@ class Config:
             2, and `Configure` cannot change the option once it is set.
         writes_reset_locks: Whether a `Put` resets the key's `lock_count` (the number of lock
             acquisitions) to 0, even while the lock is held, as in Consul. Requires feature level 2.
+        history_bytes: Maximum size of the history in bytes, or None for no limit. A change counts
+            as its key and the larger of its old and new value. The changes of the newest revision
+            are kept whatever their size. Requires feature level 3.
+        soft_quotas: Whether usage may exceed a quota. If true, `SetQuota` accepts a limit below
+            the current usage, and a command that locks, unlocks, or changes a key that a session
+            owns may add up to 64 KiB regardless of quotas. Requires feature level 3.
 
     Raises:
         TypeError: A field has the wrong type; the message names the field.
@@ -117,11 +122,13 @@ class Config:
     feature_level: int = 1
     counted_from: int = 0
     writes_reset_locks: bool = False
+    history_bytes: int | None = None
+    soft_quotas: bool = False
 
     def __attrs_post_init__(self) -> None:
         for name, (low, high) in _RANGES.items():
             _check(name, getattr(self, name), low, high)
-        for name in ("history_changes", "history_age"):
+        for name in ("history_changes", "history_age", "history_bytes"):
             if getattr(self, name) is not None:
                 _check(name, getattr(self, name), 0, INTEGER_MAX)
         if self.session_ttl_max < self.session_ttl_min:
@@ -129,12 +136,17 @@ class Config:
         _check_separator(self.separator)
         if type(self.acl) is not AclMode:
             raise TypeError("acl must be an AclMode")
-        for name in ("list_needs_right", "writes_reset_locks"):
+        for name in ("list_needs_right", "writes_reset_locks", "soft_quotas"):
             if type(getattr(self, name)) is not bool:
                 raise TypeError(f"{name} must be a bool")
+        self._check_level()
+
+    def _check_level(self) -> None:
         for name, high in _LEVEL_1.items():
             if self.feature_level < 2 and getattr(self, name) > high:
                 raise ValueError(f"{name}={getattr(self, name)} needs feature_level 2")
+        if self.feature_level < 3 and (self.history_bytes is not None or self.soft_quotas):
+            raise ValueError("history_bytes and soft_quotas need feature_level 3")
 
 
 _RANGES: Final = {

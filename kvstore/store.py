@@ -194,6 +194,9 @@ class Store:
             made: list[Any] = history.changes
             changes = (made[-1],) if changed == 1 else tuple(made[-changed:])
             applied = Applied(index, True, result, changes)
+            limit = state.config.history_bytes
+            if limit is not None and history.size > limit:
+                history.shrink_to(limit - limit // 8)  # The margin makes trimming rare.
         if history.sequence >= history.trim_at:
             first = history.freed
             self._digest.add(state.trim_history(), first)
@@ -567,6 +570,24 @@ class Store:
             len(state.tree.directories),
             len(history.pins),
         )
+
+    @property
+    def history_size(self) -> int:
+        """The size of the history in bytes; see `Config.history_bytes`."""
+        return self._state.tree.history.size
+
+    def usage(self, prefix: str = "") -> tuple[int, int]:
+        """Return the number of keys under a prefix, and the size of those keys and their values.
+
+        Complexity: O(1) if the prefix has a quota; otherwise O(keys under the prefix).
+        """
+        check_text("prefix", prefix)
+        return self._state.quotas.usage(prefix) or self._state.tree.weigh(prefix)
+
+    def quota(self, prefix: str = "") -> tuple[int | None, int | None] | None:
+        """Return `max_keys` and `max_bytes` of the quota on a prefix, or None if it has none."""
+        check_text("prefix", prefix)
+        return self._state.quotas.table.get(prefix)
 
     def digest(self) -> int:
         """Return a 64-bit hash that is the same on replicas in the same state.

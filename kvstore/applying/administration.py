@@ -92,7 +92,7 @@ def set_quota(state: State, command: SetQuota) -> Ok | Refusal:
         return refusal
     usage = state.quotas.usage(prefix) or state.tree.weigh(prefix)
     for what, limit, current in zip(("keys", "bytes"), limits, usage, strict=True):
-        if limit is not None and current > limit:
+        if limit is not None and current > limit and not state.config.soft_quotas:
             return OverAlready(prefix, what, limit, current)
     state.quotas.set(prefix, limits, usage)
     state.limited = True
@@ -215,4 +215,7 @@ def configure(state: State, command: Configure) -> ConfigureOk | Refusal:
             return Malformed("separator", "cannot be changed while keys are remembered")
         tree.change_separator(config.separator)
     state.reconfigure(config)
+    history = state.tree.history
+    if config.history_bytes is not None and history.size > config.history_bytes:
+        history.shrink_to(config.history_bytes)
     return ConfigureOk(old)

@@ -117,7 +117,11 @@ def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901 (one pat
     if force:
         writer.force(key)
     previous = old if command.want_previous else None
-    if lock_and_ttl is not None or before is not None or state.limited:
+    if (
+        lock_and_ttl is not None
+        or before is not None
+        or (state.limited and 4 * len(key) + len(value) > state.quotas.headroom)
+    ):
         done = _write(writer, key, old, value, flags, lock_and_ttl, _COMMAND, force=force)
         return done if isinstance(done, Refusal) else PutOk(done[0], previous, old is None, done[1])
     if old is None:

@@ -74,7 +74,7 @@ TOKEN_FORM: Final = Form(
 
 # The fields through `feature_level` are always encoded, because the defaults of `Config` may change
 # between releases but the meaning of a log must not. After `feature_level`, trailing fields are
-# omitted if they are 0 or False.
+# omitted if they are 0, False or None.
 _CONFIG_FIELDS: Final = [
     *fields(INTEGER, "key_size_max", "value_size_max", "operations_max", "depth_max"),
     *fields(INTEGER, "session_ttl_min", "session_ttl_max", "session_grace", "session_keys_max"),
@@ -86,6 +86,8 @@ _CONFIG_FIELDS: Final = [
     Field("feature_level", INTEGER),
     Field("counted_from", INTEGER, 0),
     Field("writes_reset_locks", BOOL, False),
+    Field("history_bytes", INTEGER_OR_NONE, None),
+    Field("soft_quotas", BOOL, False),
 ]
 
 

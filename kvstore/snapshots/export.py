@@ -110,6 +110,13 @@ SECTIONS: Final = {
 }
 """The tag of each section in a snapshot, in stream order. Tags are never reused."""
 
+_LATER_FIELDS: Final = {
+    "counted_from": 0,
+    "writes_reset_locks": False,
+    "history_bytes": None,
+    "soft_quotas": False,
+}
+
 
 class View:
     """A read-only, point-in-time view of a store's state, unaffected by later writes.
@@ -401,14 +408,13 @@ class View:
 def config_scalars(config: Config) -> dict[str, Scalar]:
     """Return the fields of `config` for a snapshot header, each name prefixed with "config.".
 
-    `counted_from` is omitted if it is 0, and `writes_reset_locks` if it is False. Omitting these
-    values keeps the headers and digests unchanged for stores that were created before the two
-    fields existed.
+    The fields of feature levels 2 and 3 are omitted at their defaults, so that the headers and
+    digests of older stores do not change.
     """
     scalars: dict[str, Scalar] = {}
     for name, value in attrs.asdict(config).items():
-        if name in {"counted_from", "writes_reset_locks"} and not value:
-            continue  # omitted so that the headers and digests of older stores do not change
+        if name in _LATER_FIELDS and value == _LATER_FIELDS[name]:
+            continue
         # Enumerations are written as numbers.
         scalars[f"config.{name}"] = int(value) if isinstance(value, AclMode) else value
     return scalars

@@ -20,8 +20,8 @@ from collections.abc import Callable
 from operator import itemgetter
 from typing import Final, cast
 
-from kvstore.change import LINK, NO_LINK, OLD, REVISION, Change
-from kvstore.entry import MOD_REVISION, SEQUENCE, Record
+from kvstore.change import CHANGED_KEY, LINK, NEW, NO_LINK, OLD, REVISION, Change
+from kvstore.entry import MOD_REVISION, SEQUENCE, VALUE, Record
 
 #: The maximum number of changes that one command frees. This is also the minimum number of changes
 #: by which the history must exceed its limit before it is trimmed.
@@ -35,6 +35,18 @@ MARKS: Final = 16
 _NEVER: Final = 1 << 63
 # Freed changes are None, and their revision is never looked up.
 _revision = cast("Callable[[Change | None], int]", itemgetter(REVISION))
+
+
+def _size_of(change: Change) -> int:
+    """Return what a change counts towards `Config.history_bytes`.
+
+    Only the old value takes extra memory, but a snapshot also repeats the new one.
+    """
+    new, old = change[NEW], change[OLD]
+    size = 0 if new is None else len(new[VALUE])
+    if old is not None and len(old[VALUE]) > size:
+        size = len(old[VALUE])
+    return len(change[CHANGED_KEY]) + size
 
 
 class History:
@@ -71,6 +83,8 @@ class History:
         self.pins: list[int] = []
         self._limit = limit
         self._age = age
+        # The size of the changes from `floor_sequence` up to the sequence number `_measured`.
+        self._size = self._measured = 0
         self.schedule_trim()
 
     def __len__(self) -> int:
@@ -78,6 +92,17 @@ class History:
         return self.sequence - self.floor_sequence
 
     # --- queries
+
+    @property
+    def size(self) -> int:
+        """The size of the changes after `floor` in bytes. Each change is measured only once."""
+        first = self._measured
+        if first < self.floor_sequence:  # noqa: PLR1730  # hot path
+            first = self.floor_sequence
+        for change in self.changes[first - self.base :]:
+            self._size += _size_of(change)  # type: ignore[arg-type]  # not freed yet
+        self._measured = self.sequence
+        return self._size
 
     def at(self, sequence: int) -> Change:
         """Return the change with this sequence number; the change must still be in memory."""
@@ -173,6 +198,9 @@ class History:
         before = self.floor_sequence
         self.floor = revision
         self.floor_sequence = self.first_after(revision)
+        if self._measured > before:
+            measured = self.between(before, min(self.floor_sequence, self._measured))
+            self._size -= sum(map(_size_of, measured))
         self.schedule_trim()
         return self.floor_sequence - before
 
@@ -188,6 +216,16 @@ class History:
             floor = self.at(self.sequence - self._limit)[REVISION] - 1
         else:
             floor = self.at(self.sequence - 1)[REVISION]
+        if floor > self.floor:
+            self.raise_floor(floor)
+
+    def shrink_to(self, size_max: int) -> None:
+        """Discard the oldest revisions, except the newest one, until `size_max` bytes remain."""
+        excess, sequence = self.size - size_max, self.floor_sequence
+        while excess > 0:
+            excess -= _size_of(self.at(sequence))
+            sequence += 1
+        floor = min(self.at(sequence - 1)[REVISION], self.at(self.sequence - 1)[REVISION] - 1)
         if floor > self.floor:
             self.raise_floor(floor)
 

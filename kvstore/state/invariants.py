@@ -116,3 +116,5 @@ def _check_quotas(state: State) -> None:
     assert state.limited == bool(state.quotas.table)
     for prefix in state.quotas.table:
         assert state.quotas.usage(prefix) == state.tree.weigh(prefix)
+    if state.quotas.headroom >= 0:
+        assert state.quotas.table[""] == (None, state.tree.weigh("")[1] + state.quotas.headroom)

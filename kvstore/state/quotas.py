@@ -5,12 +5,15 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, TypeAlias
 
-from kvstore.keys import HIDDEN
+from kvstore.keys import HIDDEN, VISIBLE
 from kvstore.refusals import QuotaExceeded
 from kvstore.state.tables import Table
 
 # The maximum number of keys, and of bytes.
 Limits: TypeAlias = tuple[int | None, int | None]
+
+#: With `Config.soft_quotas`, the bytes that a command of a session may add regardless of quotas.
+SPARED_BYTES: Final = 64 * 1024
 
 _WHAT: Final = ("keys", "bytes")
 
@@ -34,6 +37,8 @@ class Quotas:
     Attributes:
         table: The (maximum keys, maximum bytes) pair of each prefix that has a quota. None in a
             pair means no limit.
+        headroom: A number of bytes that any one key can add without a further check; negative
+            unless the only quota limits the bytes of the whole store.
     """
 
     def __init__(self) -> None:
@@ -41,6 +46,8 @@ class Quotas:
         # The usage of each prefix in keys and bytes, and the prefix lengths in ascending order.
         self._usage: dict[str, tuple[int, int]] = {}
         self._lengths: list[int] = []
+        self._is_simple = False
+        self.headroom = -1
 
     def usage(self, prefix: str) -> tuple[int, int] | None:
         """Return the usage of a quota in keys and bytes, or None if the prefix has no quota."""
@@ -113,9 +120,18 @@ class Quotas:
         `keys` is the change in the number of keys, and `size` is the change in bytes. Negative
         numbers reduce the usage.
         """
+        if self._is_simple:  # hot path
+            if key >= VISIBLE:
+                has_keys, has_size = self._usage[""]
+                self._usage[""] = (has_keys + keys, has_size + size)
+                self.headroom -= size
+            return
         for prefix in self.above(key):
             has_keys, has_size = self._usage[prefix]
             self._usage[prefix] = (has_keys + keys, has_size + size)
 
     def _measure(self) -> None:
         self._lengths = sorted({len(prefix) for prefix in self.table})
+        max_keys, max_bytes = self.table[""] if self._lengths == [0] else (0, None)
+        self._is_simple = max_keys is None
+        self.headroom = (max_bytes or 0) - self._usage[""][1] if self._is_simple else -1

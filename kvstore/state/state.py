@@ -9,19 +9,30 @@ transaction's uncommitted changes.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from itertools import starmap
 from typing import TypeAlias
 
 from kvstore.acl.access import OPERATIONS, Acl, AclMode
 from kvstore.acl.rules import Level
 from kvstore.change import Change
 from kvstore.config import INTEGER_MAX, Config
-from kvstore.entry import KEY, LOCK_AND_TTL, TTL, VALUE, LockAndTtl, Record
+from kvstore.entry import (
+    KEY,
+    LOCK_AND_TTL,
+    LOCK_SESSION,
+    NO_LOCK_AND_TTL,
+    OWNER,
+    TTL,
+    VALUE,
+    LockAndTtl,
+    Record,
+)
 from kvstore.keys import HIDDEN, VISIBLE
 from kvstore.refusals import Denied, Refusal, TooLarge
 from kvstore.state.deadlines import Deadlines
 from kvstore.state.directories import Directories
 from kvstore.state.history import History
-from kvstore.state.quotas import Quotas, weight
+from kvstore.state.quotas import SPARED_BYTES, Quotas, weight
 from kvstore.state.sequences import Sequences
 from kvstore.state.sessions import Sessions
 from kvstore.state.tree import Tree
@@ -166,7 +177,16 @@ class State:
                     return TooLarge("session", count, limit)
         if not self.limited:
             return None
-        return self.quotas.exceeded(_gain(key, old, size) for key, old, size, _ in moves)
+        growth = [_gain(key, old, size) for key, old, size, _ in moves]
+        if sum([size for _, _, size in growth if size > 0]) <= self.quotas.headroom:
+            return None
+        if (
+            self.config.soft_quotas
+            and any(starmap(_involves_session, changes))
+            and sum(size for _, _, size in growth) <= SPARED_BYTES
+        ):
+            return None
+        return self.quotas.exceeded(growth)
 
     # --- the rest of the `Writer` interface
 
@@ -361,6 +381,14 @@ def _gain(key: str, old: Record | None, size: int | None) -> tuple[str, int, int
 
     `size` is the size of the new value, or None for a deletion.
     """
+    if old is not None and size is not None:  # hot path
+        return key, 0, size - len(old[VALUE])
     keys_before, size_before = weight(key, None if old is None else len(old[VALUE]))
     keys_after, size_after = weight(key, size)
     return key, keys_after - keys_before, size_after - size_before
+
+
+def _involves_session(old: LockAndTtl | None, new: LockAndTtl | None) -> bool:
+    """Return whether a change locks or unlocks a key, or affects a key that a session owns."""
+    old, new = old or NO_LOCK_AND_TTL, new or NO_LOCK_AND_TTL
+    return bool(old[OWNER] or new[OWNER]) or old[LOCK_SESSION] != new[LOCK_SESSION]

@@ -11,6 +11,7 @@ from kvstore.acl.rules import ANONYMOUS, Level
 from kvstore.change import Cause, Change
 from kvstore.entry import Entry
 from kvstore.refusals import Denied, QuotaExceeded, Refusal, TooLarge
+from kvstore.state.quotas import SPARED_BYTES
 from kvstore.testing.naive_state import Bounds, Past, State, changes_between, is_same
 
 
@@ -161,11 +162,24 @@ class Run:
             had, has = len(before.keys_of(session)), len(self.state.keys_of(session))
             if has > had and has > limit:
                 raise Refused(TooLarge("session", has, limit))
+        if self.state.config.soft_quotas and self._is_spared(before):
+            return
         for prefix, limits in sorted(self.state.quotas.items()):
-            usage = self.state.usage(prefix)
-            for what, used, most in zip(("keys", "bytes"), usage, limits, strict=True):
-                if most is not None and used > most:
-                    raise Refused(QuotaExceeded(prefix, what, most, used))
+            usages = zip(before.usage(prefix), self.state.usage(prefix), strict=True)
+            for what, (had, has), most in zip(("keys", "bytes"), usages, limits, strict=True):
+                if most is not None and has > max(had, most):
+                    raise Refused(QuotaExceeded(prefix, what, most, has))
+
+    def _is_spared(self, before: State) -> bool:
+        """Return whether `Config.soft_quotas` exempts the changes since `before`."""
+        for key in {*before.entries, *self.state.entries}:
+            old, new = before.entries.get(key), self.state.entries.get(key)
+            holders = {entry.lock_session if entry else "" for entry in (old, new)}
+            is_owned = any(entry and entry.owner for entry in (old, new))
+            is_changed = not (old and new) or old.mod_revision != new.mod_revision
+            if is_changed and (is_owned or len(holders) > 1):
+                return self.state.usage("")[1] - before.usage("")[1] <= SPARED_BYTES
+        return False
 
     # --- changes
 

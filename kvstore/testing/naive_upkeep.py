@@ -222,7 +222,7 @@ def set_quota(run: Run, command: SetQuota) -> Ok:
     limits = (command.max_keys, command.max_bytes)
     usage = run.state.usage(command.prefix)
     for what, limit, used in zip(("keys", "bytes"), limits, usage, strict=True):
-        if limit is not None and used > limit:
+        if limit is not None and used > limit and not run.state.config.soft_quotas:
             raise Refused(OverAlready(command.prefix, what, limit, used))
     run.state.quotas[command.prefix] = limits
     return Ok()

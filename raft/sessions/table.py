@@ -40,6 +40,7 @@ RETAINED_BYTES_MAX = 64 * 2**20
 
 _VERSION = 1
 _COLUMNS = 6
+_LARGE_RESPONSE = 4096
 
 
 class _Record:
@@ -191,6 +192,24 @@ class Sessions:
         self._records[execute.session].responses[execute.serial] = response
         self._retained_bytes += size
         return self._expire() if self._retained_bytes > self._retained_bytes_max else ()
+
+    def limit_responses(self, size_max: int) -> None:
+        """Replace stored responses with `b""` if together they exceed `size_max` bytes.
+
+        Unlike `retained_bytes_max`, this limit expires no session: a retry is still detected, and
+        gets the empty response. Large responses go first, then those of the least recently used
+        sessions. Every replica must make this call after the same entries.
+        """
+        if self._retained_bytes <= size_max:
+            return
+        target = size_max - size_max // 4  # The margin makes scans rare.
+        stored = [(each.responses, n) for each in self._records.values() for n in each.responses]
+        stored.sort(key=lambda place: len(place[0][place[1]]) < _LARGE_RESPONSE)
+        remaining = iter(stored)
+        while self._retained_bytes > target:
+            responses, serial = next(remaining)
+            self._retained_bytes -= len(responses[serial])
+            responses[serial] = b""
 
     # --- snapshots
 

@@ -47,6 +47,7 @@ class Recovered:
             order. The value is 0 for a segment without entries.
         snapshot_record: Sequence number of the record that first stored the snapshot's metadata; 0
             if there is no snapshot, or if that record's segment has been deleted.
+        sizes: The number of readable bytes in each segment, keyed by segment number.
     """
 
     hard_state: HardState
@@ -57,6 +58,7 @@ class Recovered:
     last_number: int
     segments: Mapping[int, int] = field(factory=dict)
     snapshot_record: int = 0
+    sizes: Mapping[int, int] = field(factory=dict, eq=False, repr=False)
 
     def stored(
         self, data: SnapshotData | None = None, *, applied: int = 0, trailing: int = 1024

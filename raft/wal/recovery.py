@@ -73,6 +73,7 @@ class Recovery:
         self._segment = 0
         # The largest index of an entry in each segment.
         self._segments: dict[int, int] = {}
+        self._sizes: dict[int, int] = {}
         # Number of the last record that was replayed; 0 before the first.
         self._number = 0
         self._is_first = True
@@ -175,6 +176,7 @@ class Recovery:
             self._number,
             self._segments,
             self._snapshot_record,
+            self._sizes,
         )
 
     # --- internals
@@ -232,6 +234,7 @@ class Recovery:
         if self._buffer and self._hole is None:
             self._open_hole()
         self._longest = max(self._longest, self._position + len(self._buffer))
+        self._sizes[self._segment] = self._position
 
     def _consume(self, size: int) -> None:
         """Remove `size` parsed bytes from the buffer, and advance the position."""

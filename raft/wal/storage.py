@@ -10,6 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from attrs import evolve
+
+from raft.entries import NO_ENTRIES
 from raft.outputs import Persist
 from raft.stored import SnapshotData, Stored
 from raft.wal.errors import WalFailed
@@ -93,6 +96,17 @@ class WalStorage:
     def load(self) -> Stored:
         """Return the state that the server starts from."""
         return self.stored
+
+    def take_stored(self) -> Stored:
+        """Return `stored`, and free this object's references to its snapshot and entries.
+
+        Afterwards, `stored` and `load` raise `AttributeError`. Use this method in a server that
+        runs for long, so that the state it started from does not stay in memory.
+        """
+        stored = self.stored
+        del self.stored
+        self.recovered = evolve(self.recovered, entries=NO_ENTRIES)
+        return stored
 
     def write(self, persists: Iterable[Persist]) -> int:
         """Make `Persist`s durable in one batch; return the `seq` to pass to `Raft.persisted`.

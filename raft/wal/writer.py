@@ -32,6 +32,9 @@ from raft.wal.watermark import encode_watermark
 SEGMENT_BYTES: Final = 64 * 2**20
 """Default size in bytes at which a segment (one file of the write-ahead log) is full."""
 
+TRAILING_BYTES: Final = 16 * 2**20
+"""Maximum total size in bytes of the segments that are kept only for their trailing entries."""
+
 _PERSIST: Final = RecordKind.PERSIST
 
 
@@ -80,6 +83,8 @@ class WalWriter:
         self._last_index = recovered.entries.last_index if recovered.entries else 0
         # Segments in order, each with the largest index of an entry in it.
         self._segments = dict(recovered.segments)
+        # The size of each segment before `segment`.
+        self._sizes = dict(recovered.sizes)
         # Number of the first record of `segment`.
         self._header_number = 0
         self._position = 0
@@ -95,6 +100,7 @@ class WalWriter:
 
     def begin_segment(self) -> bytes:
         """Set `segment` to the next segment number, and return the new file's first bytes."""
+        self._sizes[self.segment] = self._position
         self.segment = max(self._segments, default=0) + 1
         self._segments[self.segment] = 0
         self._seed = segment_seed(self._log_id, self.segment)
@@ -178,7 +184,8 @@ class WalWriter:
 
         Args:
             trailing: The number of entries to retain in the log although the last durable snapshot
-                covers them. These entries let slow followers catch up without the snapshot.
+                covers them. These entries let slow followers catch up without the snapshot. At
+                most `TRAILING_BYTES` of segments are kept for them.
 
         Returns:
             The segment numbers. The sequence stops before the first segment that contains an entry
@@ -187,16 +194,22 @@ class WalWriter:
         """
         if len(self._segments) == 1 or not self.segment or self.durable < self._header_number:
             return ()
-        covered = self._durable_snapshot_index - trailing
-        released = tuple(
+        segments, index = self._segments, self._durable_snapshot_index
+        covered = list(
             takewhile(
-                lambda segment: segment != self.segment and self._segments[segment] <= covered,
-                self._segments,
+                lambda segment: segment != self.segment and segments[segment] <= index, segments
             )
         )
-        for segment in released:
-            del self._segments[segment]
-        return released
+        size = 0
+        while covered and segments[covered[-1]] > index - trailing:
+            size += self._sizes.get(covered[-1], 0)
+            if size > TRAILING_BYTES:
+                break
+            covered.pop()
+        for segment in covered:
+            del segments[segment]
+            self._sizes.pop(segment, None)
+        return tuple(covered)
 
     def _record_voters(self, snapshot: SnapshotMarker | None, entries: Entries) -> None:
         """Update the voter count, which is saved in the watermark file (see `watermark`).

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, note
 from hypothesis import strategies as st
 
-from kvstore.commands import Configure, Get, Put, SessionOpen, Txn
+from kvstore.commands import Configure, Get, Put, SessionOpen, SetQuota, Txn
 from kvstore.config import Config
 from kvstore.results import TxnOk
 from kvstore.store import Store
@@ -72,6 +72,12 @@ def test_the_store_is_the_naive_model_once_revisions_are_counted(
     config = Config(feature_level=2, counted_from=1, writes_reset_locks=True)
     counted = Configure(config)
     assert_same_log([*log[:place], (counted, None, None), *log[place:]])
+
+
+@given(kv.logs(min_size=15))
+def test_the_store_is_the_naive_model_with_soft_quotas(log: list[LogEntry]) -> None:
+    soft = Configure(Config(feature_level=3, soft_quotas=True))
+    assert_same_log([(soft, None, None), (SetQuota("", max_bytes=8), None, None), *log])
 
 
 @given(kv.logs(min_size=15))
