@@ -59,6 +59,7 @@ if TYPE_CHECKING:
     from shoal import sync
     from shoal.coordination import txn
     from shoal.coordination.barrier import Barrier
+    from shoal.coordination.coordinator import Coordinator
     from shoal.coordination.election import Election, Leader
     from shoal.coordination.errors import (
         Conflict,
@@ -71,8 +72,9 @@ if TYPE_CHECKING:
         WatchLost,
     )
     from shoal.coordination.lock import Hold, Lock, Semaphore
-    from shoal.coordination.queue import Job, Queue
+    from shoal.coordination.queue import DeadJob, Job, Queue
     from shoal.coordination.registration import Registration
+    from shoal.coordination.retry import RetryPolicy
     from shoal.coordination.view import View
     from shoal.errors import (
         CannotJoin,
@@ -129,6 +131,9 @@ _HOMES = {
     "Barrier": "shoal.coordination.barrier",
     "Election": "shoal.coordination.election",
     "Leader": "shoal.coordination.election",
+    "Coordinator": "shoal.coordination.coordinator",
+    "DeadJob": "shoal.coordination.queue",
+    "RetryPolicy": "shoal.coordination.retry",
     "Job": "shoal.coordination.queue",
     "Queue": "shoal.coordination.queue",
     "Registration": "shoal.coordination.registration",
@@ -155,6 +160,8 @@ __all__ = [
     "Client",
     "ClusterStatus",
     "Conflict",
+    "Coordinator",
+    "DeadJob",
     "Election",
     "Event",
     "EventsLost",
@@ -181,6 +188,7 @@ __all__ = [
     "Registration",
     "Replicated",
     "ResponseTooLarge",
+    "RetryPolicy",
     "Ring",
     "Semaphore",
     "SerfAgent",

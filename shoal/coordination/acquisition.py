@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import time
 from collections.abc import Callable, Hashable
 from functools import partial
 from typing import Final
@@ -35,6 +36,8 @@ FIRST_ATTEMPT: Final = 1.0
 #: lock needs no watch. If the locked key is deleted during the delay, the holder's key in the wait
 #: queue (its ticket) still blocks the next contender.
 MONITOR_DELAY: Final = 0.1
+
+_LOST: Final = {"election": "the leadership of ", "semaphore": "a permit of ", "queue": "a job of "}
 
 
 class Deadline:
@@ -84,6 +87,8 @@ class Resource:
         timeout: Seconds that a `with` block waits to acquire the resource; None for no limit.
         is_exclusive: Whether the resource allows only one holder at a time. A holder that acquires
             an exclusive resource again would deadlock.
+        has_lock_delay: Whether the store provides the safety margin, so that the session needs
+            none.
     """
 
     def __init__(
@@ -96,13 +101,16 @@ class Resource:
         ttl: float,
         timeout: float | None,
         is_exclusive: bool,
+        has_lock_delay: bool = False,
     ) -> None:
         self.store = store
+        self.kind = kind
         self.name = name
         self.label = f"{kind} {name!r}"
         self.make_claim = make_claim
         self.ttl = ttl
         self.timeout = timeout
+        self.has_lock_delay = has_lock_delay
         self._is_exclusive = is_exclusive
         # Oldest first. Each access is one atomic operation, because threads share the dictionary.
         self._holds: dict[Acquisition, bool] = {}
@@ -192,6 +200,7 @@ class Acquisition:
         self.ended = Latch()
         self.loss: str | None = None
         self._is_released = False
+        self._granted_at = 0.0
         self._abandoned = Latch()
         self._monitor: asyncio.TimerHandle | asyncio.Task[None] | None = None
         self._cleanup: asyncio.Task[bool | None] | None = None
@@ -221,6 +230,8 @@ class Acquisition:
     async def acquire(self, timeout: float | None) -> bool:
         """Acquire the resource; return True on success, or False after `timeout` seconds."""
         resource, limit = self.resource, Deadline(timeout)
+        now = asyncio.get_running_loop().time
+        started = now()
 
         def on_wait(claim: Claim) -> None:
             if limit.start_waiting():
@@ -236,6 +247,7 @@ class Acquisition:
                 raise
             granted = False
         finally:
+            resource.store.metrics.waited(resource.kind, now() - started)
             if self.claim is None and self._cleanup is not None and not self._cleanup.done():
                 await asyncio.wait([self._cleanup], timeout=RELEASE_TIMEOUT)
         return granted
@@ -246,9 +258,9 @@ class Acquisition:
         Return whether the resource was acquired. Return None if the key or its session was lost;
         the caller must then retry.
         """
-        store = self.resource.store
-        session = await store.sessions.borrow(self.resource.ttl)
-        claim, granted = self.resource.make_claim(session), None
+        resource, store = self.resource, self.resource.store
+        session = await store.sessions.borrow(resource.ttl, has_margin=not resource.has_lock_delay)
+        claim, granted = resource.make_claim(session), None
         try:
             async with session.lost.interrupting():
                 with session.waiting():
@@ -262,6 +274,10 @@ class Acquisition:
                 self._start_cleanup(claim)
         if granted:
             self.claim, self._cleanup = claim, None
+            self._granted_at = time.monotonic()
+            if resource.kind == "election":
+                text = "%s: became the leader of the %s, with fencing token %d"
+                LOGGER.info(text, store.name, resource.label, claim.fencing)
             for latch in (self._abandoned, *(each.lost for each in claim.sessions)):
                 latch.subscribe(self._end)
             delay = MONITOR_DELAY if claim.held is None or claim.held.ttl is None else 0.0
@@ -307,6 +323,18 @@ class Acquisition:
         if self._monitor is not None:
             self._monitor.cancel()
         self._start_cleanup(claim)
+        resource = self.resource
+        resource.store.metrics.held(resource.kind, time.monotonic() - self._granted_at)
+        if self.loss is not None:
+            self._report_loss()
+        elif resource.kind == "election":
+            LOGGER.info("%s: gave up the leadership of the %s", resource.store.name, resource.label)
+
+    def _report_loss(self) -> None:
+        resource = self.resource
+        resource.store.metrics.lost(resource.kind)
+        what = _LOST.get(resource.kind, "") + f"the {resource.label}"
+        LOGGER.warning("%s: lost %s: %s", resource.store.name, what, self.loss)
 
     def abandon(self) -> None:
         """Release the resource in the background.
@@ -317,7 +345,9 @@ class Acquisition:
         """
         self._abandoned.set()
 
-    async def release(self, timeout: float, *, has_succeeded: bool = False) -> None:
+    async def release(
+        self, timeout: float, *, has_succeeded: bool = False, error: BaseException | None = None
+    ) -> None:
         """Release the lock, permit, leadership or job that was acquired.
 
         Wait up to `timeout` seconds for the store's response.
@@ -325,6 +355,7 @@ class Acquisition:
         if self.claim is None:
             return
         self.claim.has_succeeded = has_succeeded and self.is_held
+        self.claim.error = error
         self._end()
         self._is_released = True
         cleanup = self._cleanup
@@ -334,6 +365,7 @@ class Acquisition:
         was_held = cleanup.result() if cleanup.done() and not cleanup.cancelled() else None
         if self.loss is None and was_held is False:
             self.loss = "another client has deleted or acquired its key"
+            self._report_loss()
         elif self.loss is None and was_held is None:
             text = "%s: the store has not acknowledged the release of the %s"
             LOGGER.warning(text, self.resource.store.name, self.resource.label)

@@ -23,6 +23,7 @@ from shoal.coordination.lease import Lease
 from shoal.coordination.lock import Lock, Semaphore, make_lock
 from shoal.coordination.queue import Queue
 from shoal.coordination.registration import Registration
+from shoal.coordination.retry import RetryPolicy
 from shoal.coordination.view import View
 from shoal.parsing.arguments import check_count
 
@@ -58,11 +59,10 @@ class CoordinationAPI(KeyValueAPI):
 
         Args:
             name: The name of the lock.
-            ttl: Seconds after which a dead holder loses the lock; at least 1. A Shoal store then
-                waits up to another `ttl / 4` seconds before it grants the lock again.
-            value: The key's value while the lock is held; not allowed with `shared`. By default on
-                a Shoal store, an existing key keeps its value. A new key, or a key that was used
-                only for locking, gets this node's name as its value.
+            ttl: Seconds after which a disconnected holder loses the lock; at least 1. The store
+                grants the lock again a quarter of `ttl` later.
+            value: The key's value while the lock is held; not allowed with `shared`. The default is
+                the client's name, but a value that is already stored under `name` is preserved.
             timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
                 for a single attempt.
             shared: Whether to acquire a shared (read) lock, which several clients can hold
@@ -75,7 +75,8 @@ class CoordinationAPI(KeyValueAPI):
 
         def make_claim(session: Lease) -> Claim:
             if not store.has_key_locks:
-                return Claim(store, session, prefix, value or b"", is_shared=shared)
+                announced = store.name.encode() if value is None else value
+                return Claim(store, session, prefix, announced, is_shared=shared)
             if shared:
                 return SharedKeyLock(store, session, name)
             return ExclusiveKeyLock(store, session, name, value)
@@ -84,7 +85,15 @@ class CoordinationAPI(KeyValueAPI):
         return make_lock(
             Lock,
             Resource(
-                store, "lock", name, make_claim, ttl=ttl, timeout=timeout, is_exclusive=not shared
+                store,
+                "lock",
+                name,
+                make_claim,
+                ttl=ttl,
+                timeout=timeout,
+                is_exclusive=not shared,
+                # A writer does not wait for the lock delay of dead readers.
+                has_lock_delay=store.has_key_locks and not shared,
             ),
         )
 
@@ -97,7 +106,7 @@ class CoordinationAPI(KeyValueAPI):
             name: The name of the semaphore.
             limit: The number of permits. Acquiring raises `ValueError` if the semaphore is in use
                 with a different limit.
-            ttl: Seconds after which the permit of a dead holder is freed; at least 1.
+            ttl: Seconds after which a disconnected holder loses its permit; at least 1.
             timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
                 for a single attempt.
         """
@@ -123,7 +132,8 @@ class CoordinationAPI(KeyValueAPI):
 
         Args:
             name: The name of the election.
-            ttl: Seconds after which a dead leader is replaced; at least 1.
+            ttl: Seconds after which a disconnected leader steps down; at least 1. Its successor is
+                elected a quarter of `ttl` later.
         """
         return Election(self._backend, check_name("election", name), check_ttl(ttl))
 
@@ -140,16 +150,26 @@ class CoordinationAPI(KeyValueAPI):
             raise ValueError(f"parties must be at most {PERMITS_MAX}, not {parties}")
         return Barrier(self._backend, check_name("barrier", name), parties, check_ttl(ttl))
 
-    def queue(self, name: str, *, ttl: float = 5.0) -> Queue:
+    def queue(
+        self,
+        name: str,
+        *,
+        ttl: float = 5.0,
+        retry: RetryPolicy | None = None,
+        deduplication_window: float = 300.0,
+    ) -> Queue:
         """Return a work queue that delivers each job at least once; see `Queue`.
 
         Args:
-            name: The name of the queue. The queue uses the keys under `NAME/jobs/` and
-                `NAME/claims/`, and on etcd also under `NAME/workers/`.
-            ttl: If a worker dies during a job, the job becomes available again after this many
-                seconds. The minimum is 1.
+            name: The name of the queue, whose keys begin with `NAME/`.
+            ttl: Seconds after which a disconnected worker loses its job; at least 1. Another worker
+                can take the job a quarter of `ttl` later.
+            retry: When to retry a job that fails in this process, and when to give up. By default,
+                the job is available again immediately, ahead of all later jobs.
+            deduplication_window: Seconds for which `put` remembers a `deduplication_key`.
         """
-        return Queue(self._backend, check_name("queue", name), check_ttl(ttl))
+        name, ttl = check_name("queue", name), check_ttl(ttl)
+        return Queue(self._backend, name, ttl, retry, deduplication_window)
 
     def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
         """Return a context manager that keeps a key in the store while its block runs.

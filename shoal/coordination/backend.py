@@ -12,7 +12,8 @@ supports:
 - `Txn`, which may be nested. A `Check` can test the existence, value, revision or owner of a key
   or of a range of keys. A read in a transaction sees the transaction's earlier writes.
 
-A write with an `owner` whose session has ended must fail with `NoSession`.
+A write with an `owner` whose session has ended must fail with `NoSession`. A backend adds no safety
+margin to a session's TTL; the recipes request a longer TTL instead.
 
 As in etcd's lock recipe, each contender for a lock writes a key under a common prefix, and the
 keys' creation revisions order the contenders. `line_prefix("lock", name)` returns that prefix. A
@@ -22,9 +23,12 @@ backend that sets `has_key_locks` also locks the key `name`; see `key_lock`.
 from __future__ import annotations
 
 import asyncio
+import re
+import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
+from math import inf
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 from uuid import uuid4
 
@@ -38,6 +42,7 @@ from kvstore.refusals import CasMismatch, Refusal, TxnFailed, VersionMismatch
 from kvstore.results import GetOk, PutOk, RangeOk, Result
 from shoal.coordination.errors import Conflict, StoreRefused, WatchLost
 from shoal.coordination.lease import LeasePool
+from shoal.coordination.metrics import RecipeMetrics
 from shoal.errors import Refused
 
 #: Maximum total size in bytes of the keys and values in one page of a listing.
@@ -45,6 +50,8 @@ PAGE_BYTES: Final = 1 << 19
 
 #: Maximum seconds for which a server holds one watch request (a long poll) if nothing changes.
 WATCH_TIME: Final = 20.0
+
+_TICKET: Final = re.compile(r"/[0-9a-f]{32}(\.shared)?\Z")
 
 _T = TypeVar("_T")
 
@@ -106,16 +113,20 @@ class Backend(ABC):
         resolves_writes: Whether `write` itself retries a write whose outcome is unknown. If true,
             `write` raises `OutcomeUnknown` only when it can no longer retry, for example because
             the request timeout has expired.
+        session_ttl_max: The longest TTL of a session, in seconds.
         sessions: The client's sessions.
+        metrics: The metrics of the client's recipes.
     """
 
     has_key_locks = False
     has_deletion_logs = False
     resolves_writes = True
+    session_ttl_max = inf
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.sessions = LeasePool(self, name)
+        self.metrics = RecipeMetrics()
         self._tasks: dict[asyncio.Task[Any], None] = {}
 
     # --- methods that a backend must implement
@@ -182,6 +193,18 @@ class Backend(ABC):
         del kind
         return f"{name}/"
 
+    async def open_marked_session(self, ttl: float, name: str) -> str:
+        """Open a session without a safety margin, such as that of a registration.
+
+        A backend whose wait queues lie among the application's keys marks the session, so that
+        `is_ticket` can tell a registration from a contender even if their keys look alike.
+        """
+        return await self.open_session(ttl, name)
+
+    def is_ticket(self, entry: Entry) -> bool:
+        """Return whether a key under a wait queue's prefix was written by a contender."""
+        return bool(entry.owner and _TICKET.search(entry.key))
+
     @property
     def has_current_watches(self) -> bool:
         """Whether the server that serves the watches is known to be in contact with the leader.
@@ -213,10 +236,9 @@ class Backend(ABC):
         """Store `value` under a new, unique key that begins with `prefix`.
 
         The new key sorts after the key of any `append` to this prefix that completed before this
-        call began.
+        call began. The entry records the time; see `appended_at`.
         """
-        key = f"{prefix}{await self.revision():020d}-{uuid4().hex}"
-        expect(await self.write(Put(key, value)), PutOk)
+        expect(await self.write(Put(prefix + await self.next_id(), value)), PutOk)
 
     async def wait(self, command: Get | Range | Count | Keys, index: int, timeout: float) -> Result:
         """Run a Consul-style blocking query; this default implementation raises `Refused`.
@@ -263,6 +285,13 @@ class Backend(ABC):
         """Return the store's current revision, by a linearizable read."""
         return expect(await self.read(Get("shoal")), GetOk).revision
 
+    async def next_id(self) -> str:
+        """Return a unique name that sorts after the names of all completed calls of `append`.
+
+        The name consists of the current revision and a version 7 UUID, which contains the time.
+        """
+        return f"{await self.revision():020d}-{now_ms():012x}7{uuid4().hex[13:]}"
+
     async def select(self, selection: Range, *, stale: bool = False) -> tuple[Sequence[Entry], int]:
         """Return the selected entries and the revision at which all of them were read."""
         is_paged = selection.sort == "key" and selection.max_bytes is None
@@ -298,6 +327,20 @@ class Backend(ABC):
                     for event in filter(matches, events):
                         return event.revision
         return None
+
+
+def now_ms() -> int:
+    """Return the Unix time in milliseconds."""
+    return int(time.time() * 1000)
+
+
+def appended_at(entry: Entry) -> int | None:
+    """Return the `now_ms` at which `Backend.append` wrote a key, or None if it is not recorded.
+
+    The time is part of the name (see `Backend.next_id`), or else is stored in the flags.
+    """
+    named = re.search(r"-([0-9a-f]{12})7[0-9a-f]{19}\Z", entry.key)
+    return int(named[1], 16) if named else entry.flags or None
 
 
 def one_key(key: str) -> Range:

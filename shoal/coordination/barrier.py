@@ -20,7 +20,7 @@ from shoal.coordination.acquisition import RELEASE_TIMEOUT, Deadline
 from shoal.coordination.arguments import check_timeout
 from shoal.coordination.backend import Backend, Position, expect, one_key
 from shoal.coordination.claim import Ticket, TicketLost, is_only_key
-from shoal.coordination.errors import NoAnswer, OutcomeUnknown, WatchLost
+from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown, WatchLost
 from shoal.coordination.lease import Lease
 from shoal.engine.public import PublicObject
 
@@ -68,6 +68,8 @@ class _Party(Ticket):
                         break
                 found = list(expect(await self.store.read(Txn(then=reads)), TxnOk).results)
                 revision = expect(found[1], RangeOk).revision
+            except NoSpace:
+                raise
             except (NoAnswer, OutcomeUnknown):
                 on_wait()  # the caller's timeout limits the retries
         self.has_passed = True

@@ -33,7 +33,7 @@ from kvstore.keys import prefix_end
 from kvstore.refusals import NoSession
 from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
 from shoal.coordination.backend import Backend, expect, one_key, refusals, under
-from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
 from shoal.coordination.lease import Lease
 from shoal.errors import Refused
 
@@ -48,7 +48,7 @@ RECHECK_MAX: Final = 10.0
 SHORT_LINE: Final = 8
 
 #: The suffix of the wait queue key (ticket) of a contender for a shared lock.
-_SHARED: Final = ".shared"
+SHARED: Final = ".shared"
 
 #: A callback that runs each time before a contender waits for another client. None means that the
 #: contender makes a single attempt and never waits.
@@ -94,7 +94,7 @@ class Ticket:
         try:
             result = await self.store.write(txn)
         except OutcomeUnknown as error:
-            if self.store.resolves_writes:
+            if self.store.resolves_writes or isinstance(error, NoSpace):
                 raise
             raise TicketLost from error  # remove this ticket, and write another one
         self.is_in_doubt = False
@@ -108,6 +108,8 @@ class Ticket:
         """
         try:
             result = await self.store.write(Txn((Check(self.key),), operations))
+        except NoSpace:
+            raise
         except (NoAnswer, OutcomeUnknown) as error:
             raise TicketLost from error
         if isinstance(result, TxnOk) and not result.branch:
@@ -181,6 +183,7 @@ class Claim(Ticket):
             Losing the key means losing the resource.
         has_succeeded: Whether this contender finished its work without an error, while it still
             held the resource.
+        error: The exception that ended the holder's `with` block, if any.
         holder: The name of the client that held the lock when this contender arrived, if known.
     """
 
@@ -194,10 +197,11 @@ class Claim(Ticket):
         permits: int | None = None,
         is_shared: bool = False,
     ) -> None:
-        super().__init__(store, session, prefix, _SHARED if is_shared else "")
+        super().__init__(store, session, prefix, SHARED if is_shared else "")
         self.fencing = 0
         self.held: Entry | None = None
         self.has_succeeded = False
+        self.error: BaseException | None = None
         self.holder = ""
         self._value = value if permits is None else b"%d" % permits
         self._is_semaphore = permits is not None
@@ -228,11 +232,6 @@ class Claim(Ticket):
         self._created = self.fencing = revision = self.held.create_revision
         has_waited = False
         while (blocker := self._blocker(ahead)) is not None:
-            if not blocker.owner:
-                raise Refused(
-                    f"the key {blocker.key!r} has no lease, so it would block the contenders under"
-                    f" {self.prefix!r} forever: choose a name that is not a prefix of other keys"
-                )
             if on_wait is None:
                 return False
             on_wait()
@@ -283,8 +282,10 @@ class Claim(Ticket):
         `ahead` contains the queue entries of the contenders that arrived before the caller, newest
         first. If several entries block the caller, the newest one is returned.
         """
+        for each in ahead:
+            check_ticket(self.store, self.prefix, each)
         if self._is_shared:
-            return next((each for each in ahead if not each.key.endswith(_SHARED)), None)
+            return next((each for each in ahead if not each.key.endswith(SHARED)), None)
         # Compare with the oldest entry, because a newer entry may have a wrong limit too.
         if self._is_semaphore and ahead and ahead[-1].value != self._value:
             theirs = ahead[-1].value.decode(errors="replace")
@@ -409,6 +410,20 @@ class Claim(Ticket):
         """
         del entry
         return None
+
+
+def check_ticket(store: Backend, prefix: str, entry: Entry) -> None:
+    """Raise `Refused` if a key under the prefix of a wait queue does not belong to a contender.
+
+    Such a key cannot be skipped: etcd's own clients wait for it, and it may be the ticket of an
+    unknown client.
+    """
+    if not store.is_ticket(entry):
+        what = "is not a contender's key" if entry.owner else "has no lease"
+        raise Refused(
+            f"the key {entry.key!r} {what}, but would block the contenders under {prefix!r}:"
+            " choose a name that is not a prefix of other keys"
+        )
 
 
 def is_only_key(key: str, prefix: str) -> tuple[Check, Check]:

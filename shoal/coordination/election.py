@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby
 from typing import NamedTuple
@@ -15,7 +15,7 @@ from kvstore.results import RangeOk
 from shoal.coordination.acquisition import Resource
 from shoal.coordination.arguments import check_timeout, check_value
 from shoal.coordination.backend import Backend, Position, expect, under
-from shoal.coordination.claim import RECHECK_MAX, Claim
+from shoal.coordination.claim import RECHECK_MAX, Claim, check_ticket
 from shoal.coordination.errors import NoAnswer, WatchLost
 from shoal.coordination.lock import Lock, make_lock
 from shoal.coordination.watch import Feed
@@ -77,10 +77,13 @@ class Election(PublicObject):
         """Return the current leader, or None if there is no leader.
 
         A leader whose process has died is still returned until its session expires, which takes
-        about the election's `ttl`.
+        about 1.25 times the election's `ttl`.
+
+        Raises:
+            Refused: On etcd, the oldest key under `NAME/` is not a candidate's key.
         """
         first = await self._store.read(Range(self._prefix, sort="create", limit=1))
-        return _leader({entry.key: entry for entry in expect(first, RangeOk).entries})
+        return _leader(self._store, self._prefix, expect(first, RangeOk).entries)
 
     def observe(self) -> Leaders:
         """Return an iterator that yields the current leader and then each new leader.
@@ -102,6 +105,7 @@ class Leaders(Feed[Leader | None, _Observed | None]):
     def __init__(self, store: Backend, prefix: str) -> None:
         super().__init__(None)
         self._store = store
+        self._prefix = prefix
         self._selection = under(prefix)
 
     async def _fetch(
@@ -109,8 +113,8 @@ class Leaders(Feed[Leader | None, _Observed | None]):
     ) -> tuple[Sequence[Leader | None], _Observed | None]:
         if state is None:
             state = await self._load()
-            return [_leader(state.candidates)], state
-        leaders = [_leader(state.candidates)]
+            return [self._leader(state.candidates)], state
+        leaders = [self._leader(state.candidates)]
         with suppress(NoAnswer):  # an observer continues to wait during an outage
             try:
                 events, position = await self._store.changes(
@@ -125,18 +129,26 @@ class Leaders(Feed[Leader | None, _Observed | None]):
                         candidates.pop(event.key, None)
                         if event.entry is not None:
                             candidates[event.key] = event.entry
-                    leaders.append(_leader(candidates))
+                    leaders.append(self._leader(candidates))
                 state = _Observed(candidates, position)
             else:  # the history is compacted, or the server may be partitioned from the cluster
                 state = await self._load()
-                leaders.append(_leader(state.candidates))
+                leaders.append(self._leader(state.candidates))
         return [leader for leader, _ in groupby(leaders)][1:], state
 
     async def _load(self) -> _Observed:
         entries, revision = await self._store.select(self._selection)
         return _Observed({entry.key: entry for entry in entries}, self._store.position(revision))
 
+    def _leader(self, candidates: Mapping[str, Entry]) -> Leader | None:
+        return _leader(self._store, self._prefix, candidates.values())
 
-def _leader(candidates: Mapping[str, Entry]) -> Leader | None:
-    first = min(candidates.values(), key=lambda entry: entry.create_revision, default=None)
-    return None if first is None else Leader(first.value, first.create_revision)
+
+def _leader(store: Backend, prefix: str, candidates: Iterable[Entry]) -> Leader | None:
+    first = min(candidates, key=lambda entry: entry.create_revision, default=None)
+    if first is None:
+        return None
+    check_ticket(store, prefix, first)
+    if "/" in first.key.removeprefix(prefix):  # on etcd, the lock `a/b` delays the election `a`
+        return None
+    return Leader(first.value, first.create_revision)

@@ -25,6 +25,10 @@ class OutcomeUnknown(ShoalError, TimeoutError):
     """
 
 
+class NoSpace(OutcomeUnknown):
+    """The store has exceeded its quota. It may have applied the write, but a retry will fail."""
+
+
 class StoreRefused(Refused):
     """The store rejected the command, which had no effect.
 

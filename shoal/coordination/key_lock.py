@@ -82,7 +82,7 @@ HANDOFFS_MAX: Final = 15
 
 #: The ID prefix of a group session, which is the session that all holders of a shared lock use to
 #: lock the key. In the ID, the session's TTL in milliseconds follows the prefix.
-_GROUP: Final = "shoal readers "
+GROUP: Final = "shoal readers "
 
 
 class _KeyLock(Claim):
@@ -389,7 +389,7 @@ class SharedKeyLock(_KeyLock):
         session. Later holders share the group session.
         """
         group = self.store.sessions.create(self.session.ttl)
-        await group.open(f"{_GROUP}{round(group.ttl * 1000)}")
+        await group.open(f"{GROUP}{round(group.ttl * 1000)}")
         self._use_group(group)
         take: tuple[Operation, ...] = (Lock(self._name, group.id),)
         if entry is None or entry.flags == LOCK_ONLY or _only_locks_wrote(entry):
@@ -472,8 +472,8 @@ def _group_ttl(session: str) -> float:
     All holders of a shared lock use one common session. Return 0 if `session` is the ID of any
     other kind of session.
     """
-    number = session.removeprefix(_GROUP).partition("-")[0]
-    return int(number) / 1000 if session.startswith(_GROUP) and number.isdecimal() else 0.0
+    number = session.removeprefix(GROUP).partition("-")[0]
+    return int(number) / 1000 if session.startswith(GROUP) and number.isdecimal() else 0.0
 
 
 def _delay(result: Result) -> float | None:

@@ -2,7 +2,8 @@
 
 The client measures a session's TTL from the send time of the last renewal that the store
 acknowledged. The client therefore treats the session as expired before the store can grant the
-session's locks to another client.
+session's locks to another client. A session with a safety margin lasts `MARGIN` times its TTL
+longer in the store, which gives a disconnected holder time to stop before the next holder starts.
 
 A client's locks and registrations with the same TTL normally share one session, which stays open
 briefly after its last use. While the session is open, an uncontended exclusive lock normally costs
@@ -28,10 +29,13 @@ from typing import Any, Final, Protocol, TypeVar
 
 from kvstore.commands import Command, Get, Operation, Txn
 from kvstore.results import GetOk, Result, TxnOk
-from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
 from shoal.engine.latch import Latch
 from shoal.engine.mailbox import resolve
 from shoal.errors import ShoalError
+
+#: The safety margin, as a fraction of the TTL.
+MARGIN: Final = 0.25
 
 #: The number of renewals per TTL. The session survives if one renewal succeeds within each TTL.
 RENEWALS: Final = 4
@@ -58,7 +62,7 @@ USERS_MAX: Final = 1000
 #: The fraction of its TTL that a session must have left to be reused for another lock or
 #: registration. A session in use is normally renewed before its remaining time falls to this
 #: fraction, so a client needs only one session for each TTL value.
-_MARGIN: Final = 0.4
+_REUSABLE: Final = 0.4
 
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
@@ -77,9 +81,12 @@ def boot_time() -> float:
 class _Backend(Protocol):
     """The part of `Backend` that sessions use."""
 
+    session_ttl_max: float
+
     async def read(self, command: Operation) -> Result: ...
     async def write(self, command: Command) -> Result: ...
     async def open_session(self, ttl: float, name: str) -> str: ...
+    async def open_marked_session(self, ttl: float, name: str) -> str: ...
     async def renew_session(self, session: str) -> bool: ...
     def spawn(self, work: Coroutine[Any, Any, _T]) -> asyncio.Task[_T]: ...
 
@@ -92,7 +99,7 @@ class Lease:
 
     Attributes:
         id: The session's ID in the store; "" until the session is open.
-        ttl: Seconds from a renewal to the session's expiry.
+        ttl: Seconds from a renewal until the client treats the session as expired.
         lost: Set when the client marks the session as lost, for example after renewals have failed.
         reason: The reason to report if the session is lost.
     """
@@ -129,18 +136,18 @@ class Lease:
         return self.remaining > 0
 
     def has_room(self, margin: float) -> bool:
-        """Return whether another lock or registration may use the session.
-
-        The result is False if the session expires within `margin` seconds, or if reuse of the
-        session has been disabled. The result is also False if `USERS_MAX` locks and registrations
-        already use the session.
-        """
+        """Return whether another lock or registration may share this session."""
         return not self._is_retired and self._users < USERS_MAX and self.remaining > margin
 
-    async def open(self, name: str) -> None:
+    async def open(self, name: str, *, has_margin: bool = False) -> None:
         """Open the session in the store."""
-        sent = self._loop.time(), boot_time()
-        self.id = await self._store.open_session(self.ttl, name)
+        store, sent = self._store, (self._loop.time(), boot_time())
+        if has_margin:
+            if self.ttl <= store.session_ttl_max:  # the margin must not cause a refusal
+                self.ttl = min(self.ttl, store.session_ttl_max / (1 + MARGIN))
+            self.id = await store.open_session(self.ttl * (1 + MARGIN), name)
+        else:
+            self.id = await store.open_marked_session(self.ttl, name)
         self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
 
     async def renew(self) -> bool:
@@ -309,6 +316,11 @@ class Lease:
             while self.is_alive:
                 try:
                     result = await self._store.write(preferred or cleanup)
+                except NoSpace:
+                    if preferred is None:
+                        raise
+                    is_repeated, preferred = True, None
+                    continue
                 except (NoAnswer, OutcomeUnknown):
                     is_repeated = True
                     await asyncio.sleep(RETRY_PAUSE)
@@ -350,8 +362,8 @@ class LeasePool:
     def __init__(self, store: _Backend, name: str) -> None:
         self._store = store
         self._name = name
-        self._current: dict[float, Lease] = {}
-        self._opening: dict[float, asyncio.Task[None]] = {}
+        self._current: dict[tuple[float, bool], Lease] = {}  # by TTL and `has_margin`
+        self._opening: dict[tuple[float, bool], asyncio.Task[None]] = {}
         self._active: dict[Lease, None] = {}  # sessions with a renewal task, in a stable order
 
     def create(self, ttl: float) -> Lease:
@@ -361,37 +373,37 @@ class LeasePool:
         """
         return Lease(self._store, ttl, self._active)
 
-    async def borrow(self, ttl: float) -> Lease:
+    async def borrow(self, ttl: float, *, has_margin: bool = False) -> Lease:
         """Return a live, shared session with the TTL `ttl`, opening a session if necessary.
 
         The caller must later call the session's `remove_user` or `release`.
         """
-        attempts = 0
+        attempts, kind = 0, (ttl, has_margin)
         while True:
-            session = self._current.get(ttl)
+            session = self._current.get(kind)
             # The first attempt to open a session may have been delayed by an election. If the
             # second attempt is also slow, a third would be no faster, so accept any remaining TTL.
-            if session is not None and session.has_room(ttl * _MARGIN if attempts < 2 else 0.0):
+            if session is not None and session.has_room(ttl * _REUSABLE if attempts < 2 else 0.0):
                 session.add_user()
                 return session
             attempts += 1
-            if ttl not in self._opening:
-                self._opening[ttl] = self._store.spawn(self._open(ttl))
-            opening = self._opening[ttl]
+            if kind not in self._opening:
+                self._opening[kind] = self._store.spawn(self._open(ttl, has_margin))
+            opening = self._opening[kind]
             await asyncio.wait([opening])
             if not opening.cancelled():
                 opening.result()
 
-    async def _open(self, ttl: float) -> None:
+    async def _open(self, ttl: float, has_margin: bool) -> None:
         session = self.create(ttl)
         try:
-            await session.open(self._name)
+            await session.open(self._name, has_margin=has_margin)
         except OutcomeUnknown as error:  # an unused session expires without any effect
             raise NoAnswer(f"no session was opened ({error})", sent=True) from error
         finally:
-            self._opening.pop(ttl, None)
+            self._opening.pop((ttl, has_margin), None)
         self._current = {key: each for key, each in self._current.items() if each.is_alive}
-        self._current[ttl] = session
+        self._current[ttl, has_margin] = session
 
     def end(self, reason: str) -> None:
         """Mark all sessions as lost. They are no longer renewed, and so expire in the store."""

@@ -121,7 +121,7 @@ class Acquirable(PublicObject, Generic[_Handle]):
             return
         is_cancelled = isinstance(error, asyncio.CancelledError)
         timeout = RELEASE_TIMEOUT if is_cancelled else self._resource.ttl
-        await self._release(acquisition, timeout, has_succeeded=kind is None)
+        await self._release(acquisition, timeout, has_succeeded=kind is None, error=error)
         if acquisition.loss and (kind is None or (is_cancelled and is_our_cancellation)):
             raise acquisition.error() from error
 
@@ -135,10 +135,15 @@ class Acquirable(PublicObject, Generic[_Handle]):
             raise
 
     async def _release(
-        self, acquisition: Acquisition, timeout: float, *, has_succeeded: bool = False
+        self,
+        acquisition: Acquisition,
+        timeout: float,
+        *,
+        has_succeeded: bool = False,
+        error: BaseException | None = None,
     ) -> None:
         try:
-            release = acquisition.release(timeout, has_succeeded=has_succeeded)
+            release = acquisition.release(timeout, has_succeeded=has_succeeded, error=error)
             await self._resource.store.run(release)
         finally:
             acquisition.abandon()

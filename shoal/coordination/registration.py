@@ -18,7 +18,7 @@ from shoal.coordination.acquisition import RELEASE_TIMEOUT
 from shoal.coordination.arguments import check_value
 from shoal.coordination.backend import Backend, expect, one_key
 from shoal.coordination.claim import RECHECK_MAX
-from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
+from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown, StoreRefused
 from shoal.coordination.lease import RETRY_PAUSE, Lease
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
@@ -87,12 +87,12 @@ class _Keeper:
                 while True:
                     try:
                         await self._check()
-                    except (NoAnswer, OutcomeUnknown):
-                        await asyncio.sleep(RETRY_PAUSE)
-                    except StoreRefused as error:
+                    except (StoreRefused, NoSpace) as error:
                         text = "%s: cannot register %r again: %s"
                         LOGGER.warning(text, self._store.name, self._key, error)
                         await asyncio.sleep(self._ttl)
+                    except (NoAnswer, OutcomeUnknown):
+                        await asyncio.sleep(RETRY_PAUSE)
         finally:
             self._leave()
             if not self.stopped.is_set:

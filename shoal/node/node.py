@@ -14,8 +14,8 @@ import raft
 import serfevents
 from kvstore.commands import Count
 from kvstore.results import CountOk
-from shoal.coordination.api import CoordinationAPI
 from shoal.coordination.barrier import BARRIERS, sweep_barriers
+from shoal.coordination.coordinator import Coordinator
 from shoal.coordination.key_lock import sweep_lock_keys
 from shoal.engine import backend
 from shoal.engine.calls import Pending
@@ -52,7 +52,7 @@ _RECIPE_KEYS: Final = Count("\0shoal/")
 _T = TypeVar("_T")
 
 
-class Node(Member, CoordinationAPI):
+class Node(Member, Coordinator):
     """A member of a cluster with a replicated store.
 
     `async with Node("n1", directory="data", bind="0.0.0.0:7946", join=["10.0.0.2"], expect=3): ...`
@@ -151,6 +151,10 @@ class Node(Member, CoordinationAPI):
             NotRunning: The node was not started, or has stopped.
         """
         return cast("NodeMachine", super().machine)
+
+    def metrics(self) -> str:
+        """Return the metrics in Prometheus's text format; see `shoal.metrics.serve`."""
+        return super().metrics() + self._backend.metrics.render()
 
     async def status(self, *, timeout: float = 3.0) -> ClusterStatus:
         """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.

@@ -6,10 +6,10 @@ import asyncio
 import os
 import socket
 from math import isfinite
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
-from shoal.coordination.api import CoordinationAPI
 from shoal.coordination.arguments import check_name
+from shoal.coordination.coordinator import Coordinator
 from shoal.engine import backend
 from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning, Refused
@@ -28,7 +28,7 @@ REQUEST_TIMEOUT = 30.0
 #: The attributes of `Node` that `Client` lacks, because a client does not join the gossip pool.
 _NODE_ONLY = frozenset(
     {"address", "join", "leave", "members", "known", "wait_for", "set_tags", "ring", "nearest"}
-    | {"distance", "events", "fire", "query", "respond", "status", "metrics", "replica"}
+    | {"distance", "events", "fire", "query", "respond", "status", "replica"}
 )
 
 
@@ -43,7 +43,7 @@ def missing_attribute(client: object, name: str) -> AttributeError:
     return AttributeError(text, name=name, obj=client)
 
 
-class Client(CoordinationAPI, PublicObject):
+class Client(Coordinator, PublicObject):
     """A client of a remote store; see `connect`.
 
     The client has the same methods as `Node` for keys, watches, locks and the other coordination
@@ -65,25 +65,9 @@ class Client(CoordinationAPI, PublicObject):
             raise missing_attribute(self, name)
 
     @property
-    def name(self) -> str:
-        """The client's name, which is used in logs.
-
-        When the client wins an election, the client publishes this name by default as the leader's
-        value.
-        """
-        return self._backend.name
-
-    @property
     def url(self) -> str:
         """The URL of the store, without a user or a password."""
         return str(self._url)
-
-    async def __aenter__(self) -> Self:
-        await self.start()
-        return self
-
-    async def __aexit__(self, *_: object) -> None:
-        await self.stop()
 
     async def start(self) -> None:
         """Connect to the store. An `async with` block calls this method automatically.
@@ -165,7 +149,8 @@ def connect(
     Args:
         url: `shoal://HOST:PORT,...` with the gossip addresses of any members of a Shoal cluster,
             or `etcd://HOST:PORT,...` with the client addresses of etcd. Use `etcds://` for etcd
-            with TLS.
+            with TLS. A path, as in `etcd://db1/myapp`, confines the client to the keys under
+            `myapp/`.
         name: The client's name; by default the host name and the process ID.
         timeout: Seconds after which a request fails.
         key: For `shoal://`: the cluster's encryption key, as `bytes` or as a base64 string.

@@ -21,10 +21,12 @@ from shoal.sync.member import Member
 from shoal.sync.node import Node
 from shoal.sync.objects import Replicated
 from shoal.sync.recipes import Barrier, Election, Job, Queue, Registration, View
+from shoal.sync.store import Coordinator
 
 __all__ = [
     "Barrier",
     "Client",
+    "Coordinator",
     "Election",
     "Hold",
     "Job",

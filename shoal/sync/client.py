@@ -10,7 +10,7 @@ from shoal.remote.base import Tls
 from shoal.remote.inline import run_inline
 from shoal.sync.blocking import has_deadline
 from shoal.sync.objects import Replicated
-from shoal.sync.store import StoreMethods
+from shoal.sync.store import Coordinator
 
 _T = TypeVar("_T")
 
@@ -21,7 +21,7 @@ _REQUESTS = frozenset(
 )
 
 
-class Client(StoreMethods[client.Client]):
+class Client(Coordinator[client.Client]):
     """A blocking client of a Shoal or etcd key-value store; see `connect`.
 
     The client has the same methods as `shoal.sync.Node` for keys, watches, locks and the other
@@ -39,11 +39,6 @@ class Client(StoreMethods[client.Client]):
 
         def __getattr__(self, name: str) -> object:
             raise client.missing_attribute(self, name)
-
-    @property
-    def name(self) -> str:
-        """The client's name, used in logs and as the default `value` of `Election.lead`."""
-        return self._original.name
 
     @property
     def url(self) -> str:

@@ -59,11 +59,13 @@ class Acquirable(PublicObject, Generic[_Handle]):
             raise self._resource.timed_out()
         return self._handle(self._wrapper, acquisition)
 
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None = None, *_: object
+    ) -> None:
         acquisition = self._resource.remove(threading.get_ident(), is_block=True)
         is_interrupted = kind is not None and not issubclass(kind, Exception)
         timeout = RELEASE_TIMEOUT if is_interrupted else self._resource.ttl
-        self._release(acquisition, timeout, has_succeeded=kind is None)
+        self._release(acquisition, timeout, has_succeeded=kind is None, error=error)
         if acquisition.loss and kind is None:
             raise acquisition.error()
 
@@ -77,9 +79,14 @@ class Acquirable(PublicObject, Generic[_Handle]):
         return granted
 
     def _release(
-        self, acquisition: Acquisition, timeout: float, *, has_succeeded: bool = False
+        self,
+        acquisition: Acquisition,
+        timeout: float,
+        *,
+        has_succeeded: bool = False,
+        error: BaseException | None = None,
     ) -> None:
-        release = acquisition.release(timeout, has_succeeded=has_succeeded)
+        release = acquisition.release(timeout, has_succeeded=has_succeeded, error=error)
         try:
             if not self._wrapper._clean_up(release):
                 acquisition.release_stopped()

@@ -20,12 +20,12 @@ from shoal.node.wire.certificates import Files
 from shoal.node.wire.status import ClusterStatus
 from shoal.sync.member import MemberMethods
 from shoal.sync.objects import Replicated
-from shoal.sync.store import StoreMethods
+from shoal.sync.store import Coordinator
 
 _T = TypeVar("_T")
 
 
-class Node(MemberMethods[node.Node], StoreMethods[node.Node]):
+class Node(MemberMethods[node.Node], Coordinator[node.Node]):
     """A node for programs without asyncio, with the methods of `shoal.Node`.
 
     A `with node.lock(...)` block is not interrupted when its lock is lost. Check `is_held` before

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Generic, Self, TypeVar
 
 from kvstore.change import Event
@@ -72,7 +72,7 @@ class Election(_Blocking[election.Election]):
     def leader(self) -> Leader | None:
         """Return the current leader, or None if there is no leader.
 
-        A leader whose process has died is still returned until the election's `ttl` has passed.
+        A leader whose process has died is still returned for about 1.25 times the election's `ttl`.
         """
         return self._wrapper._run(self._original.leader())
 
@@ -97,17 +97,29 @@ class Queue(_Blocking[queue.Queue]):
         """The name of the queue."""
         return self._original.name
 
-    def put(self, value: bytes) -> None:
-        """Add a job at the end of the queue."""
-        self._wrapper._run(self._original.put(value))
+    def put(
+        self, value: bytes, *, delay: float = 0.0, deduplication_key: str | None = None
+    ) -> bool:
+        """Add a job at the end of the queue; return False if it is a duplicate.
+
+        Args:
+            value: The job's value.
+            delay: Seconds until the job becomes available. The due time comes from this host's wall
+                clock, and each worker compares it with its own.
+            deduplication_key: If a job was added with this key within the queue's
+                `deduplication_window`, add nothing. The call is then safe to repeat after
+                `OutcomeUnknown`.
+        """
+        return self._wrapper._run(
+            self._original.put(value, delay=delay, deduplication_key=deduplication_key)
+        )
 
     def take(self, *, timeout: float | None = None) -> Acquirable[Job]:
         """Return a context manager that waits for a job, and claims the oldest available one.
 
-        The job is deleted when the block ends normally. If the block raises an exception or the
-        worker dies, the job becomes available again at its original position. A worker can lose its
-        claim on the job, for example if an outage lasts longer than the queue's `ttl`. The block is
-        not interrupted in that case, but a normal exit from the block raises `LockLost`.
+        The job is deleted when the block ends normally. If the block raises an exception, the job
+        is retried according to the queue's `retry` policy. If the worker loses its claim on the
+        job, the block is not interrupted, but a normal exit raises `LockLost`.
 
         Args:
             timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single
@@ -116,8 +128,30 @@ class Queue(_Blocking[queue.Queue]):
         return Acquirable(self._wrapper, self._original.take(timeout=timeout), Job)
 
     def size(self) -> int:
-        """Return the number of unfinished jobs, including those that workers have taken."""
+        """Return the number of ready, taken and delayed jobs. Dead jobs do not count."""
         return self._wrapper._run(self._original.size())
+
+    def dead_jobs(
+        self, *, limit: int | None = None, after: str | None = None
+    ) -> Sequence[queue.DeadJob]:
+        """Return the jobs in the dead-letter queue, in the order in which they were first added.
+
+        Args:
+            limit: The maximum number of jobs.
+            after: Return only the jobs after the one with this ID.
+        """
+        return self._wrapper._run(self._original.dead_jobs(limit=limit, after=after))
+
+    def requeue_dead(self, job_id: str) -> bool:
+        """Move a dead job to the end of the queue; return False if there is no such dead job.
+
+        The job keeps its ID, and its attempts are counted from 1 again.
+        """
+        return self._wrapper._run(self._original.requeue_dead(job_id))
+
+    def delete_dead(self, job_id: str) -> bool:
+        """Delete a dead job; return False if there is no such dead job."""
+        return self._wrapper._run(self._original.delete_dead(job_id))
 
 
 class Barrier(_Blocking[barrier.Barrier]):

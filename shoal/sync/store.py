@@ -3,24 +3,42 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from kvstore.commands import Check, Command, Count, Get, Keys, Operation, Range
 from kvstore.entry import Entry
 from kvstore.results import Result, TxnOk
-from shoal.coordination.api import CoordinationAPI
+from shoal.coordination import coordinator
 from shoal.coordination.arguments import check_deletion
+from shoal.coordination.retry import RetryPolicy
 from shoal.engine.public import renamed_argument
 from shoal.sync.blocking import BlockingWrapper
 from shoal.sync.lock import Lock, Semaphore
 from shoal.sync.recipes import Barrier, Election, Queue, Registration, View, Watch
 
 _T = TypeVar("_T")
-_Original = TypeVar("_Original", bound=CoordinationAPI)
+if TYPE_CHECKING:  # the default lets programs write `Coordinator` without a type argument
+    import typing_extensions
+
+    _Original = typing_extensions.TypeVar("_Original", bound=coordinator.Coordinator, default=Any)
+else:
+    _Original = TypeVar("_Original")
 
 
-class StoreMethods(BlockingWrapper[_Original]):
-    """Blocking methods for a store's keys, watches, locks and other coordination recipes."""
+class Coordinator(BlockingWrapper[_Original]):
+    """The base class of `Node` and `Client`, with their keys, watches, locks and other recipes.
+
+    Use it to annotate code that works with both.
+    """
+
+    @property
+    def name(self) -> str:
+        """The name that appears in logs, and is the default value of a lock or a leader."""
+        return self._original.name
+
+    def metrics(self) -> str:
+        """Return the metrics in Prometheus's text format; see `shoal.metrics.serve`."""
+        return self._original.metrics()
 
     def get(self, key: str, *, stale: bool = False) -> Entry | None:
         """Return a key's entry, which includes `value` and `mod_revision`; None for a missing key.
@@ -231,7 +249,7 @@ class StoreMethods(BlockingWrapper[_Original]):
             name: The name of the semaphore.
             limit: The number of permits. All callers must use the same limit. Acquiring normally
                 raises `ValueError` if the semaphore is in use with a different limit.
-            ttl: Seconds after which the permit of a dead holder is freed; at least 1.
+            ttl: Seconds after which a disconnected holder loses its permit; at least 1.
             timeout: Seconds to wait on entering a `with` block before `LockTimeout` is raised; 0
                 for a single attempt.
         """
@@ -242,7 +260,8 @@ class StoreMethods(BlockingWrapper[_Original]):
 
         Args:
             name: The name of the election.
-            ttl: Seconds after which a dead leader is replaced; at least 1.
+            ttl: Seconds after which a disconnected leader steps down; at least 1. Its successor is
+                elected a quarter of `ttl` later.
         """
         return Election(self, self._original.election(name, ttl=ttl))
 
@@ -257,15 +276,28 @@ class StoreMethods(BlockingWrapper[_Original]):
         """
         return Barrier(self, self._original.barrier(name, parties, ttl=ttl))
 
-    def queue(self, name: str, *, ttl: float = 5.0) -> Queue:
-        """Return a work queue that delivers each job at least once; see `Queue.put` and `take`.
+    def queue(
+        self,
+        name: str,
+        *,
+        ttl: float = 5.0,
+        retry: RetryPolicy | None = None,
+        deduplication_window: float = 300.0,
+    ) -> Queue:
+        """Return a work queue that delivers each job at least once; see `Queue`.
 
         Args:
-            name: The name of the queue. The queue uses the keys under `NAME/jobs/` and
-                `NAME/claims/`, and on etcd also under `NAME/workers/`.
-            ttl: Seconds after a worker's death until another worker can take its job; at least 1.
+            name: The name of the queue, whose keys begin with `NAME/`.
+            ttl: Seconds after which a disconnected worker loses its job; at least 1. Another worker
+                can take the job a quarter of `ttl` later.
+            retry: When to retry a job that fails in this process, and when to give up. By default,
+                the job is available again immediately, ahead of all later jobs.
+            deduplication_window: Seconds for which `put` remembers a `deduplication_key`.
         """
-        return Queue(self, self._original.queue(name, ttl=ttl))
+        original = self._original.queue(
+            name, ttl=ttl, retry=retry, deduplication_window=deduplication_window
+        )
+        return Queue(self, original)
 
     def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
         """Return a context manager that keeps a key in the store until the `with` block ends.
@@ -309,3 +341,6 @@ class StoreMethods(BlockingWrapper[_Original]):
             OutcomeUnknown: The counter may or may not have been incremented.
         """
         return self._run(self._original.increment(key, by))
+
+
+StoreMethods = Coordinator  # the name in 0.3

@@ -10,12 +10,14 @@ from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, TypeAlias
 
 from shoal.command.kv.output import (
+    print_contenders,
     print_deleted,
     print_entries,
     print_revision,
     print_value,
     shown,
 )
+from shoal.coordination.contenders import contenders
 from shoal.coordination.errors import Conflict
 from shoal.parsing.text import printable
 from shoal.process.child_process import supervise
@@ -126,6 +128,13 @@ async def _prepare_lock_key(store: Client, name: str) -> bytes | None:
     return store.name.encode() if entry is None or not entry.value else None
 
 
+async def holders(store: Client, options: argparse.Namespace) -> int:
+    """Print the holders and waiters of a lock, election or semaphore."""
+    with report_if_slow("waiting for the store"):
+        found = await contenders(store._backend, options.name)  # noqa: SLF001
+    return print_contenders(options.name, found)
+
+
 async def export(store: Client, options: argparse.Namespace) -> int:
     """Print keys as JSON."""
     from shoal.command.kv import backup  # noqa: PLC0415 - the other commands start faster
@@ -147,6 +156,7 @@ WORK: Final[dict[str, Work]] = {
     "delete": delete,
     "watch": watch,
     "lock": lock,
+    "holders": holders,
     "export": export,
     "import": import_,
 }

@@ -9,9 +9,10 @@ from shoal.parsing.text import printable
 from shoal.process.terminal import table, terminal_width
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from kvstore.entry import Entry
+    from shoal.coordination.contenders import Contender
 
 
 def print_value(key: str, entry: Entry | None) -> int:
@@ -44,6 +45,16 @@ def print_entries(entries: Iterable[Entry]) -> int:
     """Print a table with each entry's key, revision and value; return the exit code 0."""
     rows = [(printable(entry.key), entry.mod_revision, shown(entry.value)) for entry in entries]
     print(table(("key", "revision", "value"), rows, terminal_width()))
+    return 0
+
+
+def print_contenders(name: str, contenders: Sequence[Contender]) -> int:
+    """Print a table of holders and waiters; return the exit code, which is 1 if there are none."""
+    if not contenders:
+        print(f"nobody holds or waits for {name!r}", file=sys.stderr)
+        return 1
+    rows = [(it.kind, it.state, printable(it.session), shown(it.value)) for it in contenders]
+    print(table(("kind", "state", "session", "value"), rows, terminal_width()))
     return 0
 
 

@@ -305,6 +305,12 @@ COMMANDS = {
         "increases with each holder.",
         add_lock,
     ),
+    "holders": Command(
+        "show who holds a lock or leads an election, and who waits",
+        "List the holders and then the waiters of the lock, election or semaphore KEY, in order of "
+        "arrival. The exit code is 1 if there are none.",
+        lambda _: None,
+    ),
     "export": Command(
         "print keys as JSON, as a backup",
         "Print the keys as JSON, in a format that `consul kv import` also reads. All keys are read "

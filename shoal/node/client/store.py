@@ -24,7 +24,7 @@ from kvstore.commands import (
     SessionRenew,
 )
 from kvstore.results import PutOk, RenewOk, Result, SessionOk
-from shoal.coordination.backend import Backend, Position, expect
+from shoal.coordination.backend import Backend, Position, expect, now_ms
 from shoal.coordination.errors import ResponseTooLarge, WatchLost
 from shoal.errors import Refused
 from shoal.node.client.client import OversizedResponse, StoreClient
@@ -58,6 +58,7 @@ class ShoalBackend(Backend):
     """
 
     has_key_locks = True
+    session_ttl_max = 86_400.0
 
     def __init__(self, name: str, client: Callable[[], StoreClient]) -> None:
         super().__init__(name)
@@ -190,7 +191,7 @@ class ShoalBackend(Backend):
 
     async def append(self, prefix: str, value: bytes) -> None:
         """Store `value` under a new key: `prefix` followed by the revision of this write."""
-        expect(await self.write(Create(prefix, value, sequence="revision")), PutOk)
+        expect(await self.write(Create(prefix, value, now_ms(), sequence="revision")), PutOk)
 
 
 ShoalStore = ShoalBackend  # the name in 0.3
