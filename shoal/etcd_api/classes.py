@@ -71,9 +71,13 @@ class _Parser:
                 assert kind == "message", kind
                 self._message(file.message_type.add())
 
+    def _expect(self, symbol: str) -> None:
+        word = next(self._words)
+        assert word == symbol, word
+
     def _message(self, message: DescriptorProto) -> None:
         message.name = next(self._words)
-        assert next(self._words) == "{"
+        self._expect("{")
         inside_oneof = False
         while (word := next(self._words)) != "}" or inside_oneof:
             if word == "}":
@@ -82,7 +86,7 @@ class _Parser:
                 self._enum(message.enum_type.add())
             elif word == "oneof":
                 message.oneof_decl.add().name = next(self._words)
-                assert next(self._words) == "{"
+                self._expect("{")
                 inside_oneof = True
             else:
                 field = message.field.add()
@@ -106,15 +110,15 @@ class _Parser:
                 else FieldDescriptorProto.TYPE_MESSAGE
             )
         field.name = next(self._words)
-        assert next(self._words) == "="
+        self._expect("=")
         field.number = int(next(self._words))
-        assert next(self._words) == ";"
+        self._expect(";")
 
     def _enum(self, enum: EnumDescriptorProto) -> None:
         enum.name = next(self._words)
         self._enums.add(enum.name)
-        assert next(self._words) == "{"
+        self._expect("{")
         while (name := next(self._words)) != "}":
-            assert next(self._words) == "="
+            self._expect("=")
             enum.value.add(name=name, number=int(next(self._words)))
-            assert next(self._words) == ";"
+            self._expect(";")

@@ -1,10 +1,10 @@
-"""The URL of a store: `SCHEME://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]...]`."""
+"""The URL of a store: `SCHEME://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]...][/PATH]`."""
 
 from __future__ import annotations
 
 import re
 from typing import Final, NamedTuple
-from urllib.parse import unquote
+from urllib.parse import quote, unquote
 
 from memberlist.node import Address, parse_address
 from shoal.net.addresses import format_address
@@ -15,6 +15,9 @@ PORTS: Final = {"shoal": 7946, "etcd": 2379, "etcds": 2379}
 _ADVICE: Final = {"http": "for etcd, write etcd://", "https": "for etcd with TLS, write etcds://"}
 _NO_QUERY: Final = "expected HOST or HOST:PORT, with no query string or fragment"
 
+#: The hosts and the path. Each host may repeat the scheme, and may end with a slash.
+_PATH: Final = re.compile(r"((?:://|[^/]|/(?=\s*,))*+)/([^,?#]+)")
+
 
 class Url(NamedTuple):
     """A parsed URL. Its string form never contains the user or the password."""
@@ -23,9 +26,11 @@ class Url(NamedTuple):
     addresses: tuple[Address, ...]
     user: str | None = None
     password: str | None = None
+    path: str = ""
 
     def __str__(self) -> str:
-        return f"{self.scheme}://{','.join(map(format_address, self.addresses))}"
+        path = self.path and f"/{quote(self.path, errors='surrogateescape')}"
+        return f"{self.scheme}://{','.join(map(format_address, self.addresses))}{path}"
 
     def __repr__(self) -> str:
         return str(self)
@@ -50,6 +55,9 @@ def parse_url(text: str) -> Url:
     if scheme not in PORTS:
         advice = _ADVICE.get(scheme, "the URL must begin with shoal://, etcd:// or etcds://")
         raise ValueError(f"{shown!r} has {'an unknown' if scheme else 'no'} scheme: {advice}")
+    path = ""
+    if scheme in {"etcd", "etcds"} and (found := _PATH.fullmatch(hosts)):
+        hosts, path = found[1], unquote(found[2], errors="surrogateescape")
     addresses = []
     for part in hosts.split(","):
         host = re.sub(f"(?i)^{scheme}://", "", part.strip()).removesuffix("/")
@@ -67,6 +75,7 @@ def parse_url(text: str) -> Url:
         tuple(dict.fromkeys(addresses)),
         unquote(user) if credentials else None,
         unquote(password) if colon else None,
+        path,
     )
 
 

@@ -4,6 +4,7 @@
 |---|---|
 | store.py | `EtcdStore`: reads, writes and leases |
 | requests.py, results.py | conversion between `kvstore` objects and etcd's messages |
+| namespace.py | the key prefix that the URL's path selects |
 | watches.py | all watches of a client, on one stream |
 | deletions.py | the recent deletions in a lock's wait queue |
 | endpoints.py | failover, authentication, and which requests may be retried |

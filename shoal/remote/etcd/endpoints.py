@@ -4,12 +4,15 @@ The client sends its requests to one endpoint, the current endpoint. An endpoint
 only after it has responded to a linearizable read, which shows that the endpoint can reach a
 quorum. A put, or a transaction that modifies keys, is retried only if the error proves that etcd
 did not apply the write.
+
+After a failure the client reconnects, so that a load balancer can choose another member.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import re
 import time
 from contextlib import suppress
 from random import SystemRandom
@@ -18,7 +21,7 @@ from typing import Any, Final, NamedTuple
 from google.protobuf.message import DecodeError
 
 from memberlist.node import Address
-from shoal.coordination.errors import NoAnswer, OutcomeUnknown
+from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
 from shoal.errors import Refused
 from shoal.etcd_api import pb
 from shoal.net.addresses import format_address
@@ -49,18 +52,19 @@ class Method(NamedTuple):
 
     path: str
     response: Any
+    is_stream: bool = False
 
 
 RANGE: Final = Method("/etcdserverpb.KV/Range", pb.RangeResponse)
 PUT: Final = Method("/etcdserverpb.KV/Put", pb.PutResponse)
+DELETE: Final = Method("/etcdserverpb.KV/DeleteRange", pb.DeleteRangeResponse)
 TXN: Final = Method("/etcdserverpb.KV/Txn", pb.TxnResponse)
 GRANT: Final = Method("/etcdserverpb.Lease/LeaseGrant", pb.LeaseGrantResponse)
-KEEP_ALIVE: Final = Method("/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse)
+KEEP_ALIVE: Final = Method(
+    "/etcdserverpb.Lease/LeaseKeepAlive", pb.LeaseKeepAliveResponse, is_stream=True
+)
 TIME_TO_LIVE: Final = Method("/etcdserverpb.Lease/LeaseTimeToLive", pb.LeaseTimeToLiveResponse)
 AUTHENTICATE: Final = Method("/etcdserverpb.Auth/Authenticate", pb.AuthenticateResponse)
-
-#: A cheap linearizable read, which checks that an endpoint has a quorum.
-PROBE: Final[bytes] = pb.RangeRequest(key=b"shoal", count_only=True).SerializeToString()
 
 #: The gRPC metadata that makes an etcd member without a leader reject requests and end watches.
 _REQUIRE_LEADER: Final[Metadata] = (("hasleader", "true"),)
@@ -73,10 +77,15 @@ _REJECTIONS: Final = frozenset(
 #: Prefixes of the error messages that etcd returns before proposing a write to Raft.
 _NOT_PROPOSED: Final = (
     "etcdserver: no leader",
+    "etcdserver: not leader",
     "etcdserver: too many requests",
     "etcdserver: rpc not supported for learner",
     "raft proposal dropped",
 )
+
+#: etcd applies the write that exceeds its quota, and then returns this error (`quotaApplierV3`). It
+#: returns the same error for the later writes, which it does not apply.
+_NO_SPACE: Final = "database space exceeded"
 
 
 def is_token_error(text: str) -> bool:
@@ -85,11 +94,13 @@ def is_token_error(text: str) -> bool:
     return any(cause in text for cause in causes)
 
 
-def _is_rejection(error: RpcError) -> bool:
+def _is_rejection(error: RpcError, request: bytes) -> bool:
     if error.text.startswith(_NOT_PROPOSED):
         return False
-    is_limit = "space exceeded" in error.text or "received message larger" in error.text
-    return error.code in _REJECTIONS or is_limit
+    # A proxy has the same message for an oversized response, after the write was applied.
+    if limit := re.search(r"received message larger than max \(\d+ vs\. (\d+)\)", error.text):
+        return len(request) > int(limit[1])
+    return error.code in _REJECTIONS or _NO_SPACE in error.text
 
 
 class Link:
@@ -109,11 +120,40 @@ class Link:
 
     async def call(self, method: Method, request: bytes, timeout: float) -> Any:
         """Call a gRPC method without retries, and return the decoded response."""
-        response = await self.channel.call(method.path, request, self.metadata, timeout)
+        if method.is_stream:
+            response = await self._exchange(method.path, request, timeout)
+        else:
+            response = await self.channel.call(method.path, request, self.metadata, timeout)
         try:
             return method.response.FromString(response)
         except DecodeError:
             raise RpcError("INTERNAL", "the response is not a valid etcd message") from None
+
+    async def _exchange(self, path: str, request: bytes, timeout: float) -> bytes:
+        """Send one message on a new stream, and return the first response.
+
+        A unary call would close the sending side, whereupon `etcd grpc-proxy` drops the request.
+        """
+        loop = asyncio.get_running_loop()
+        first: asyncio.Future[bytes | RpcError] = loop.create_future()
+
+        def receive(message: bytes | RpcError) -> None:
+            if not first.done():
+                first.set_result(message)
+
+        stream = self.channel.stream(path, self.metadata, receive)
+        timer = loop.call_later(
+            timeout, receive, RpcError("DEADLINE_EXCEEDED", "Deadline Exceeded")
+        )
+        try:
+            stream.send(request)
+            response = await first
+        finally:
+            timer.cancel()
+            stream.close()
+        if isinstance(response, RpcError):
+            raise response
+        return response
 
 
 class Endpoints:
@@ -124,6 +164,7 @@ class Endpoints:
             healthy.
         timeout: The timeout in seconds of a request, including all of its retries.
         responses: The number of successful requests.
+        probe: A cheap linearizable read, which checks that an endpoint has a quorum.
     """
 
     def __init__(
@@ -133,15 +174,18 @@ class Endpoints:
         dialer: Dialer,
         timeout: float,
         login: tuple[str, str] | None,
+        prefix: bytes = b"",
     ) -> None:
         self.link: Link | None = None
         self.timeout = timeout
         self.responses = 0
+        self.probe = pb.RangeRequest(key=prefix + b"shoal", count_only=True).SerializeToString()
         self._store = store
         self._addresses = addresses
         self._dialer = dialer
         self._login = login
         self._channels: dict[Address, Channel] = {}
+        self._failed: dict[Channel, None] = {}  # to be replaced, but may still have calls in flight
         self._errors: dict[Address, str] = {}
         self._next = SystemRandom().randrange(len(addresses))
         self._search: asyncio.Task[Refused | None] | None = None
@@ -164,7 +208,7 @@ class Endpoints:
             OutcomeUnknown: The request cannot be retried safely, and may have been applied.
         """
         now = time.monotonic if is_inline() else asyncio.get_running_loop().time
-        until, is_sent = now() + self.timeout, False
+        until, is_sent, has_failed = now() + self.timeout, False, False
         limit = ATTEMPT_TIME if is_repeatable else WRITE_TIME
         while (left := until - now()) > 0:
             self._store.check_running()
@@ -173,11 +217,17 @@ class Endpoints:
                 await self._store.run(self.connect(left))
                 continue
             try:
-                response = await link.call(method, request, min(left, limit))
+                attempt = link.call(method, request, min(left, limit))
+                # The main thread has its own connection, which no probe has verified.
+                response = await (self._store.run(attempt) if has_failed else attempt)
             except RpcError as error:
                 is_expired = self._login is not None and is_token_error(error.text)
-                if not is_expired and _is_rejection(error):
+                if _NO_SPACE in error.text and not is_repeatable:
+                    text = f"{error.text}; etcd may have applied the write nevertheless"
+                    raise NoSpace(text) from None
+                if not is_expired and _is_rejection(error, request):
                     raise
+                has_failed = True
                 self.fail(link, error)
                 if error.is_sent and not is_expired and not error.text.startswith(_NOT_PROPOSED):
                     is_sent = True
@@ -185,10 +235,10 @@ class Endpoints:
                         where = format_address(link.address)
                         text = f"the write may or may not have been applied: {where}: {error.text}"
                         raise OutcomeUnknown(text) from None
+                await move_to_loop()
                 if error.code == "DEADLINE_EXCEEDED":
                     limit *= 2
                 else:
-                    await move_to_loop()
                     await asyncio.sleep(RETRY_PAUSE / 10)
             else:
                 self.responses += 1
@@ -206,6 +256,7 @@ class Endpoints:
             self._errors[link.address] = error.text
             if not is_token_error(error.text):
                 self._next += 1
+                self._failed[link.channel] = None
                 LOGGER.info("%s: %s: %s", self._store.name, format_address(link.address), error)
 
     async def connect(self, timeout: float) -> Link | None:
@@ -240,14 +291,14 @@ class Endpoints:
         """
         for _ in self._addresses:
             address = self._addresses[self._next % len(self._addresses)]
-            if address not in self._channels:
-                self._channels[address] = self._dialer.open(address)
-            link = Link(address, self._channels[address])
+            link = Link(address, self._channel(address))
             try:
                 await self._verify(link)
             except RpcError as error:
                 self._errors[address] = error.text
                 self._next += 1
+                if error.is_sent:  # otherwise there is no connection, and gRPC keeps dialling
+                    self._channels.pop(address, link.channel).close()
                 if error.code == "DEADLINE_EXCEEDED":
                     self._errors[address] = "no response in time, or the member has no quorum"
                     self._probe_time = min(1.25 * self._probe_time, LOGIN_TIME)
@@ -259,6 +310,19 @@ class Endpoints:
         await asyncio.sleep(RETRY_PAUSE)
         return None
 
+    def _channel(self, address: Address) -> Channel:
+        if (channel := self._channels.get(address)) in self._failed:
+            self._store.spawn(self._close_later(self._channels.pop(address)))
+            channel = None
+        if channel is None:
+            channel = self._channels[address] = self._dialer.open(address)
+        return channel
+
+    async def _close_later(self, channel: Channel) -> None:
+        await asyncio.sleep(WRITE_TIME)
+        self._failed.pop(channel, None)
+        channel.close()
+
     async def _verify(self, link: Link) -> None:
         """Check with a read request that an endpoint has a quorum.
 
@@ -266,11 +330,11 @@ class Endpoints:
         """
         where = format_address(link.address)
         try:
-            await link.call(RANGE, PROBE, self._probe_time)
+            await link.call(RANGE, self.probe, self._probe_time)
         except RpcError as error:
             if self._login is None and is_token_error(error.text):
                 raise Refused(f"etcd at {where} requires a user and a password") from None
-            if not _is_rejection(error):
+            if not _is_rejection(error, self.probe):
                 raise
         if self._login is None:
             return
@@ -283,7 +347,7 @@ class Endpoints:
                 text = "%s: etcd at %s has authentication disabled, so the user %r is not checked"
                 LOGGER.warning(text, self._store.name, where, user)
                 return
-            if _is_rejection(error):
+            if _is_rejection(error, request):
                 raise Refused(f"etcd at {where} rejects the user {user!r}: {error}") from None
             raise
         if not token.isascii() or not token.isprintable():
@@ -295,10 +359,12 @@ class Endpoints:
     async def check(self) -> None:
         """Probe the current endpoint, and fail over to another endpoint if the probe fails."""
         with suppress(RpcError, NoAnswer, Refused):
-            await self.call(RANGE, PROBE, is_repeatable=True)
+            await self.call(RANGE, self.probe, is_repeatable=True)
 
     def close(self) -> None:
         """Close all connections."""
         self.link = None
-        while self._channels:
-            self._channels.popitem()[1].close()
+        for channel in dict.fromkeys(self._channels.values()) | self._failed:
+            channel.close()
+        self._channels.clear()
+        self._failed.clear()

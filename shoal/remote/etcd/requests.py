@@ -124,6 +124,14 @@ def put_request(put: Put, leases: Mapping[int, int]) -> Any:
     )
 
 
+def delete_request(delete: Delete | DeleteRange) -> Any:
+    """Return etcd's `DeleteRangeRequest`, without the conditions of `delete`."""
+    if isinstance(delete, DeleteRange) and delete.limit is not None:
+        raise unsupported("DeleteRange(limit=)")
+    key, end = (encode_key(delete.key), b"") if isinstance(delete, Delete) else bounds(delete)
+    return pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=delete.want_previous)
+
+
 def compare(check: Check) -> Any:
     """Return etcd's `Compare` message for a `Check`."""
     key, end = bounds(check) if check.key is None else (encode_key(check.key), b"")
@@ -181,6 +189,11 @@ def guarded(operations: Sequence[object]) -> list[int]:
     return [at for at, each in enumerate(operations) if next(conditions(each), None) is not None]
 
 
+def is_flat(txn: Txn) -> bool:
+    """Return whether the conditions of the operations can be those of the whole request."""
+    return not txn.when and bool(guarded(txn.then))
+
+
 class TxnBuilder:
     """Builds the request for a transaction.
 
@@ -200,8 +213,23 @@ class TxnBuilder:
         self.leases: dict[int, int] = {}
         self.absent: set[str] = set()
 
+    def request(self, txn: Txn) -> tuple[Any, bool]:
+        """Return the `TxnRequest` for `txn`, and whether it has an extra level of nesting.
+
+        Before 3.5.33 and 3.6.14, etcd charges only a transaction's top-level puts to its quota. If
+        there are only nested puts, the request therefore gets a put in a branch that never runs.
+        """
+        request = self.build(txn)
+        if is_flat(txn):
+            request = request.success[0].request_txn
+        put = next((each for each in walk(txn) if isinstance(each, Put)), None)
+        top = (*request.success, *request.failure)
+        if put is None or any(each.HasField("request_put") for each in top):
+            return request, False
+        charge = pb.RequestOp(request_put=pb.PutRequest(key=encode_key(put.key)))
+        return pb.TxnRequest(success=[pb.RequestOp(request_txn=request)], failure=[charge]), True
+
     def build(self, txn: Txn) -> Any:
-        """Return the `TxnRequest` message for `txn`."""
         return pb.TxnRequest(
             compare=[compare(each) for each in txn.when],
             success=self._branch(txn.then),
@@ -232,20 +260,14 @@ class TxnBuilder:
                 return pb.RequestOp(request_put=put_request(operation, self.leases))
             case Get() | Range() | Count():
                 return pb.RequestOp(request_range=range_request(operation))
-            case Delete():
-                key, end = encode_key(operation.key), b""
-            case DeleteRange() if operation.limit is None:
-                key, end = bounds(operation)
-            case DeleteRange():
-                raise unsupported("DeleteRange(limit=)")
+            case Delete() | DeleteRange():
+                return pb.RequestOp(request_delete_range=delete_request(operation))
             case Txn():
                 if guarded(operation.then) or guarded(operation.otherwise):
                     raise unsupported("conditional operations in a nested transaction: use `when`")
                 return pb.RequestOp(request_txn=self.build(operation))
             case _:
                 raise unsupported(f"the command {type(operation).__name__}")
-        request = pb.DeleteRangeRequest(key=key, range_end=end, prev_kv=operation.want_previous)
-        return pb.RequestOp(request_delete_range=request)
 
 
 def _check_order(operation: Put | Delete | Check, earlier: Sequence[object]) -> None:

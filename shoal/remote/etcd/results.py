@@ -101,6 +101,10 @@ def put_result(put: Put, lease: int, response: Any, revision: int) -> PutOk:
     return PutOk(new, old if put.want_previous else None, not existed)
 
 
+def delete_result(response: Any) -> DeleteOk:
+    return DeleteOk(response.deleted, tuple(map(record, response.prev_kvs)))
+
+
 class TxnReader:
     """Converts the response of a transaction built by `TxnBuilder` into a `kvstore` result.
 
@@ -122,19 +126,20 @@ class TxnReader:
         self._leases = leases
         self._revision = revision
 
-    def read(self, txn: Txn, response: Any) -> TxnOk | TxnFailed | None:
+    def read(self, txn: Txn, response: Any, *, is_flat: bool = False) -> TxnOk | TxnFailed | None:
         """Return the transaction's result, or None if the transaction must be rebuilt and resent.
 
         The etcd request for a conditional `Delete` is built on an assumption about whether the key
         exists. None means that this assumption was wrong, and that nothing was applied.
         """
-        operations = txn.then if response.succeeded else txn.otherwise
+        succeeded = is_flat or response.succeeded
+        operations = txn.then if succeeded else txn.otherwise
         responses = response.responses
         if guarded(operations):
-            inner = responses[0].response_txn
+            inner = response if is_flat else responses[0].response_txn
             responses = inner.responses
             if not inner.succeeded:
-                branch = "then" if response.succeeded else "otherwise"
+                branch = "then" if succeeded else "otherwise"
                 failure = self._failure(branch, operations, responses)
                 if failure is not None and txn.stop_at_first:
                     return TxnFailed(failure.errors[:1])
@@ -144,7 +149,7 @@ class TxnReader:
             CheckOk(None) if isinstance(each, Check) else self._result(each, next(rest))
             for each in operations
         ]
-        return TxnOk(response.succeeded, tuple(results))
+        return TxnOk(succeeded, tuple(results))
 
     def _result(self, operation: Any, response: Any) -> Result:
         match operation:
@@ -158,8 +163,7 @@ class TxnReader:
                 assert result is not None
                 return result
             case _:
-                deletion = response.response_delete_range
-                return DeleteOk(deletion.deleted, tuple(map(record, deletion.prev_kvs)))
+                return delete_result(response.response_delete_range)
 
     def _failure(self, branch: str, operations: Sequence[Any], reports: Any) -> TxnFailed | None:
         errors = []

@@ -6,12 +6,25 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from secrets import randbits
 from typing import Any, Final
 
 from attrs import evolve
 
 from kvstore.change import Cause, Event
-from kvstore.commands import Check, Command, Count, Get, Keys, Operation, Put, Range, Txn
+from kvstore.commands import (
+    Check,
+    Command,
+    Count,
+    Delete,
+    DeleteRange,
+    Get,
+    Keys,
+    Operation,
+    Put,
+    Range,
+    Txn,
+)
 from kvstore.entry import Entry
 from kvstore.refusals import Compacted, Future, Malformed, TxnFailed
 from kvstore.results import GetOk, KeysOk, RangeOk, Result, TxnOk
@@ -24,6 +37,7 @@ from shoal.remote.etcd import endpoints, requests, results
 from shoal.remote.etcd.deletions import EtcdDeletionLog
 from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.etcd.endpoints import Endpoints, Method
+from shoal.remote.etcd.namespace import Namespace
 from shoal.remote.etcd.transport import RpcError
 from shoal.remote.etcd.watches import Subscription, WatchStream
 from shoal.remote.url import Url
@@ -50,6 +64,10 @@ _HANDSHAKE: Final = {
 
 _REPLACED: Final = "the store was replaced by a store with a different history"
 
+#: The first eight hexadecimal digits of the lease ID of a marked session. An ID that etcd chooses
+#: begins with 16 bits of the member's ID, and continues with a timestamp.
+_MARK: Final = "72656769"
+
 #: A transaction that needs no permission and changes nothing, but is committed through the Raft
 #: log.
 _EMPTY: Final[bytes] = pb.TxnRequest(success=[{"request_txn": {}}]).SerializeToString()
@@ -70,7 +88,8 @@ class EtcdStore(RemoteStore):
         super().__init__(name)
         self._url = url
         self.runs_inline = dialer.is_thread_safe
-        self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login)
+        self._namespace = namespace = Namespace(url.path)
+        self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login, namespace.prefix)
         self._stream: WatchStream | None = None
         self._deletion_logs: dict[str, EtcdDeletionLog] = {}
 
@@ -110,8 +129,10 @@ class EtcdStore(RemoteStore):
                 stream.maintain()
 
     async def _call(self, method: Method, request: Any, *, is_repeatable: bool = True) -> Any:
-        data = request if isinstance(request, bytes) else request.SerializeToString()
-        return await self._endpoints.call(method, data, is_repeatable=is_repeatable)
+        if not isinstance(request, bytes):
+            request = self._namespace.enter(request).SerializeToString()
+        response = await self._endpoints.call(method, request, is_repeatable=is_repeatable)
+        return self._namespace.leave(response)
 
     # --- reads and writes
 
@@ -120,9 +141,9 @@ class EtcdStore(RemoteStore):
     ) -> Result:
         """Execute a read; see `Store.read`."""
         if type(command) is Get and actor is None and self.runs_inline:  # the most frequent read
-            request = requests.range_request(command, stale=stale).SerializeToString()
+            request = requests.range_request(command, stale=stale)
             try:
-                found = await self._endpoints.call(endpoints.RANGE, request, is_repeatable=True)
+                found = await self._call(endpoints.RANGE, request)
             except RpcError as error:
                 return results.refusal(command, error)
             return results.read_result(command, found, found.header.revision)
@@ -136,18 +157,23 @@ class EtcdStore(RemoteStore):
         work = self._execute(command, False, actor)
         return await (work if self.runs_inline else self.run(work))
 
-    async def _execute(self, command: Any, stale: bool, actor: str | None) -> Result:
+    async def _execute(self, command: Any, stale: bool, actor: str | None) -> Result:  # noqa: PLR0911
         if actor is not None:
             raise requests.unsupported("actor=; pass user= and password= to `connect` instead")
         try:
             if isinstance(command, Put) and _is_plain(command):
-                request = requests.put_request(command, {}).SerializeToString()
-                response = await self._endpoints.call(endpoints.PUT, request, is_repeatable=False)
+                request = requests.put_request(command, {})
+                response = await self._call(endpoints.PUT, request, is_repeatable=False)
                 return results.put_result(command, 0, response, response.header.revision)
             if isinstance(command, Get | Range | Count):
                 request = requests.range_request(command, stale=stale)
                 response = await self._call(endpoints.RANGE, request)
                 return results.read_result(command, response, response.header.revision)
+            if isinstance(command, Delete | DeleteRange) and not requests.guarded([command]):
+                # Above its quota, etcd 3.4 refuses every transaction, but not a plain deletion.
+                request = requests.delete_request(command)
+                response = await self._call(endpoints.DELETE, request, is_repeatable=False)
+                return results.delete_result(response)
             if isinstance(command, Keys):
                 return await self._keys(command, stale)
             if isinstance(command, Txn):
@@ -161,18 +187,19 @@ class EtcdStore(RemoteStore):
         builder = requests.TxnBuilder()
         puts = [each for each in requests.walk(txn) if isinstance(each, Put)]
         builder.leases = {put.ttl: 0 for put in puts if isinstance(put.ttl, int)}
-        request = builder.build(txn)  # raises before a lease is granted
         if builder.leases:
+            builder.build(txn)  # raises before a lease is granted
             for ttl in builder.leases:
                 builder.leases[ttl] = await self._grant(ttl)
-            request = builder.build(txn)
         for _ in range(ATTEMPTS):
+            request, is_nested = builder.request(txn)
             response = await self._call(endpoints.TXN, request, is_repeatable=_only_reads(txn))
             reader = results.TxnReader(builder.leases, response.header.revision)
-            if (result := reader.read(txn, response)) is not None:
+            if is_nested:
+                response = response.responses[0].response_txn
+            if (result := reader.read(txn, response, is_flat=requests.is_flat(txn))) is not None:
                 return result
             builder.absent = reader.absent | (builder.absent - reader.present)
-            request = builder.build(txn)
         raise NoAnswer(
             "the keys of the transaction's conditional deletions changed during every attempt",
             sent=True,
@@ -245,7 +272,7 @@ class EtcdStore(RemoteStore):
     async def _header(self) -> Any:
         """Send a linearizable request to etcd, and return the header of the response."""
         with suppress(RpcError):
-            return (await self._call(endpoints.RANGE, endpoints.PROBE)).header
+            return (await self._call(endpoints.RANGE, self._endpoints.probe)).header
         return (await self._checked(endpoints.TXN, _EMPTY)).header
 
     async def _checked(self, method: Method, request: Any) -> Any:
@@ -263,20 +290,39 @@ class EtcdStore(RemoteStore):
             return f"{name}.{kind}/"
         return f"{name}/"
 
+    def is_ticket(self, entry: Entry) -> bool:
+        """Also accept the keys of etcd's own recipes, which are named after their lease."""
+        lease = requests.lease_of(entry.owner)
+        if not lease or entry.owner.startswith(_MARK):
+            return False
+        is_etcds = entry.key.rpartition("/")[2] in {f"{lease:x}", entry.owner, str(lease)}
+        return is_etcds or super().is_ticket(entry)
+
     # --- leases
 
-    async def _grant(self, milliseconds: int) -> int:
+    async def _grant(self, milliseconds: int, id_: int = 0) -> int:
         """Grant a lease with a TTL of `milliseconds`, rounded up to seconds; return its ID.
 
         Retrying the request is harmless, because an unused lease expires.
         """
-        request = pb.LeaseGrantRequest(TTL=-(-milliseconds // 1000))
+        request = pb.LeaseGrantRequest(TTL=-(-milliseconds // 1000), ID=id_)
         return int((await self._checked(endpoints.GRANT, request)).ID)
 
     async def open_session(self, ttl: float, name: str) -> str:
         """Grant a lease, with `ttl` rounded up to whole seconds. `name` is ignored."""
         del name
         return requests.session_of(await self._grant(round(ttl * 1000)))
+
+    async def open_marked_session(self, ttl: float, name: str) -> str:
+        """Grant a lease whose ID begins with `_MARK`."""
+        del name
+        while True:
+            try:
+                id_ = int(_MARK, 16) << 32 | randbits(32)
+                return requests.session_of(await self._grant(round(ttl * 1000), id_))
+            except StoreRefused as error:
+                if "lease already exists" not in str(error):  # also after a lost response
+                    raise
 
     async def renew_session(self, session: str) -> bool:
         """Renew the session's lease; return False if the lease has expired or was revoked."""
@@ -307,7 +353,7 @@ class EtcdStore(RemoteStore):
         if link is not None and (stream is None or stream.end or stream.link is not link):
             if stream is not None:
                 stream.close(RpcError("CANCELLED", "the endpoint has changed"))
-            self._stream = WatchStream(link)
+            self._stream = WatchStream(link, self._namespace)
         return None if link is None else self._stream
 
     async def _subscribe(
@@ -331,6 +377,8 @@ class EtcdStore(RemoteStore):
         try:
             await subscription.wait(endpoints.WRITE_TIME)
             if subscription.id is not None:
+                if not subscription.header.cluster_id:  # `etcd grpc-proxy` has merged two watches
+                    subscription.header = await self._header()
                 return stream, subscription
         except BaseException:
             stream.cancel(subscription)

@@ -19,6 +19,7 @@ from kvstore.change import Event
 from shoal.engine.mailbox import resolve
 from shoal.etcd_api import pb
 from shoal.remote.etcd.endpoints import Link
+from shoal.remote.etcd.namespace import Namespace
 from shoal.remote.etcd.results import event
 from shoal.remote.etcd.transport import RpcError
 
@@ -96,7 +97,8 @@ class WatchStream:
         end: Why the stream has ended; None while it is open.
     """
 
-    def __init__(self, link: Link) -> None:
+    def __init__(self, link: Link, namespace: Namespace) -> None:
+        self._namespace = namespace
         self.link = link
         self.end: RpcError | None = None
         self._creating: deque[Subscription] = deque()  # etcd confirms them in order
@@ -125,7 +127,9 @@ class WatchStream:
         )
         self._creating.append(subscription)
         self._was_used = True
-        self._stream.send(pb.WatchRequest(create_request=create).SerializeToString())
+        self._stream.send(
+            pb.WatchRequest(create_request=self._namespace.enter(create)).SerializeToString()
+        )
         return subscription
 
     def park(self, subscription: Subscription, position: int) -> None:
@@ -193,7 +197,7 @@ class WatchStream:
             self.close(message)
             return
         try:
-            response = pb.WatchResponse.FromString(message)
+            response = self._namespace.leave(pb.WatchResponse.FromString(message))
         except DecodeError:
             self.close(RpcError("INTERNAL", "the response is not a valid etcd message"))
             return

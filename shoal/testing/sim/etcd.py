@@ -145,10 +145,13 @@ class EtcdCluster(ExternalStore):
                 return translation.range_response(etcd.range(translation.range_request(request)))
             case "Put":
                 return translation.put_response(etcd.put(translation.put_request(request), now=now))
+            case "DeleteRange":
+                deletion = etcd.delete_range(translation.delete_range_request(request), now=now)
+                return translation.delete_range_response(deletion)
             case "Txn":
                 return translation.txn_response(etcd.txn(translation.txn_request(request), now=now))
             case "LeaseGrant":
-                lease = etcd.lease_grant(request.TTL, now=now)
+                lease = etcd.lease_grant(request.TTL, request.ID, now=now)
                 return pb.LeaseGrantResponse(ID=lease.id, TTL=lease.ttl)
             case "LeaseKeepAlive":
                 ttl = etcd.lease_keep_alive(request.ID, now=now).ttl
@@ -347,9 +350,11 @@ class SimulatedChannel:
 
     def stream(
         self, path: str, metadata: Metadata, receive: Callable[[bytes | RpcError], None]
-    ) -> _Watches:
-        """Open an etcd `Watch` stream, which passes each response or error to `receive`."""
-        del path, metadata
+    ) -> _Exchange:
+        """Open a stream, which passes each response or error to `receive`."""
+        del metadata
+        if not path.endswith("/Watch"):
+            return _Call(self, receive, path)
         return _Watches(self, receive)
 
     def close(self) -> None:

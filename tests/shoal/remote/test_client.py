@@ -39,7 +39,7 @@ def test_urls(text, normal):
         ("redis://u:secret@db", {}, "'redis://db' has an unknown scheme"),
         ("db:2379", {}, "has no scheme"),
         ("etcd://", {}, "expected HOST"),
-        ("etcd://u:secret@db/v3", {}, "expected HOST"),
+        ("shoal://u:secret@db/v3", {}, "expected HOST"),
         ("http://db?token=secret", {}, r"'http://db\?\.\.\.' has an unknown scheme"),
         ("http://db#secret", {}, "has an unknown scheme"),
         ("http://db?token=a@secret", {}, "has an unknown scheme"),
