@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import wraps
 from inspect import CORO_CLOSED, CORO_CREATED, getcoroutinestate
 from itertools import count
@@ -20,7 +20,7 @@ from shoal.testing.patches.event_loops import LoopLocals
 from shoal.testing.patches.files import enter_directory
 from shoal.testing.patches.imports import Modules
 from shoal.testing.sim.fault_plan import CALM, Fault
-from shoal.testing.sim.host import current
+from shoal.testing.sim.host import Host, current
 from shoal.testing.sim.process import Part, Process
 from shoal.testing.sim.program import Program
 from shoal.testing.sim.supervisor import Supervisor
@@ -29,7 +29,13 @@ from shoal.testing.sim.trace import Kind
 from shoal.testing.sim.world import World
 
 #: The names of the `Cluster` methods that fail the test if they are called without `await`.
-_COROUTINES = ("run", "check_kept", "check_copies", "check_progress")
+_COROUTINES = ("run", "deploy", "retire_host", "check_kept", "check_copies", "check_progress")
+
+
+def _seconds(virtual_minutes: float) -> float:
+    if not isfinite(virtual_minutes) or virtual_minutes < 0:
+        raise ValueError(f"virtual_minutes must be finite and at least 0, not {virtual_minutes}")
+    return 60 * virtual_minutes
 
 
 class Cluster(Checks):
@@ -42,8 +48,8 @@ class Cluster(Checks):
             `merge_stderr`, the lines on standard error are included.
         story: The event log, with the time, host and text of each event. Events include faults,
             lines of output, and process starts and exits.
-        hosts: The names of the hosts: "n1", "n2" and so on.
-        faults: The faults that the calls of `run` have scheduled so far.
+        hosts: The names of the hosts that have not been retired: "n1", "n2" and so on.
+        faults: The faults that `run` and `deploy` have scheduled so far.
         has_run: Whether `run` has been called.
     """
 
@@ -59,6 +65,7 @@ class Cluster(Checks):
         self._test_module = test_module
         self._supervisor = Supervisor(world, self._fail_test)
         self._modules: Modules | None = None
+        self._program: Program | None = None
         self._loop_locals = LoopLocals()
         self._test: Process | None = None
         self._merges_stderr = False
@@ -83,9 +90,13 @@ class Cluster(Checks):
         Raises:
             ValueError: There is no host with this name.
         """
-        if host not in self.hosts:
-            raise ValueError(f"there is no host {host!r}; the hosts are {', '.join(self.hosts)}")
-        return self._world.hosts[host].directory
+        known = self._world.hosts.get(host)
+        return (known if known is not None and known.is_retired else self._host(host)).directory
+
+    def _host(self, name: str) -> Host:
+        if name not in self.hosts:
+            raise ValueError(f"there is no host {name!r}; the hosts are {', '.join(self.hosts)}")
+        return self._world.hosts[name]
 
     async def run(
         self,
@@ -107,8 +118,8 @@ class Cluster(Checks):
         running after this method has returned.
 
         If the test calls `run` again with the same program, that program keeps running. If the test
-        passes a different program, the new program replaces the running program. The same function
-        with different arguments counts as the same program.
+        passes a different program, it replaces the running one on all hosts at once; see `deploy`.
+        The same function with different arguments counts as the same program.
 
         Args:
             main: An async or blocking function. Each process imports its own copy of the program's
@@ -134,10 +145,7 @@ class Cluster(Checks):
             AssertionError: A crash loop is detected at the end of the run.
             ValueError: `virtual_minutes` is negative or not finite.
         """
-        if not isfinite(virtual_minutes) or virtual_minutes < 0:
-            raise ValueError(
-                f"virtual_minutes must be finite and at least 0, not {virtual_minutes}"
-            )
+        seconds = _seconds(virtual_minutes)
         world, supervisor = self._world, self._supervisor
         if self._modules is None:
             self._test = current().process
@@ -146,24 +154,107 @@ class Cluster(Checks):
             world.loop.enter = self._enter
         program = Program(main, self._modules, arguments, environment)
         self._modules.include(program.function)
-        is_new = self.has_run and program.function != supervisor.program.function
-        if is_new:
-            await supervisor.await_retrieval(supervisor.unretrieved(world.programs()))
-        began = self.now
-        supervisor.program, self.has_run, self._merges_stderr = program, True, merge_stderr
+        replaced = [
+            host
+            for host in world.programs()
+            if supervisor.programs.get(host.name, program).function != program.function
+        ]
+        if replaced:
+            await supervisor.await_retrieval(supervisor.unretrieved(replaced))
+        self._program, self.has_run, self._merges_stderr = program, True, merge_stderr
+        supervisor.programs = dict.fromkeys(self.hosts, program)
         finished = self._finished = world.loop.create_future()
         for host in world.programs():
-            if host.runs and (is_new or host.process.has_ended):
+            if host.runs and (host in replaced or host.process.has_ended):
                 supervisor.stop(host)
             supervisor.start(host)
-        seconds = 60 * virtual_minutes
+        self._inject(finished, seconds)
+        await finished
+        self._in_time = len(self.printed)
+
+    async def deploy(
+        self,
+        main: Callable[..., object],
+        *,
+        virtual_minutes: float = 2.0,
+        hosts: Iterable[str] | None = None,
+        arguments: Callable[[Any], Sequence[Any]] | None = None,
+        environment: Callable[[Any], Mapping[str, object]] | None = None,
+    ) -> None:
+        """Replace the running program with `main`, host by host, while faults are injected.
+
+        Each process receives SIGTERM, and is killed if it has no handler or is still running after
+        ten seconds. `main` then starts on the same disk. To roll back, deploy the old program.
+
+        Args:
+            main: The new program, as for `run`.
+            virtual_minutes: The duration. The replacements are spread evenly over the period with
+                faults, which excludes the last 30 seconds.
+            hosts: The hosts to update, in order; all by default. The others keep their program.
+            arguments: As for `run`; by default, the same as for the previous program.
+            environment: As for `run`; by default, the same as for the previous program.
+
+        Raises:
+            AssertionError: A crash loop is detected at the end.
+            RuntimeError: No program has been started, or `run` or `deploy` is in progress.
+            ValueError: A host is unknown, or `virtual_minutes` is negative or not finite.
+        """
+        seconds = _seconds(virtual_minutes)
+        names = self.hosts if hosts is None else [hosts] if isinstance(hosts, str) else hosts
+        chosen = list(map(self._host, names))
+        if self._program is None or (self._finished is not None and not self._finished.done()):
+            raise RuntimeError("call `deploy` after `await cluster.run(main)` has returned")
+        old, supervisor = self._program, self._supervisor
+        program = Program(
+            main, old.modules, arguments or old.arguments, environment or old.environment
+        )
+        old.modules.include(program.function)
+        self._program, began = program, self.now
+        finished = self._finished = self._world.loop.create_future()
+        self._inject(finished, seconds)
+        step = max(seconds - CALM[1], seconds / 2) / (len(chosen) + 1)
+        for number, host in enumerate(chosen, 1):
+            await asyncio.wait([finished], timeout=max(0.0, began + number * step - self.now))
+            if finished.done():
+                finished.result()
+            await supervisor.replace(host, program)
+        await finished
+        self._in_time = len(self.printed)
+
+    def add_host(self) -> str:
+        """Add a host with an empty disk, start the latest program on it, and return its name.
+
+        The host gets its own faults from the next `run` or `deploy` on.
+        """
+        host = self._world.add_host()
+        self.hosts += (host.name,)
+        if self._program is not None:
+            self._supervisor.programs[host.name] = self._program
+            self._supervisor.start(host)
+        return host.name
+
+    async def retire_host(self, host: str) -> None:
+        """Stop a host's process as `deploy` does, and never start it again.
+
+        A `Node` server remains a voter until it leaves the cluster or is replaced.
+
+        Raises:
+            ValueError: The host is unknown, or is the last one.
+        """
+        retired = self._host(host)
+        if len(self.hosts) == 1:
+            raise ValueError(f"{host} is the last host, and cannot be retired")
+        self.hosts = tuple(name for name in self.hosts if name != host)
+        await self._supervisor.retire(retired)
+
+    def _inject(self, finished: asyncio.Future[None], seconds: float) -> None:
+        """Schedule the faults of the next `seconds`, and resolve `finished` afterwards."""
+        world, began = self._world, self.now
         world.calm = began + seconds - CALM[1]
         for fault in self._plan(seconds):
             self.faults.append(evolve(fault, at=began + fault.at))
-            world.later(fault.at, self.faults[-1].happen, world, supervisor.start)
+            world.later(fault.at, self.faults[-1].happen, world, self._supervisor.start)
         world.later(seconds, self._finish, finished, began)
-        await finished
-        self._in_time = len(self.printed)
 
     def _finish(self, finished: asyncio.Future[None], began: float) -> None:
         self._supervisor.check_all_tasks()

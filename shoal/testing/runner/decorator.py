@@ -197,7 +197,7 @@ def play(
     def choose(seconds: float) -> list[Fault]:
         if planned is not None:
             return [fault for fault in planned if fault.at < seconds]
-        faults = plan(Random(plan_seed + len(every)), names, seconds)
+        faults = plan(Random(plan_seed + len(every)), cluster.hosts, seconds)
         faults = [fault for fault in faults if fault.kind not in without]
         numbered = enumerate(faults, len(every))
         every.extend(faults)

@@ -66,8 +66,10 @@ class Fault:
         simulated program, such as "before a call". Such a fault is only registered now, and is
         injected when a program reaches the trigger point.
         """
-        world.record(FAULT, Kind.NOTE, str(self))
         kind, host = KINDS[self.kind], world.hosts[self.host]
+        if host.is_retired and "{host}" in kind.text:
+            return
+        world.record(FAULT, Kind.NOTE, str(self))
         for store in world.stores.values():
             store.share_fault(self.kind, self.at, self.host, self.seconds)
         if kind.point is None:
@@ -212,7 +214,8 @@ def _all(world: World, _: Host, seconds: float, start: Start) -> bool:
 
 
 def _disk(world: World, host: Host, seconds: float, start: Start) -> bool:
-    if not all(other.runs for other in world.programs() if other is not host):
+    others = [other for other in world.programs() if other is not host]
+    if not all(other.runs for other in others) or world.has_retired_voter():
         return False  # a quorum must keep its data
     _kill(world, host, seconds, start)
     host.lose_disk()

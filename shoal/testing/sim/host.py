@@ -158,6 +158,7 @@ class Host:
         directories: The simulated data directories of Shoal's servers on this host, keyed by each
             server's `directory` argument.
         is_off: Whether the host has no power.
+        is_retired: Whether the host has been taken out of service for good.
         members: The names under which the process's members and nodes are registered in the
             simulated network.
         thread: The `contextvars` context in which Shoal's I/O thread handles input from the
@@ -173,7 +174,7 @@ class Host:
         # A loopback address, so that nodes do not warn of unencrypted traffic.
         self.address = f"127.0.1.{number}"
         self.disk: Files
-        self.is_off = False
+        self.is_off = self.is_retired = False
         self.rng = rng
         self.clock = self.disk_delay = 0.0
         self.process = Process(name, 0, 0.0)
@@ -198,8 +199,7 @@ class Host:
 
         The program can pass these addresses to `join` as seeds.
         """
-        hosts = [host for host in self.world.hosts.values() if not host.process.is_test]
-        return [f"{host.address}:7946" for host in hosts if host is not self]
+        return [f"{host.address}:7946" for host in self.world.programs() if host is not self]
 
     @property
     def peers(self) -> list[str]:

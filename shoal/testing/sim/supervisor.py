@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
@@ -14,6 +15,7 @@ from attrs import frozen
 from shoal.errors import ShoalError
 from shoal.testing.errors import describe, is_operational
 from shoal.testing.patches.event_loops import run_main
+from shoal.testing.patches.exits import deliver
 from shoal.testing.patches.files import flush_files
 from shoal.testing.patches.threads import join_threads
 from shoal.testing.sim.host import Host
@@ -27,6 +29,9 @@ __tracebackhide__ = True  # pytest shows the program's frames, not the simulator
 
 #: Seconds after which a program that ended with an error is restarted.
 RESTART: Final = 1.0
+
+#: Seconds between SIGTERM and the kill, when a program is replaced or its host is retired.
+STOP_TIMEOUT: Final = 10.0
 
 #: The exit code with which `argparse` rejects a command line.
 USAGE_ERROR: Final = 2
@@ -76,7 +81,7 @@ class Supervisor:
         fail: A function that fails the test with the given exception.
 
     Attributes:
-        program: The program that each newly started process runs.
+        programs: The program that each host runs from its next start, by host name.
     """
 
     def __init__(self, world: World, fail: Callable[[BaseException], None]) -> None:
@@ -84,21 +89,21 @@ class Supervisor:
         self._fail = fail
         self._started: dict[str, float] = {}
         self._crashes: dict[str, list[_Crash]] = {}
-        self.program: Program
+        self.programs: dict[str, Program] = {}
 
     def start(self, host: Host) -> None:
-        """Start the program on a host, unless the host's process is still alive (`host.runs`)."""
-        if host.runs:
+        """Start the host's program, unless its process is alive or the host is retired."""
+        if host.runs or host.is_retired:
             return
         world = self._world
         world.record(host.name, Kind.START)
         self._started[host.name] = world.network.now
-        process = host.begin()
+        process, program = host.begin(), self.programs[host.name]
         process.leave = lambda code: self._end(host, f"exit code {code}" if code else "")
         process.held.append(lambda: self.check_tasks(process, RETRIEVAL_BEFORE_KILL))
 
         def spawn() -> None:
-            process.main_task = world.loop.spawn(self._live(host))
+            process.main_task = world.loop.spawn(self._live(host, program))
 
         world.inside(host, spawn, process.application)
 
@@ -109,14 +114,53 @@ class Supervisor:
         self._crashes.pop(host.name, None)
         self._world.kill(host)
 
-    async def _live(self, host: Host) -> None:
+    async def replace(self, host: Host, program: Program) -> None:
+        """Stop the host's process cleanly, and start `program`.
+
+        A host that is down because of a fault starts `program` when the fault ends.
+        """
+        if host.is_retired:
+            return
+        name = getattr(program.function, "__qualname__", "main")
+        text = f"gets the program {program.function.__module__}.{name}"
+        self._world.record(host.name, Kind.NOTE, text)
+        self.programs[host.name] = program
+        self._crashes.pop(host.name, None)
+        if host.runs:
+            await self._terminate(host)
+            self._world.healed = max(self._world.healed, self._world.network.now)
+            if not host.is_off:
+                self.start(host)
+
+    async def retire(self, host: Host) -> None:
+        """Stop the host's process cleanly, and power the host off for good."""
+        self._world.record(host.name, Kind.NOTE, "is retired")
+        host.is_retired = True
+        await self._terminate(host)
+        self._crashes.pop(host.name, None)
+        self._world.healed = max(self._world.healed, self._world.network.now)
+        host.is_off = True
+
+    async def _terminate(self, host: Host) -> None:
+        world, process = self._world, host.process
+        await self.await_retrieval(self.unretrieved([host]))
+        if not (process.is_dead or process.has_ended):
+            process.is_terminating = True
+            world.record(host.name, Kind.NOTE, "receives SIGTERM")
+            deadline = world.network.now + STOP_TIMEOUT * deliver(host, signal.SIGTERM)
+            while not (process.is_dead or process.has_ended or world.network.now >= deadline):  # noqa: ASYNC110
+                await asyncio.sleep(GRACE_INTERVAL)
+        if not process.is_dead:
+            self.stop(host)
+
+    async def _live(self, host: Host, program: Program) -> None:
         """Run the current simulated process of `host` from its start to its exit."""
         world, process = self._world, host.process
-        error = await self._outcome(host)
+        error = await self._outcome(host, program)
         if world.loop.is_ending or process.is_dead:
             return
         if isinstance(error, SystemExit) and error.code == USAGE_ERROR:
-            error = self.program.usage_error(sys.argv[1:])
+            error = program.usage_error(sys.argv[1:])
         if isinstance(error, Exception) and not is_operational(error):
             world.trace.marked.append(world.record(host.name, Kind.ERROR, describe(error)))
             self._fail(error)
@@ -152,11 +196,11 @@ class Supervisor:
         self._world.kill(host)
         return event
 
-    async def _outcome(self, host: Host) -> BaseException | None:
+    async def _outcome(self, host: Host, program: Program) -> BaseException | None:
         """Run the program, and return the exception that ended it, or None if it succeeded."""
         process = host.process
         try:
-            await self._run(host)
+            await self._run(host, program)
         except asyncio.CancelledError as cancelled:
             if self._world.loop.is_ending or process.is_dead:
                 raise
@@ -173,9 +217,8 @@ class Supervisor:
             return None
         return None if isinstance(error, SystemExit) and not error.code else error
 
-    async def _run(self, host: Host) -> None:
+    async def _run(self, host: Host, program: Program) -> None:
         """Run the program: on the event loop if it is async, and otherwise in a thread."""
-        program = self.program
         if program.is_async:
             await run_main(program.call(host))
             return

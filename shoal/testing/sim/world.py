@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import copy_context
 from functools import partial
+from itertools import count
 from math import inf
 from pathlib import Path
 from random import Random
@@ -29,10 +30,13 @@ from shoal.testing.sim.host import Host
 from shoal.testing.sim.loop import Loop
 from shoal.testing.sim.network import Network
 from shoal.testing.sim.nodes import Member, SimulatedMember, SimulatedNode
-from shoal.testing.sim.process import HERE, Part, detached
+from shoal.testing.sim.process import HERE, Part, detached, outside
 from shoal.testing.sim.remote import ExternalStore, SimulatedServers
 from shoal.testing.sim.sockets import Sockets
 from shoal.testing.sim.trace import Event, Kind, Trace
+
+#: A host's number is the last byte of its IP address.
+HOSTS_MAX = 250
 
 
 def directory_prefix(process: int) -> str:
@@ -136,7 +140,8 @@ class World:
     }
 
     def __init__(self, seed: int, names: tuple[str, ...]) -> None:
-        rng = Random(seed)
+        rng = self._rng = Random(seed)
+        self._mounts = ExitStack()
         self.network = Network(rng.getrandbits(32), self._hear, self._receive)
         self.sockets = Sockets(self, self.network)
         self.loop = Loop(self.network, self.sockets, Random(rng.getrandbits(32)))
@@ -162,14 +167,36 @@ class World:
     @contextmanager
     def mounted(self) -> Iterator[None]:
         """Give each host a temporary directory for the duration of the `with` block."""
-        with ExitStack() as stack:
+        with self._mounts as stack:
             root = stack.enter_context(TemporaryDirectory(prefix=directory_prefix(os.getpid())))
-            parent = Path(root).resolve()
-            for name, host in self.hosts.items():
-                times = FileTimes(parent, host.time_ns, self.loop.idle_callbacks)
-                host.disk = Disk(parent / name, Path.cwd(), times)
-                stack.callback(host.disk.close)
+            self._root, self._project = Path(root).resolve(), Path.cwd()
+            for host in self.hosts.values():
+                self._mount(host)
             yield
+
+    def _mount(self, host: Host) -> None:
+        times = FileTimes(self._root, host.time_ns, self.loop.idle_callbacks)
+        host.disk = Disk(self._root / host.name, self._project, times)
+        self._mounts.callback(host.disk.close)
+
+    def add_host(self) -> Host:
+        """Add a host under the first unused name of "n1", "n2" and so on."""
+        if len(self.hosts) >= HOSTS_MAX:
+            raise ValueError(f"a simulation can have at most {HOSTS_MAX} hosts")
+        name = next(name for number in count(1) if (name := f"n{number}") not in self.hosts)
+        host = Host(self, name, len(self.hosts) + 1, Random(self._rng.getrandbits(32)))
+        with outside():
+            self._mount(host)
+        self.hosts[name] = host
+        self.network.add_host(name)
+        return host
+
+    def has_retired_voter(self) -> bool:
+        """Return whether a running server still counts a server of a retired host as a voter."""
+        hosts = [host for host in self.hosts.values() if host.is_retired]
+        retired = {each.memory.id for host in hosts for each in host.directories.values()}
+        stores = [self.network.machines[name].store for name in self.members]
+        return any(retired.intersection(it.raft.configuration.all_voters) for it in stores if it)
 
     def record(self, host: str, kind: Kind, detail: object = "") -> Event:
         """Add an event to the trace, unless the test has ended."""
@@ -220,8 +247,8 @@ class World:
     def end(self) -> None:
         """Kill the program's processes, cancel all tasks, and close the event loop."""
         self.loop.is_ending = True
-        for host in self.programs():
-            if host.runs:
+        for host in self.hosts.values():
+            if host.runs and not host.process.is_test:
                 self.kill(host)
         self.loop.end()
         for endpoint in list(self.sockets.open.values()):  # the test's own
@@ -229,8 +256,8 @@ class World:
             endpoint.is_closed = True
 
     def programs(self) -> list[Host]:
-        """Return the hosts that run the program under test, as opposed to the test's own code."""
-        return [host for host in self.hosts.values() if not host.process.is_test]
+        """Return the hosts that run the program under test, and have not been retired."""
+        return [it for it in self.hosts.values() if not (it.process.is_test or it.is_retired)]
 
     def copies(self) -> dict[str, tuple[int, int]]:
         """Return the applied index and the digest of each server's replica, by server name.
