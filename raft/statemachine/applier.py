@@ -12,6 +12,7 @@ from typing import Any, Protocol, cast
 
 from raft.entries import NO_ENTRIES, Entries
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
+from raft.statemachine.checkpoints import Checkpoints
 from raft.statemachine.control import CHECK, CONTROL, check_range, unpack
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
 from raft.statemachine.state import (
@@ -22,7 +23,7 @@ from raft.statemachine.state import (
     read_header,
     split_header,
 )
-from raft.stored import Snapshot, SnapshotData, SnapshotFile
+from raft.stored import Snapshot, SnapshotData, SnapshotFile, Stored
 from raft.wal.streaming import SnapshotFiles
 
 
@@ -39,7 +40,11 @@ class Application(Protocol):
       contains the applied index and the Raft client sessions, which are used to detect retries.
       `save_checkpoint` must commit the checkpoint in one transaction with all of the application's
       changes since the previous checkpoint. `load_checkpoint` returns the last committed
-      checkpoint, or None.
+      checkpoint, or None. A checkpoint that does not belong to the log raises `raft.StoredInvalid`.
+    - `append_checkpoint(increment: bytes) -> None` replaces most calls of `save_checkpoint`, and
+      must commit in the same way. An increment's size does not depend on the number of idle
+      clients. `load_checkpoint` must return the last checkpoint that was passed to
+      `save_checkpoint`, concatenated with the later increments in order.
     - `snapshot_chunks() -> Iterable[bytes]` and `restore_chunks(chunks: Iterator[bytes]) -> None`
       replace `snapshot` and `restore` for a state that is larger than memory. Such a state also
       needs a `raft.wal.StreamingStorage`; otherwise the chunks are joined in memory.
@@ -90,8 +95,8 @@ class Applier(SessionState):
     clusters.
 
     Args:
-        application: The application. The application must be in its initial state, unless it stores
-            its own state durably and implements `load_checkpoint`.
+        application: The application. Unless it implements `load_checkpoint`, it must be in the
+            state in which it was when the cluster was bootstrapped.
         snapshots: The `snapshots` attribute of a `raft.wal.StreamingStorage`, if the server uses
             such a storage.
 
@@ -100,7 +105,7 @@ class Applier(SessionState):
         ValueError: `supported_versions` is not a range of versions.
     """
 
-    __slots__ = ("_batch", "_is_chunked", "_is_durable", "_snapshots", "application")
+    __slots__ = ("_batch", "_checkpoints", "_is_chunked", "_requests", "_snapshots", "application")
 
     def __init__(
         self, application: Application | ChunkedApplication, snapshots: SnapshotFiles | None = None
@@ -116,18 +121,18 @@ class Applier(SessionState):
         if isinstance(application, type):
             raise TypeError(f"application must be an instance, not the class {application!r}")
         durable = ("load_checkpoint", "save_checkpoint")
-        self._is_durable = any(hasattr(application, name) for name in durable)
+        is_durable = any(hasattr(application, name) for name in (*durable, "append_checkpoint"))
         chunked = ("snapshot_chunks", "restore_chunks")
         self._is_chunked = any(hasattr(application, name) for name in chunked)
         self._snapshots = snapshots
         copying = chunked if self._is_chunked else ("snapshot", "restore")
-        for name in ("apply", *copying, *(durable if self._is_durable else ())):
+        for name in ("apply", *copying, *(durable if is_durable else ())):
             if not callable(getattr(application, name, None)):
                 raise TypeError(f"{type(application).__name__} must have a method `{name}`")
         self.application = cast("Any", application)  # The optional methods are not typed.
-        if self._is_durable and (checkpoint := self.application.load_checkpoint()):
-            self.index, self.sessions, _ = read_header(checkpoint)
-            self.adopt(read_control(checkpoint))
+        self._checkpoints = Checkpoints(application, self) if is_durable else None
+        self._requests = self._checkpoints.requests if self._checkpoints else None
+        if self.index:
             try:
                 self.check_supported(self.control)
             except CannotApply as error:
@@ -141,6 +146,18 @@ class Applier(SessionState):
         """
         return getattr(self.application, "digest", None)
 
+    def check(self, stored: Stored) -> None:
+        """Check at startup that the application's checkpoint belongs to the stored log.
+
+        The first `Apply` or `Restore` task also makes this check. Call the method yourself to fail
+        before the server has sent a message. `InlineStateMachine` does so.
+
+        Raises:
+            StoredInvalid: The checkpoint is ahead of the log, or comes from another log.
+        """
+        if self._checkpoints is not None:
+            self._checkpoints.check(stored)
+
     def run(self, task: Task) -> Any:
         """Run an `Apply`, `Query`, `TakeSnapshot` or `Restore` task on the application.
 
@@ -151,6 +168,7 @@ class Applier(SessionState):
         undefined, and the server must stop.
 
         Raises:
+            StoredInvalid: See `check`.
             ValueError: The task cannot be run. For example, an `Apply` follows a skipped `Apply`,
                 or a snapshot is invalid.
             TypeError: `task` is not a `Task`, or the application returned a value of the wrong
@@ -158,6 +176,8 @@ class Applier(SessionState):
         """
         match task:
             case Apply(entries):
+                if task.stored is not None:
+                    self.check(task.stored)
                 return self._apply_all(entries)
             case Query() | TakeSnapshot() if self.halted is not None:
                 return None  # the state machine fails the request
@@ -171,6 +191,8 @@ class Applier(SessionState):
                 # A durable state can be ahead of the log that is being replayed.
                 return self._take_snapshot() if self.index == index and not self._is_early else None
             case Restore(snapshot):
+                if task.stored is not None:
+                    self.check(task.stored)
                 return self._install(snapshot)
             case _:
                 raise TypeError(f"task must be a Task, not {type(task).__name__}")
@@ -192,7 +214,11 @@ class Applier(SessionState):
             result = self._execute(index, outcome.payload)
             result = b"" if result is None else _check_bytes(result, "apply")
             self.sessions.executed(result)
+            if self._requests is not None:
+                self._requests.append((index, entry, result))
             return result
+        if self._requests is not None:
+            self._requests.append((index, entry, None))
         if isinstance(outcome, bytes):
             self._execute(index, outcome)
             return None
@@ -275,6 +301,8 @@ class Applier(SessionState):
         self._batch = NO_ENTRIES
         last = entries.last_index if self.halted is None else self.halted.index - 1
         if last > included:
+            if self._checkpoints is not None:
+                self._checkpoints.applied(entries, last)
             self._advance(last)
         return results
 
@@ -286,6 +314,8 @@ class Applier(SessionState):
                     self._restore_file(snapshot)
                 elif snapshot.data:  # A witness receives snapshots without data.
                     self.restore(snapshot.data)
+                if self._checkpoints is not None:
+                    self._checkpoints.restored(snapshot)
                 self._advance(snapshot.index)
             except CannotApply as error:
                 self.halt(self.index + 1, error)
@@ -295,8 +325,8 @@ class Applier(SessionState):
     def _advance(self, index: int) -> None:
         self.index = index
         # Before its first activation, a new cluster has nothing to store at a supported version.
-        if self._is_durable and not self._is_early:
-            self.application.save_checkpoint(self.header())
+        if self._checkpoints is not None and not self._is_early:
+            self._checkpoints.save()
 
     def _check_reached(self, index: int) -> None:
         if self.index < index:

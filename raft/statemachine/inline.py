@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
+from raft.arguments import check_stored
 from raft.outputs import SnapshotChunkRequested
 from raft.statemachine.applier import Application, Applier, ChunkedApplication
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import Apply, Output, Query, Restore, TakeSnapshot
+from raft.stored import NOTHING_STORED, SnapshotData, SnapshotFile
 from raft.wal.streaming import SnapshotFiles
 
 _TASKS = frozenset({Apply, Query, TakeSnapshot, Restore})
@@ -31,6 +34,9 @@ class InlineStateMachine(ReplicatedStateMachine):
             order to send snapshot chunks to followers.
         options: The keyword arguments of `ReplicatedStateMachine`.
 
+    Raises:
+        StoredInvalid: The application's checkpoint does not belong to the stored log.
+
     Attributes:
         applier: Runs the tasks; `applier.application` is the application.
     """
@@ -49,8 +55,12 @@ class InlineStateMachine(ReplicatedStateMachine):
                 " StreamingStorage, or neither"
             )
         self.applier = Applier(application, snapshots)
+        self.applier.check(check_stored(options.get("stored", NOTHING_STORED)))
         self._files = snapshots
         super().__init__(*arguments, status=self.applier.status(), **options)
+
+    def _keep(self, chunks: Iterator[bytes]) -> SnapshotData | SnapshotFile:
+        return super()._keep(chunks) if self._files is None else self._files.write(chunks)
 
     def poll(self) -> Output | None:
         """Return the next output for the driver, or None.

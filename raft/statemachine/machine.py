@@ -11,7 +11,7 @@ Source: Raft dissertation 5.1 (snapshots), 6.3 (sessions) and 6.4 (read-only que
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from math import inf
 from random import Random
 from typing import Any, Final
@@ -38,12 +38,15 @@ from raft.outputs import (
     ReadReady,
     SendMessage,
     SnapshotChunkRequested,
+    SnapshotDamaged,
     SnapshotInstalled,
+    SnapshotNeeded,
 )
 from raft.raft import Raft
 from raft.statemachine.commands import Commands
 from raft.statemachine.control import CONTROL, HOLD, Control, control_entry
-from raft.statemachine.membership import Goal, Membership
+from raft.statemachine.initial import first_snapshot
+from raft.statemachine.membership import Goal, Membership, Mode
 from raft.statemachine.monitor import Monitor
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import (
@@ -69,6 +72,8 @@ from raft.statemachine.state import (
 from raft.stored import (
     NOTHING_STORED,
     Snapshot,
+    SnapshotData,
+    SnapshotFile,
     Stored,
     for_application,
 )
@@ -106,6 +111,12 @@ class ReplicatedStateMachine:
             IDs to addresses, or as a `Configuration`. The argument is ignored unless `stored` is
             empty, so the cluster's first members can pass the same value at every start. Leave
             `initial` empty for a server that joins later.
+        initial_state: The data that a new cluster starts from, in the format of the application's
+            `snapshot` or `snapshot_chunks`. Every server restores it. Like `initial`, it is read
+            only if `stored` is empty. All first members must pass the same bytes; see
+            `Raft.bootstrap`.
+        first_index: The log index of `initial_state`. Commands get higher indexes.
+        initial_version: The version of `initial_state`, if the application supports several.
         snapshot_due: A function without side effects that decides when to take a snapshot. If
             given, the function is called instead of `Settings.is_snapshot_due`, with the same
             arguments.
@@ -131,16 +142,28 @@ class ReplicatedStateMachine:
         initial: Configuration | Iterable[str] = (),
         snapshot_due: Callable[[int, int, int], bool] | None = None,
         status: ReplicaStatus = _NO_STATUS,
+        initial_state: bytes | Iterable[bytes] | None = None,
+        first_index: int = 1,
+        initial_version: int | None = None,
     ) -> None:
         check_type(settings, Settings, "settings")
         if not isinstance(initial, Configuration):
             addresses = initial if isinstance(initial, Mapping) else {}
             initial = Configuration(voters=initial, addresses=addresses)
+        chunks = None
+        if initial_state is not None and initial.members:
+            chunks = first_snapshot(initial_state, first_index, initial_version, status)
+        elif (initial_state, first_index, initial_version) != (None, 1, None):
+            raise ValueError("to start from existing data, pass both `initial` and `initial_state`")
         self.settings = settings
         # Followers forward their control entries, whatever they do with commands.
         self._forwards = settings.forwarding or bool(status.supported or status.digested)
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
+        raft.may_replay = settings.starts_empty
         self.now = now
+        # Passed on, and dropped, with the first task.
+        self._stored: Stored | None = stored
+        self._unapplied_size = 0
         self._outputs: deque[Output] = deque()
         # Request numbers start above an earlier process's numbers, if it used the same clock.
         self._number = milliseconds(now) << 20
@@ -169,8 +192,13 @@ class ReplicatedStateMachine:
             self._applied = 0
             self._restore(stored.snapshot)
         if initial.members and not (raft.term or raft.last_index):
-            raft.bootstrap(initial, now)
+            state = None if chunks is None else self._keep(chunks)
+            raft.bootstrap(initial, now, state=state, index=first_index)
         self.update(status, now)
+
+    def _keep(self, chunks: Iterator[bytes]) -> SnapshotData | SnapshotFile:
+        """Return the chunks of the first snapshot in the form that `Raft.bootstrap` accepts."""
+        return b"".join(chunks)
 
     # --- queries
 
@@ -207,7 +235,9 @@ class ReplicatedStateMachine:
             return output
         if type(output) is EntriesCommitted:
             self._dispatched += len(output.entries.payloads)
-            self._outputs.append(Apply(output.entries))
+            self._unapplied_size += output.entries.size
+            self._outputs.append(Apply(output.entries, stored=self._stored))
+            self._stored = None
         elif type(output) is not Persist:
             self._translate(output)
         elif output.snapshot is not None:
@@ -253,8 +283,11 @@ class ReplicatedStateMachine:
                 self.raft.stats.reject(error.reason)
                 self._outputs.append(MessageRejected("", "bytes", error.reason))
                 return
-        is_behind = self._dispatched - self._applied > self.settings.unapplied_max
-        if is_behind and type(message) in _WITH_ENTRIES and self._is_overloaded:
+        if (
+            self._dispatched > self._applied
+            and type(message) in _WITH_ENTRIES
+            and self._is_overloaded
+        ):
             return  # The sender retransmits, as after a lost message.
         self.raft.receive(message, now)
         if self._commands.pending or self._membership.pending:  # hot path: `_follow_leader` inlined
@@ -293,9 +326,14 @@ class ReplicatedStateMachine:
     ) -> None:
         """Pass in the bytes that the driver read from a snapshot file for `request`.
 
-        See `Raft.snapshot_chunk_read`.
+        If the file is missing, truncated or damaged, the server emits `SnapshotDamaged` and takes a
+        new snapshot. See `Raft.snapshot_chunk_read`.
         """
-        self.raft.snapshot_chunk_read(request, chunk, self._clock(now))
+        now = self._clock(now)
+        try:
+            self.raft.snapshot_chunk_read(request, chunk, now)
+        except ValueError:
+            self.raft.snapshot_failed(request.header.to, now, damaged=True)
 
     def finished(self, task: Task, result: Any, now: float) -> None:
         """Report that the application has run an `Apply`, `Query`, `TakeSnapshot` or `Restore`.
@@ -315,6 +353,7 @@ class ReplicatedStateMachine:
             now = self._clock(now)
         if type(task) is Apply:
             self._on_applied(task.entries, result, now)
+            self._unapplied_size -= task.entries.size
         elif type(task) is Query:
             _check_open(task.request in self._queries, task)
             self._queries.remove(task.request)
@@ -452,7 +491,7 @@ class ReplicatedStateMachine:
         """
         _check_bytes(request, "request")
         now = self._clock(now)
-        if self._dispatched - self._applied > self.settings.unapplied_max:
+        if self._dispatched > self._applied:
             self._check_backlog()
         if self._monitor.problem or self._monitor.is_early:
             raise self._not_serving()
@@ -532,6 +571,7 @@ class ReplicatedStateMachine:
         The request completes when `server` is a voter. You can call this method on a follower too,
         unless `Settings.forwarding` is false. On a witness (a voter without application state), the
         request always fails. It also fails if `server` does not support the version in force.
+        After a failure, the learner that the request has added is removed, and may be added again.
 
         Args:
             server: The id of the new server, or of a member whose address or metadata is to change.
@@ -549,14 +589,22 @@ class ReplicatedStateMachine:
         """
         return self._request_membership(Goal(server, True, address, metadata), context, now)
 
-    def remove_server(self, server: str, now: float, *, context: Any = None) -> int:
+    def remove_server(
+        self, server: str, now: float, *, force: bool = False, context: Any = None
+    ) -> int:
         """Request the removal of `server`, and return the number that identifies the request.
 
         If `Settings.forwarding` is true (the default), this method may be called on any server.
         Otherwise, call the method on the leader. The request fails if the method is called on a
         witness, which is a voter without application state.
+
+        The request fails unless a majority of the remaining voters responds within an election
+        timeout. With `force`, the server is removed anyway, and the cluster accepts no writes until
+        that majority is back.
         """
-        return self._request_membership(Goal(server, False), context, now)
+        check_type(force, bool, "force")
+        goal = Goal(server, False, mode=Mode.FORCE if force else Mode.NORMAL)
+        return self._request_membership(goal, context, now)
 
     # --- inputs from operators; see the methods of `Raft`
 
@@ -624,7 +672,9 @@ class ReplicatedStateMachine:
 
     @property
     def _is_overloaded(self) -> bool:
-        """Whether more than `Settings.unapplied_max` committed entries wait to be applied."""
+        """Whether the committed entries that wait to be applied exceed the limits."""
+        if self._unapplied_size > self.settings.unapplied_bytes_max:
+            return True
         limit = self.settings.unapplied_max
         if self._dispatched - self._applied <= limit:
             return False
@@ -650,7 +700,10 @@ class ReplicatedStateMachine:
 
     def _check_backlog(self) -> None:
         if self._is_overloaded:
-            raise _too_many("too many entries are waiting to be applied (Settings.unapplied_max)")
+            raise _too_many(
+                "too many entries are waiting to be applied (Settings.unapplied_max or"
+                " unapplied_bytes_max)"
+            )
 
     def _request_membership(self, goal: Goal, context: Any, now: float) -> int:
         self._check_accepting(len(self._membership.pending))
@@ -678,7 +731,13 @@ class ReplicatedStateMachine:
                 self._fail_proposals(ids, indeterminate=True)
             case ConfigurationChanged(configuration):
                 self._is_witness = self._is_witness or self.raft.id in configuration.witnesses
+                self.raft.may_replay = self.settings.starts_empty
                 self._monitor.step(self._applied, self.now)
+            case SnapshotDamaged():
+                self._snapshots.start(self._dispatched)
+            case SnapshotNeeded() if self.raft.snapshot is None:
+                self._snapshots.needed = self._snapshots.needed or self._dispatched
+                self._snapshots.start(self._dispatched)
             case LeaderChanged():
                 self._monitor.step(self._applied, self.now)
             case _:
@@ -686,7 +745,8 @@ class ReplicatedStateMachine:
 
     def _restore(self, snapshot: Snapshot) -> None:
         self._dispatched = snapshot.index
-        self._outputs.append(Restore(for_application(snapshot)))
+        self._outputs.append(Restore(for_application(snapshot), stored=self._stored))
+        self._stored = None
 
     def _dispatch_query(self, query: Query) -> None:
         if refusal := self._refusal:

@@ -11,11 +11,11 @@ from __future__ import annotations
 
 from typing import Any, TypeAlias
 
-from attrs import define, frozen
+from attrs import define, field, frozen
 
 from raft.entries import Entries
 from raft.outputs import Output as RaftOutput
-from raft.stored import Snapshot
+from raft.stored import Snapshot, Stored
 
 
 @define
@@ -27,9 +27,11 @@ class Apply:
     Attributes:
         entries: The entries to apply. They begin directly after the last index of the previous
             `Apply` or `Restore` task.
+        stored: In a server's first task, the log that it started from, for `Applier.check`.
     """
 
     entries: Entries
+    stored: Stored | None = field(default=None, eq=False, repr=False, kw_only=True)
 
 
 @define
@@ -80,9 +82,11 @@ class Restore:
 
     Attributes:
         snapshot: The snapshot.
+        stored: As in `Apply`.
     """
 
     snapshot: Snapshot
+    stored: Stored | None = field(default=None, eq=False, repr=False, kw_only=True)
 
 
 @define

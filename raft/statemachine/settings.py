@@ -49,6 +49,10 @@ class Settings:
         unapplied_max: Maximum number of committed entries that may wait for a slow application.
             Above this limit, a leader rejects new commands and a follower ignores `AppendEntries`
             messages, until the backlog is within the limit again.
+        unapplied_bytes_max: The same limit, on the total size of those entries.
+        starts_empty: Whether the application is known to have no data when the cluster is
+            bootstrapped. If true, a new server may catch up from the log alone. Otherwise it
+            always receives a snapshot.
         forwarding: Whether followers forward requests to the leader. If true, `Config.forwarding`
             is turned on automatically. If false, only the leader accepts commands and membership
             changes.
@@ -65,6 +69,8 @@ class Settings:
     unapplied_max: int = field(default=1 << 17, validator=_positive)
     forwarding: bool = field(default=True, validator=_flag)
     digest_interval: float = field(default=10.0, validator=_positive)
+    unapplied_bytes_max: int = field(default=128 << 20, validator=_positive)
+    starts_empty: bool = field(default=False, validator=_flag)
 
     def is_snapshot_due(self, entries: int, size: int, snapshot_size: int) -> bool:
         """Return whether the log has grown enough for a new snapshot, according to these settings.

@@ -21,6 +21,7 @@ class Snapshots:
         task: The unfinished `TakeSnapshot` task, or None.
         size: Total size of the entries applied since the last snapshot.
         wanted: An index that a snapshot must cover, whatever the policy says.
+        needed: The index at which a new server began to wait for a snapshot, or 0.
         requests: The pending requests, oldest first: the index to cover, the number, the context.
     """
 
@@ -31,7 +32,7 @@ class Snapshots:
         self._emit = emit
         self._is_due = is_due
         self.task: TakeSnapshot | None = None
-        self.size = self.wanted = 0
+        self.size = self.wanted = self.needed = 0
         self.requests: deque[tuple[int, int, Any]] = deque()
         # The index and the size of the latest snapshot, cached because `Snapshot.size` is slow.
         self._index = self._size = 0
@@ -56,6 +57,11 @@ class Snapshots:
         if self.wanted > self._index or (
             entries > 0 and self._is_due(entries, self.size, self._size)
         ):
+            self.start(dispatched)
+
+    def start(self, dispatched: int) -> None:
+        """Emit a `TakeSnapshot` task, unless one is unfinished."""
+        if self.task is None:
             self.task, self.size = TakeSnapshot(dispatched), 0
             self._emit(self.task)
 
@@ -66,9 +72,12 @@ class Snapshots:
                 self._raft.discard_snapshot(data, now)
         elif data is not None:
             self._raft.compact(index, data, now)
-        elif self.wanted <= index:
-            self.fail("the application did not take the snapshot")
-        self.task = None
+        else:
+            if self.wanted <= index:
+                self.fail("the application did not take the snapshot")
+            # New servers must not wait for a snapshot that may never come.
+            self._raft.may_replay |= 0 < self.needed <= index
+        self.task, self.needed = None, self.needed if index < self.needed else 0
 
     def fail(self, reason: str) -> None:
         """Fail the pending requests."""

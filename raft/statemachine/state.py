@@ -51,7 +51,7 @@ VERSION: Final = 0
 FORMATS: Final = (VERSION, 2)
 REQUEST, INTERNAL, MEMBERSHIP = b"\x00", b"\x01", b"\x02"
 _WORD: Final = 8
-_REQUEST_OFFSET: Final = 1 + _WORD
+REQUEST_OFFSET: Final = 1 + _WORD
 _TIME_MAX: Final = (1 << 63) - 1
 
 
@@ -74,7 +74,7 @@ def entry_time(entry: bytes) -> int:
 
     In a session registration (`Register`), the field may contain a random nonce instead.
     """
-    return int.from_bytes(entry[1:_REQUEST_OFFSET], "big")
+    return int.from_bytes(entry[1:REQUEST_OFFSET], "big")
 
 
 def read_header(data: SnapshotData) -> tuple[int, Sessions, int]:
@@ -229,9 +229,9 @@ class SessionState:
         kind = entry[:1]
         if self._is_early and _is_command(entry):
             raise self._unsupported(self.name, self.control.version(self.name))
-        if kind == REQUEST and len(entry) >= _REQUEST_OFFSET:
+        if kind == REQUEST and len(entry) >= REQUEST_OFFSET:
             self.index = index
-            return self.sessions.apply(index, entry[_REQUEST_OFFSET:])
+            return self.sessions.apply(index, entry[REQUEST_OFFSET:])
         if kind == CONTROL:
             self._apply_control(index, unpack(entry[1:]))
             return None
@@ -332,7 +332,7 @@ def _is_command(entry: bytes) -> bool:
     try:
         is_request = entry[:1] == REQUEST
         return entry[:1] == INTERNAL or (
-            is_request and isinstance(decode_request(entry[_REQUEST_OFFSET:]), Command)
+            is_request and isinstance(decode_request(entry[REQUEST_OFFSET:]), Command)
         )
     except ValueError:
         return False
