@@ -28,7 +28,7 @@ from kvstore.applying.mistakes import (
 from kvstore.applying.transactions import MAY_CHANGE, OPERATIONS, transact
 from kvstore.change import CHANGED_KEY, Event, make_event
 from kvstore.commands import Command, Count, Keys, Range
-from kvstore.config import INTEGER_MAX, TIME_MAX, Config
+from kvstore.config import FEATURE_LEVEL, INTEGER_MAX, TIME_MAX, Config
 from kvstore.entry import BARE, LOCK_AND_TTL, Entry, Record, make_entry, new_tuple
 from kvstore.errors import CompactedRevision, FutureRevision, ImportRefused, StaleIndex
 from kvstore.keys import first_of, prefix_end
@@ -201,6 +201,28 @@ class Store:
             first = history.freed
             self._digest.add(state.trim_history(), first)
         return applied
+
+    def upgrade(self, config: Config) -> None:
+        """Replace the configuration without a command, so without ACLs and without a log index.
+
+        Every replica must make the same call between the same two commands, for example in the
+        `upgrade` method of a `raft.statemachine` application.
+
+        Raises:
+            ValueError: `feature_level` falls or exceeds `FEATURE_LEVEL`, or `separator` or
+                `counted_from` changes.
+
+        >>> store = Store()
+        >>> store.upgrade(attrs.evolve(store.config, feature_level=3))
+        >>> store.config.feature_level, store.applied_index
+        (3, 0)
+        """
+        old = self._state.config
+        if not old.feature_level <= config.feature_level <= FEATURE_LEVEL:
+            raise ValueError(f"feature_level must be from {old.feature_level} to {FEATURE_LEVEL}")
+        if (config.separator, config.counted_from) != (old.separator, old.counted_from):
+            raise ValueError("only a Configure command can change separator or counted_from")
+        self._state.reconfigure(config)
 
     def skip_to(self, revision: int, *, compact: bool = True) -> None:
         """Make all future revisions exceed `revision`, after a restore from an outdated backup.

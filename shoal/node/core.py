@@ -50,6 +50,7 @@ from shoal.node.cluster.outputs import (
     ClusterForeign,
     DirectoryCopied,
     SaveBootstrapState,
+    ServerTooOld,
 )
 from shoal.node.cluster.roster import Roster
 from shoal.node.objects.definition import define_all
@@ -539,6 +540,9 @@ class NodeCore(CoordinationAPI, MemberCore):
             case ClusterForeign(name, cluster):
                 text = "%s: %s belongs to another cluster, %s: the two can't be merged"
                 LOGGER.error(text, self.name, name, cluster)
+            case ServerTooOld(name):
+                text = "%s: %s runs Shoal 0.3 or earlier and cannot join this cluster: upgrade it"
+                LOGGER.error(text, self.name, name)
             case DirectoryCopied(name, was_first):
                 text = "%s: %s runs on a copy of this data directory, so this server %s: %s"
                 advice = "stop one of the two servers, and restart it with an empty directory"

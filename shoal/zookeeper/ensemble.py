@@ -89,7 +89,7 @@ class ZookeeperNode(FrontendNode):
 
         def assign(raft_id: str, name: str) -> Assignment:
             known = self.machine.servers.get(raft_id)
-            if known and known.is_alive and self._version_of(name) < self.tree.version:
+            if known and known.is_alive and self._version_of(name) < self.tree.format:
                 return Assignment.REMOVED  # the server would skip entries of newer formats
             votes = name in members and members[name].votes
             return Assignment.VOTER if votes else Assignment.OBSERVER

@@ -8,8 +8,8 @@ import pytest
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put
+from shoal.node.state.pacing import SHARE
 from shoal.node.state.replica import Replica
-from shoal.node.state.snapshots import SNAPSHOT_SHARE
 from tests.shoal.test_replicated_parts import Alone
 
 #: The seconds that a piece of a snapshot takes.
@@ -69,7 +69,7 @@ def test_a_snapshot_leaves_most_of_the_time_to_writes() -> None:
     alone, replica = filled(2000, piece_size=1000)
 
     assert replica.seconds > 10 * PIECE_TIME
-    assert replica.seconds <= alone.now / SNAPSHOT_SHARE + PIECE_TIME
+    assert replica.seconds <= alone.now / SHARE + PIECE_TIME
 
 
 def test_a_snapshot_is_completed_by_the_timer_alone() -> None:

@@ -253,7 +253,7 @@ class ConsulReplica(Replica):
         index = max(found.index, self._recovered_at)
         return Found(found.value, index, found.watch, self.store.applied_index)
 
-    def version(self, call: Call) -> tuple[int, int]:
+    def generation(self, call: Call) -> tuple[int, int]:
         """Return a value that changes whenever the result of the read `call` may have changed.
 
         The read must be cacheable: its result must depend only on the replicated state and the ACL
@@ -303,7 +303,7 @@ class ConsulReplica(Replica):
         The returned bytes encode a `Found` without its last field, `seen` (the store's applied
         index). The caller must append that field.
         """
-        key, version = msgpack.packb((call.name, call.arguments, call.token)), self.version(call)
+        key, version = msgpack.packb((call.name, call.arguments, call.token)), self.generation(call)
         data = self._responses.get(key, version)
         if data is None:
             found = self.read(call)

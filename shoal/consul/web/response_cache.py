@@ -2,7 +2,8 @@
 
 The cache does not bypass the consistency check, the ACL token check or the wait of a blocking
 query. These steps all run first. A server then uses the cached body if the replicated state has not
-changed since the body was built; see `ConsulReplica.version`. An agent without a replica uses the
+changed since the body was built; see `ConsulReplica.generation`. An agent without a replica uses
+the
 cached body if the server returns the same result as before.
 """
 

@@ -544,7 +544,9 @@ class NodeMachine(SerfAgent):
             return dict(self._tags)
         keeping = self._server_options
         server = saved.describe(keeping.port, keeping.expect, is_led=self._is_led)
-        server = server._replace(takes_tls=keeping.takes_tls, has_objects=keeping.has_objects)
+        server = server._replace(
+            takes_tls=keeping.takes_tls, has_objects=keeping.has_objects, has_versions=True
+        )
         if self._has_regressed:
             server = server._replace(stage=Stage.REGRESSED)
         if not self.takes_part:

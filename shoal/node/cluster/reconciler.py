@@ -15,7 +15,7 @@ import raft
 from raft import CampaignRefused, ChangePending, ChangeRefused, ProposalDropped
 from shoal.node.cluster.autopilot import Autopilot
 from shoal.node.cluster.bootstrap import BootstrapState
-from shoal.node.cluster.outputs import ClusterForeign
+from shoal.node.cluster.outputs import ClusterForeign, ServerTooOld
 from shoal.node.cluster.removals import is_removed
 from shoal.node.cluster.roster import Roster
 from shoal.node.cluster.server_tag import ServerInfo, Stage
@@ -45,7 +45,7 @@ class Reconciler:
         self._autopilot = Autopilot(
             memory.cluster,
             timeout,
-            store.replica.may_vote,
+            self._may_vote,
             roster,
             lambda server: is_removed(store.replica.store, memory.cluster, server),
         )
@@ -56,7 +56,9 @@ class Reconciler:
         self._reported: set[str] = set()
         self.hurries = False
 
-    def care(self, servers: Mapping[str, ServerInfo], now: float) -> Iterator[ClusterForeign]:
+    def care(
+        self, servers: Mapping[str, ServerInfo], now: float
+    ) -> Iterator[ClusterForeign | ServerTooOld]:
         """Reconcile this server's Raft state with `servers`, the servers known from gossip.
 
         A server that has not yet seen a leader may start an early election. The leader may propose
@@ -69,13 +71,39 @@ class Reconciler:
         if not self._knew_leader:
             self._hurry_election(servers, now)
         if self._store.raft.role is raft.Role.LEADER:
-            self._change_membership(servers, now)
+            too_old = self._too_old(servers)
+            for id_ in too_old:
+                if servers[id_].is_alive and id_ not in self._reported:
+                    self._reported.add(id_)
+                    yield ServerTooOld(servers[id_].name)
+            eligible = {id_: known for id_, known in servers.items() if id_ not in too_old}
+            self._change_membership(eligible, now)
         for id_, known in servers.items():
             server = known.server
             foreign = server.stage is Stage.MEMBER and server.cluster != self._memory.cluster
             if foreign and known.is_alive and id_ not in self._reported:
                 self._reported.add(id_)
                 yield ClusterForeign(known.name, server.cluster)
+
+    def _may_vote(self, server: str, *, replaces: bool) -> bool:
+        replica = self._store.replica
+        is_supported = replica.control.supports(server, replica.name)
+        return is_supported and replica.may_vote(server, replaces=replaces)
+
+    def _too_old(self, servers: Mapping[str, ServerInfo]) -> list[str]:
+        """Return the servers that must not join, because they would skip an activation.
+
+        They may join while such a server is a member, because nothing can then be activated.
+        """
+        members, control = self._store.raft.configuration.members, self._store.machine.control
+        old = [
+            id_
+            for id_, known in servers.items()
+            if not known.server.has_versions and id_ not in members
+        ]
+        current = {id_ for id_, known in servers.items() if known.server.has_versions}
+        is_mixed = any(id_ not in current and id_ not in control.ranges for id_ in members)
+        return [] if is_mixed and not control.active else old
 
     def _hurry_election(self, servers: Mapping[str, ServerInfo], now: float) -> None:
         """Start an election early if this server has not seen a leader since startup.

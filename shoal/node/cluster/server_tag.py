@@ -63,6 +63,8 @@ class ServerTag(NamedTuple):
             leading 0 to the port number, as in `08300`. Older servers ignore the leading 0.
         has_objects: Whether the server runs replicated objects. In the encoded tag, True adds a
             leading 0 to `expect`.
+        has_versions: Whether the server halts at a version that it does not know, which Shoal 0.3
+            does not. In the encoded tag, True adds a leading 0 to `ballot`.
 
     >>> tag = ServerTag("n1.8f03", 8300, 3, Stage.PLEDGED, "c4d2", 1).encode()
     >>> tag, parse_server(tag).cluster, parse_server("nonsense")
@@ -77,13 +79,15 @@ class ServerTag(NamedTuple):
     ballot: int = 0
     takes_tls: bool = False
     has_objects: bool = False
+    has_versions: bool = False
 
     def encode(self) -> str:
         """Return the fields as one space-separated string, which is the value of the gossip tag."""
         stage, cluster = self.stage.value, self.cluster or "-"
         port = f"0{self.port}" if self.takes_tls else self.port
         expect = f"0{self.expect}" if self.has_objects else self.expect
-        return f"{port} {expect} {stage} {cluster} {self.ballot} {self.id}"
+        ballot = f"0{self.ballot}" if self.has_versions else self.ballot
+        return f"{port} {expect} {stage} {cluster} {ballot} {self.id}"
 
 
 def parse_server(text: str) -> ServerTag | None:
@@ -108,6 +112,7 @@ def parse_server(text: str) -> ServerTag | None:
             numbers[2],
             port.startswith("0"),
             len(expect) > 1 and expect.startswith("0"),
+            len(ballot) > 1 and ballot.startswith("0"),
         )
     except ValueError:
         return None

@@ -13,6 +13,8 @@ from raft import (
     RoleChanged,
     SnapshotInstalled,
 )
+from raft.statemachine import DigestMismatch, Halted, VersionActivated
+from shoal.node.cluster.server_tag import name_in
 
 #: Minimum seconds between two connection warnings with the same reason.
 REPEAT_INTERVAL: Final = 60.0
@@ -42,7 +44,35 @@ def narrate(event: object) -> str:
             line = f"installed a snapshot up to entry {snapshot.index}"
         case LogRegression(last, expected):
             line = f"Raft log regressed from index {expected} to {last}; this server will not vote"
-    return line
+    return line or _about_versions(event)
+
+
+def _about_versions(event: object) -> str:
+    match event:
+        case VersionActivated(name, version):
+            return f"{name} version {version} is active"
+        case Halted(_, reason):
+            return f"stopped applying the log: {reason}"
+        case DigestMismatch(name, index, None):
+            return (
+                f"the servers' digests of {name} differ at log index {index}, and none has a"
+                " majority; all servers continue to serve"
+            )
+        case DigestMismatch(name, index, str(server)):
+            return (
+                f"{name} has diverged on {name_in(server) or server}: its digest differs from the"
+                f" majority's at log index {index}, so it no longer serves {name}; see"
+                " `shoal store repair`"
+            )
+        case _:
+            return ""
+
+
+def level_of(event: object) -> int:
+    """Return the logging level of an event's message."""
+    if isinstance(event, (Halted, DigestMismatch)):
+        return logging.ERROR
+    return logging.WARNING if isinstance(event, LogRegression) else logging.INFO
 
 
 class RateLimitedLog:

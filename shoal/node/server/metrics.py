@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 
 from raft import LeaderChanged, Role
 from shoal.metrics import Distribution, Family, counter, gauge
+from shoal.node.state.replica import STORE
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.responses import Answer, Done
 
@@ -80,6 +81,23 @@ def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
     )
     yield gauge("shoal_store_last_index", "Index of the last entry in the log.", status.last_index)
     yield gauge("shoal_store_keys", "Keys in the store.", store.replica.store.count(""))
+    control = store.machine.control
+    yield gauge("shoal_store_version", "The store version in force.", store.replica.version)
+    yield gauge(
+        "shoal_store_halted",
+        "Whether this server has stopped at an entry or a version that it does not know.",
+        int(store.replica.halted is not None),
+    )
+    yield gauge(
+        "shoal_store_diverged",
+        "Whether this server's store differs from that of an agreeing majority.",
+        int(status.id in control.diverged.get(STORE, ())),
+    )
+    yield gauge(
+        "shoal_store_disputed",
+        "Whether the servers' stores differ and none has a majority.",
+        int(STORE in control.disputed),
+    )
     yield counter("shoal_store_proposals_total", "Writes proposed as the leader.", raft.proposed)
     yield counter(
         "shoal_store_elections_total", "Elections that this server started.", raft.elections

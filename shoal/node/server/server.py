@@ -16,7 +16,7 @@ from collections.abc import Awaitable, Callable
 from itertools import count
 from typing import TYPE_CHECKING, Final, Protocol
 
-from raft import EntriesCommitted, LeaderChanged, LogRegression, Persist, SendMessage
+from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
 from shoal.node.admin.messages import PREFIX as ADMIN_PREFIX
 from shoal.node.cluster.machine import NodeMachine
@@ -27,7 +27,7 @@ from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.inbound import InboundConnection
 from shoal.node.server.increments import IncrementPredictor
 from shoal.node.server.limiter import ConnectionLimiter
-from shoal.node.server.log_messages import RateLimitedLog, narrate
+from shoal.node.server.log_messages import RateLimitedLog, level_of, narrate
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.metrics import Timings
 from shoal.node.server.peers import PeerConnections
@@ -195,8 +195,8 @@ class StoreServer:
         """
         now = self._loop.time()
         store = self._store
-        if not self._machine.takes_part:
-            self._loop.call_soon(reply, self._absence())
+        if not self._machine.takes_part or (store.machine.problem and _needs_state(kind, data)):
+            self._loop.call_soon(reply, store.refusal or self._absence())
             return 0
         self.schedule_flush()
         if self.objects is not None and OBJECT_PREFIX in data[:ENTRY_HEAD_MAX]:
@@ -407,8 +407,9 @@ class StoreServer:
                 self._watches.is_idle = False
                 self.timings.leader_changed(output, self._loop.time())
             if text := narrate(output):
-                level = logging.WARNING if isinstance(output, LogRegression) else logging.INFO
-                self._logger.log(level, "%s: %s", self._machine.name, text)
+                self._logger.log(level_of(output), "%s: %s", self._machine.name, text)
+            if (refusal := self._store.refusal) is not None:
+                self._watches.refuse(refusal)
 
     def _written(self, seq: int) -> None:
         self._store.persisted(seq, self._loop.time())
@@ -485,3 +486,10 @@ class StoreServer:
         """Stop tracking a closed connection, so that it no longer counts towards any limit."""
         self._connections.discard(connection)
         self.limiter.left(connection)
+
+
+def _needs_state(kind: int, data: bytes) -> bool:
+    """Return whether a server that has halted or diverged must refuse a request."""
+    if kind == RequestKind.STALE:
+        return data != STATUS_REQUEST and not data.startswith(ADMIN_PREFIX)
+    return kind in (RequestKind.WRITE, RequestKind.READ, RequestKind.WAIT, RequestKind.WATCH)

@@ -245,6 +245,12 @@ class PendingWatches:
                     self.forget(number)
                     reply(Retry("the server has no leader"))
 
+    def refuse(self, answer: Answer) -> None:
+        """End every pending request with `answer`."""
+        for number, (reply, _) in tuple(self._replies.items()):
+            self.forget(number)
+            reply(answer)
+
     def close(self) -> None:
         """Cancel the timers."""
         for timer in (self._timer, self._leaderless):

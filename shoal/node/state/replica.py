@@ -6,8 +6,7 @@ formats of entries and snapshots. A key-value command inside an entry is encoded
 snapshot. A command uses the timestamp in its entry as the current time, because a replica must not
 read a clock.
 
-The session table, the commands and the store's snapshot have separate format versions. A server
-must not write a new format version until all servers can read that version.
+Any change to replicated results, or to a format, needs a new store version; see `VERSIONS`.
 """
 
 from __future__ import annotations
@@ -18,9 +17,11 @@ from itertools import chain
 from typing import Final, TypeAlias, assert_never
 from zlib import crc32
 
+from attrs import evolve
+
 from kvstore.codec.codec import Proposal, encode_command, encode_result, read_command
-from kvstore.commands import Command, Noop
-from kvstore.config import TIME_MAX
+from kvstore.commands import Command, Configure, Noop, Unknown
+from kvstore.config import TIME_MAX, Config
 from kvstore.errors import DecodeError
 from kvstore.results import AnswerTooLarge, Result
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
@@ -36,11 +37,28 @@ from raft.sessions import (
     SessionRegistered,
     Sessions,
 )
-from raft.statemachine.state import INTERNAL, VERSION, SessionState, entry_time, read_header
+from raft.statemachine.control import Control
+from raft.statemachine.state import (
+    FORMATS,
+    INTERNAL,
+    CannotApply,
+    SessionState,
+    entry_time,
+    read_control,
+    read_header,
+)
 from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0414
 from shoal.errors import ShoalError
+from shoal.node.state.digests import PendingDigest
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
 from shoal.node.wire.skip import SKIP, decode_skip
+
+#: The name of the store's version and digest. The compatible servers use it for their whole state.
+STORE: Final = "store"
+
+#: The store versions that this release supports, each with its highest `kvstore` feature level.
+#: Version 1 behaves as Shoal 0.3.3 does, and version 2 has the changes of Shoal 0.4.
+VERSIONS: Final = {1: 2, 2: 3}
 
 #: The default maximum size of a response in bytes; `answer_max` raises the limit for large values
 #: and requests. Without a limit, a single response could fill the Raft session table, which caches
@@ -57,6 +75,10 @@ _read_cached: Final = lru_cache(maxsize=256)(read_command)
 
 class CannotRestore(ShoalError, ValueError):
     """The data is not a snapshot of the store, or only a later release of Shoal can read it."""
+
+
+class UnsupportedSnapshot(CannotRestore, CannotApply):
+    """The snapshot was taken at a version that this release does not support."""
 
 
 class CannotSnapshot(ShoalError):
@@ -89,6 +111,8 @@ class Replica(SessionState):
         store: The key-value store. Callers may read the store, but must not modify it directly.
         sessions: The Raft client sessions, with the responses that clients have not acknowledged.
         index: The index of the last applied entry.
+        version: The store version in force.
+        pending_digest: The digest that the last check has started, until it is complete.
 
     >>> from raft.sessions import Register, encode_request
     >>> replica = Replica()
@@ -96,20 +120,28 @@ class Replica(SessionState):
     Opened(session=1)
     """
 
-    __slots__ = ("store",)
+    __slots__ = ("pending_digest", "store", "version")
+
+    name = STORE
 
     #: Whether the response to a blocking query from another node contains the query's result. If
     #: false, the response only notifies the client that the result may have changed.
     tells_waiting = True
 
     def __init__(self) -> None:
-        super().__init__()
+        super().__init__({STORE: (min(VERSIONS), max(VERSIONS))})
         self.store = Store()
+        self.version = 1
+        self.digested.add(STORE)
+        self.pending_digest: PendingDigest | None = None
 
     def apply(self, index: int, payload: bytes) -> Answer | None:
         """Apply an entry and return the response for the client, or None for an internal entry.
 
         A malformed entry does not raise an exception, and has the same outcome on every replica.
+
+        Raises:
+            CannotApply: This release does not know the entry or its version.
         """
         outcome = self.begin(index, payload)
         if isinstance(outcome, Execute):
@@ -165,6 +197,36 @@ class Replica(SessionState):
         """A checksum, which is the same on replicas with the same state."""
         return crc32(self.sessions.export(), self.store.digest() & 0xFFFFFFFF)
 
+    # --- versions and digests
+
+    def adopt(self, control: Control) -> None:
+        super().adopt(control)
+        self.version = control.version(STORE)
+
+    def upgrade(self, name: str, version: int) -> None:  # noqa: ARG002 - for subclasses
+        if name == STORE:
+            self.store.upgrade(self.upgraded_config(self.store.config))
+
+    def upgraded_config(self, config: Config) -> Config:
+        """Return `config`, which may predate the store version in force, at that version."""
+        level = VERSIONS[self.version]
+        if self.version == 1 or config.feature_level >= level:
+            return config
+        return evolve(config, feature_level=level)
+
+    def start_digest(self, name: str, index: int) -> bytes | None:  # noqa: ARG002 - for subclasses
+        """Start `pending_digest`. Cached responses are left out, because error texts may change."""
+        # A slow server completes the digest that it has begun, and misses this check.
+        if self.pending_digest is None or self.pending_digest.due is None:
+            self.drop_digest()
+            self.pending_digest = PendingDigest(index, self.store.view())
+        return None
+
+    def drop_digest(self) -> None:
+        if self.pending_digest is not None:
+            self.pending_digest.close()
+            self.pending_digest = None
+
     # --- snapshots
 
     def snapshot_pieces(self) -> Iterator[bytes]:
@@ -185,20 +247,25 @@ class Replica(SessionState):
             CannotRestore: `data` is not a snapshot, or has a format that only a later release can
                 read.
         """
-        if data[:1] != bytes([VERSION]):
-            if not data:
-                raise CannotRestore("the store's snapshot is empty")
+        if not data:
+            raise CannotRestore("the store's snapshot is empty")
+        if data[0] not in FORMATS:
             raise CannotRestore(
-                f"the store's snapshot has format version {data[0]}, but this release reads "
-                f"version {VERSION}: install the release that wrote the snapshot, or a later one"
+                f"the store's snapshot has format version {data[0]}, which this release cannot "
+                "read: install the release that wrote the snapshot, or a later one"
             )
         reader = SnapshotReader(Store.importer)
         try:
             index, sessions, offset = read_header(data)
+            self.check_supported(control := read_control(data))
             reader.feed(data[offset:])
             self.store, self.sessions, self.index = reader.finish(), sessions, index
+        except CannotApply as error:
+            raise UnsupportedSnapshot(str(error)) from None
         except (ValueError, DecodeError) as error:
             raise CannotRestore(f"the store's snapshot cannot be read: {error}") from error
+        self.drop_digest()
+        self.adopt(control)
 
     def skip_to(self, index: int) -> None:
         """Advance the applied index to `index`, as a step of disaster recovery.
@@ -209,6 +276,8 @@ class Replica(SessionState):
         discarded, because the history and the sessions may lack writes that the old cluster had
         committed.
         """
+        self.drop_digest()
+        self.adopt(Control(self.control.active, is_held=self.control.is_held))
         self.store.skip_to(index)
         self.sessions = Sessions()
         self.index = index
@@ -231,6 +300,8 @@ class Replica(SessionState):
             store.apply(Noop(), index=max(index, decode_skip(data)))
             return SKIP
         command, own_time, actor = _read(data)
+        if type(command) is Configure:
+            command = self._within_version(command)
         now = own_time if milliseconds is None else milliseconds
         if now is not None and now > TIME_MAX:
             # The timestamp is implausibly large, so leave the logical clock unchanged.
@@ -238,6 +309,12 @@ class Replica(SessionState):
         largest = answer_max(store, data)
         applied = store.apply(command, index=index, now=now, actor=actor, answer_max=largest)
         return b"" if milliseconds is None else _encode(applied.result, largest)
+
+    def _within_version(self, command: Configure) -> Command:
+        """Keep the feature level in step with the store version, which clients do not know."""
+        if command.config.feature_level > VERSIONS[self.version]:
+            return Unknown("feature_level", f"store version {self.version} is active")
+        return Configure(self.upgraded_config(command.config))
 
 
 def _read(data: bytes) -> Proposal:

@@ -14,6 +14,7 @@ restored the snapshot.
 from __future__ import annotations
 
 from collections import deque
+from math import inf
 from random import Random
 from typing import Any, Final, TypeAlias
 
@@ -46,11 +47,11 @@ from raft.statemachine import (
     Settings,
     TakeSnapshot,
 )
-from raft.statemachine.state import milliseconds
+from raft.statemachine.state import CannotApply, milliseconds
 from shoal.node.state.expiry import ExpiryProposer
-from shoal.node.state.replica import Replica
+from shoal.node.state.replica import STORE, Replica
 from shoal.node.state.snapshots import COMPACT_EVERY, Snapshots
-from shoal.node.wire.responses import Answer, Answered, Refused, Retry
+from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
 
 #: Maximum number of linearizable client reads that share one Raft read index request.
 JOINED_MAX: Final = 64
@@ -118,6 +119,7 @@ class ReplicatedStore:
             stored=stored or Stored(),
             settings=_SETTINGS,
             snapshot_due=self._snapshots.is_due,
+            status=self.replica.status(),
         )
         self.raft = self.machine.raft
         self.watches = Watches(self.replica.store)
@@ -131,6 +133,8 @@ class ReplicatedStore:
         self._joinable: list[tuple[int, bytes]] | None = None
         # The term of the last entry that was applied since startup.
         self._applied_term = 0
+        # The last index that a task has covered. A halted server's applied index stays below it.
+        self._covered = self.machine.applied_index
         self._expiry = ExpiryProposer(self.machine, self.replica, now)
         # Whether the state may have changed since the expiry was last rescheduled.
         self._has_applied = True
@@ -158,14 +162,17 @@ class ReplicatedStore:
                 return output
             if type(output) is not RequestCompleted:
                 self._handle(output)
+            elif type(output.result) is int:  # the index of a requested snapshot
+                return Answered(output.context, Done(b"%d" % output.result))
             elif output.result is not None:  # responses to reads were already emitted
                 return Answered(output.context, output.result)
         return self._outputs.popleft()
 
     def next_timeout(self) -> float | None:
         """Return the time at which to call `handle_timeout`, or None if no timer is pending."""
-        # The state machine's own timers are for requests such as `submit`, which are not used here.
-        due, own = self.raft.next_timeout(), self._expiry.due
+        due, own = self.machine.next_timeout(), self._expiry.due
+        if (digest := self.replica.pending_digest) is not None:
+            own = min(inf if own is None else own, digest.due or self.machine.now)
         if self._snapshots.is_writing and (snapshot := self._snapshots.due) is not None:
             own = snapshot if own is None else min(own, snapshot)
         return due if own is None or (due is not None and due <= own) else own
@@ -251,6 +258,32 @@ class ReplicatedStore:
         self.machine.step_down(now)
         self._upkeep()
 
+    def take_snapshot(self, now: float) -> int:
+        """Take a snapshot of all that is applied, and return the request number.
+
+        The response is `Done` with the snapshot's index in decimal, once the snapshot is durable.
+        """
+        number = self._number()
+        self.machine.take_snapshot(now, context=number)
+        return number
+
+    def hold_versions(self, held: bool, now: float) -> int:
+        """Hold back the activation of versions, or allow it; return the request number."""
+        number = self._number()
+        try:
+            self.machine.hold_versions(held, now, context=number)
+        except ProposalDropped as dropped:
+            self._answer(number, Retry(dropped.reason.value, dropped.leader))
+        return number
+
+    @property
+    def refusal(self) -> Retry | None:
+        """The response to every request while this server has halted or diverged, or None."""
+        if not (problem := self.machine.problem):
+            return None
+        leader = self.raft.leader
+        return Retry(problem, None if leader == self.raft.id else leader)
+
     # --- inputs from clients
 
     def execute(self, request: bytes, now: float) -> int:
@@ -278,7 +311,7 @@ class ReplicatedStore:
             if dropped.reason is Drop.TOO_LARGE:
                 self._answer(number, Refused(dropped.reason.value))
             else:
-                self._answer(number, Retry(dropped.reason.value, dropped.leader))
+                self._answer(number, self.refusal or Retry(dropped.reason.value, dropped.leader))
         self._count = number
         self._upkeep()
         return number
@@ -323,7 +356,8 @@ class ReplicatedStore:
         """
         raft = self.raft
         is_first = self._applied_term == raft.term and raft.role is _LEADER
-        return is_first and raft.configuration.all_voters == (raft.id,)
+        is_sole = is_first and raft.configuration.all_voters == (raft.id,)
+        return is_sole and not self.machine.problem
 
     # --- outputs
 
@@ -338,14 +372,15 @@ class ReplicatedStore:
         if kind is SnapshotInstalled:
             self._outputs.append(output)
             # Skip a snapshot that was already restored at startup.
-            if output.snapshot.index > self.machine.applied_index:
+            if output.snapshot.index > self._covered:
                 self._handle(self.machine.poll())  # the event's task comes next
         elif kind is Query:
-            for number, command in output.context:
-                self._answer(number, self.replica.query(command))
-            self.machine.finished(output, None, self.machine.now)
+            self._query(output)
         elif kind is TakeSnapshot:
             self._snapshots.begin(output)
+            if self.replica.halted is not None:
+                self._snapshots.cancel(self.machine)
+            self._snapshots.resume(self.machine)  # sets the timer, in case no input follows
         elif kind is Restore:
             self._restore(output)
         elif kind is RequestFailed:
@@ -356,23 +391,34 @@ class ReplicatedStore:
         else:
             self._outputs.append(output)
 
+    def _query(self, task: Query) -> None:
+        if not self.machine.problem:  # otherwise the state machine fails the request
+            for number, command in task.context:
+                self._answer(number, self.replica.query(command))
+        self.machine.finished(task, None, self.machine.now)
+
     def _apply(self, task: object) -> None:
         assert type(task) is Apply
         replica, entries = self.replica, task.entries
         store = replica.store
-        responses = [replica.apply(index, payload) for index, payload in entries.commands()]
+        responses = replica.apply_entries(entries)
         if replica.store is not store:  # an entry restored a snapshot
             self.watches.reset(replica.store)
         self._has_applied = self.has_advanced = True
-        self._applied_term = entries.runs[-1][1]
+        self._applied_term, self._covered = entries.runs[-1][1], entries.last_index
         self.machine.finished(task, responses, self.machine.now)
 
     def _restore(self, task: Restore) -> None:
         self._snapshots.cancel(self.machine)
-        self.replica.restore(bytes(task.snapshot.data))
+        replica, self._covered = self.replica, task.snapshot.index
+        try:
+            if replica.halted is None:
+                replica.restore(bytes(task.snapshot.data))
+        except CannotApply as error:
+            replica.halt(self.machine.applied_index + 1, error)
         self.watches.reset(self.replica.store)
         self._has_applied = self.has_advanced = True
-        self.machine.finished(task, None, self.machine.now)
+        self.machine.finished(task, replica.results(), self.machine.now)
 
     def _answer(self, number: int, answer: Answer) -> None:
         self._outputs.append(Answered(number, answer))
@@ -396,3 +442,8 @@ class ReplicatedStore:
             expiry.reschedule(self.machine.now)
         if self._snapshots.is_writing:
             self._snapshots.resume(self.machine)
+        if (digest := self.replica.pending_digest) is not None and digest.is_due(self.machine.now):
+            value = digest.step()
+            if value is not None:
+                self.replica.pending_digest = None
+                self.machine.report_digest(STORE, digest.index, value, self.machine.now)

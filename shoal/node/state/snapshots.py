@@ -10,19 +10,11 @@ from io import BytesIO
 from typing import Final
 
 from raft.statemachine import ReplicatedStateMachine, TakeSnapshot
+from shoal.node.state.pacing import Pace
 from shoal.node.state.replica import CannotSnapshot, Replica
 
 #: Default minimum number of entries between two snapshots.
 COMPACT_EVERY: Final = 10_000
-
-#: Encoding a snapshot uses at most `1 / SNAPSHOT_SHARE` of the server's time, so that the server
-#: can continue to process writes.
-SNAPSHOT_SHARE: Final = 5
-
-#: The delay in seconds of the timer that is set when the encoding of a snapshot chunk starts. The
-#: timer cannot fire until the chunk is encoded, so the time at which it fires shows how long the
-#: encoding took, and this module need not read a clock.
-PIECE_TIME_MIN: Final = 0.001
 
 
 class Snapshots:
@@ -109,39 +101,13 @@ class Snapshots:
         machine.finished(writing.task, writing.data.getvalue(), machine.now)
 
 
-class _Writing:
-    """A snapshot that is being encoded in chunks while the store continues to change.
+class _Writing(Pace):
+    """A snapshot that is being encoded in chunks while the store continues to change."""
 
-    Attributes:
-        due: The time at which to call `is_due` again; that method decides whether to encode the
-            next chunk. The value is None until `is_due` is first called.
-    """
-
-    __slots__ = ("_begun", "data", "due", "source", "task")
+    __slots__ = ("data", "source", "task")
 
     def __init__(self, task: TakeSnapshot, source: Iterator[bytes]) -> None:
+        super().__init__()
         self.task = task
         self.source = source
         self.data = BytesIO()  # unlike a list of chunks, this returns the data without copying
-        # When the last chunk or the snapshot was started; None once that step's duration is known.
-        self._begun: float | None = None
-        self.due: float | None = None
-
-    def is_due(self, now: float) -> bool:
-        """Return whether to encode a chunk at `now`.
-
-        Each chunk is followed by a pause that is proportional to the chunk's encoding time, so that
-        the server can continue to process writes. This class reads no clock. The caller encodes a
-        chunk after a call returns True, so the increase in `now` from that call to the next call
-        serves as the encoding time.
-        """
-        if self.due is None:
-            self._begun, self.due = now, now + PIECE_TIME_MIN
-            return False
-        if self._begun is not None:
-            self.due = now + (SNAPSHOT_SHARE - 1) * (now - self._begun)
-            self._begun = None
-        if now < self.due:
-            return False
-        self._begun, self.due = now, now + PIECE_TIME_MIN
-        return True

@@ -179,7 +179,7 @@ class Sessions:
         has moved to a later format version.
         """
         size = self._settings.packet
-        return size if self.copy.version > 1 else min(size, PACKET_SIZE_MAX)
+        return size if self.copy.format > 1 else min(size, PACKET_SIZE_MAX)
 
     def log_rejection(self, client: Client, kind: str, detail: str) -> None:
         """Log why a connection is being closed.
@@ -213,7 +213,7 @@ class Sessions:
 
     @property
     def _can_upgrade(self) -> bool:
-        version = self.copy.version
+        version = self.copy.format
         return version < VERSION and version < self.node.common_version
 
     async def open(self, timeout: int) -> tuple[Grant, bytes]:
@@ -245,7 +245,7 @@ class Sessions:
         `grant` identifies the session and the connection. While the replicated state still uses its
         oldest format (version 1), the session is closed even if it has moved.
         """
-        fence = [grant.connected_at] if self.copy.version > 1 else []
+        fence = [grant.connected_at] if self.copy.format > 1 else []
         await self.node.run(CLOSE, grant.session, *fence)
 
     # --- events
@@ -278,7 +278,7 @@ class Sessions:
     def _changed(self) -> None:
         self.writes.complete_applied()
         self._send_events()
-        if self.copy.version < VERSION and self.node.leads and self._can_upgrade:
+        if self.copy.format < VERSION and self.node.leads and self._can_upgrade:
             self._configure()
 
     def take_events(self, session: int, client: Client) -> Iterable[WatchedEvent]:
@@ -392,7 +392,7 @@ class Sessions:
         """
         if self.node.has_ended or not self.node.leads or self._configuring in self._proposals:
             return
-        version, published = self.copy.version, self.copy.store.get(CONFIG_NODE)
+        version, published = self.copy.format, self.copy.store.get(CONFIG_NODE)
         if self._can_upgrade:
             version = self.node.common_version
         elif version == 1 or (published is not None and published.value == self._ensemble):
@@ -407,7 +407,7 @@ class Sessions:
         self._containers_checked_at = now
         if self.copy.zookeeper.expiry.may_be_due(wall_time()):
             limit = math.ceil(self._settings.containers_per_minute * interval / 60)
-            self._propose(EXPIRE, wall_time(), *([limit] if self.copy.version > 1 else []))
+            self._propose(EXPIRE, wall_time(), *([limit] if self.copy.format > 1 else []))
 
     def _check_quotas(self, now: float) -> None:
         """Log a warning for each soft quota that is exceeded now but was not at the last check."""

@@ -140,7 +140,7 @@ class Writes:
 
     def _batches(self, writes: list[Write]) -> Iterator[list[Write]]:
         """Divide `writes` into batches, each of which becomes one log entry."""
-        count_max = BATCH_MAX if self._node.tree.version >= 3 else 1
+        count_max = BATCH_MAX if self._node.tree.format >= 3 else 1
         batch: list[Write] = []
         count = size = 0
         for write in writes:
@@ -163,7 +163,7 @@ class Writes:
             return encode_request(BATCH, wall_time(), self._options, rows)
         (write,) = writes
         session, _, connected_at = write.grant
-        if self._node.tree.version > 1:
+        if self._node.tree.format > 1:
             fields = write.identities, write.packets, self._options, connected_at
             return encode_request(WRITE, wall_time(), session, *fields)
         identities = [

@@ -146,7 +146,7 @@ class ZookeeperReplica(FrontendReplica):
         zookeeper: The znode tree. Callers may read or watch the tree, but must not modify it.
         lists: The znodes' access control lists.
         responses: The cached responses to reads.
-        version: The format version of the replicated state, from 1 to `VERSION`.
+        format: The format version of the replicated state, from 1 to `VERSION`.
         passwords: The password of each open session.
         attached: A callback that runs after a session has reconnected. The arguments are the
             session ID and the name of the server that now has the session's connection.
@@ -162,11 +162,11 @@ class ZookeeperReplica(FrontendReplica):
         "_moved_at",
         "attached",
         "ended",
+        "format",
         "identities_of",
         "lists",
         "passwords",
         "responses",
-        "version",
         "zookeeper",
     )
 
@@ -174,7 +174,7 @@ class ZookeeperReplica(FrontendReplica):
 
     def __init__(self) -> None:
         super().__init__()
-        self.version = 1
+        self.format = 1
         self.passwords: dict[int, bytes] = {}
         self._moved_at: dict[int, int] = {}  # the zxid at which each session last reconnected
         self._imported: list[bytes] = []
@@ -232,7 +232,7 @@ class ZookeeperReplica(FrontendReplica):
         now = own_time if milliseconds is None else milliseconds
         if isinstance(command, Tick) and now is not None:
             # From version 2 on, only `EXPIRE` deletes containers.
-            self._expire(now, limit=None if self.version == 1 else 0)
+            self._expire(now, limit=None if self.format == 1 else 0)
             return encode_result(TickOk((), 0, False))
         applied = self.store.apply(command, now=now)
         self.zookeeper.publish(applied)
@@ -254,14 +254,14 @@ class ZookeeperReplica(FrontendReplica):
         """
         if version not in range(2, VERSION + 1):
             raise ValueError(version)
-        if self.version == 1:
+        if self.format == 1:
             config = evolve(self.store.config, value_size_max=REQUEST_SIZE_LIMIT)
             self.store.apply(Configure(config), now=now)
-        if self.version < 3 <= version:
+        if self.format < 3 <= version:
             # A release without version 3 would silently skip `BATCH` entries in the log. Take a
             # snapshot, which such a release rejects, so that a downgrade fails instead.
             self.is_snapshot_wanted = True
-        self.version = max(self.version, version)
+        self.format = max(self.format, version)
         for path in SYSTEM_NODES:
             if self.store.get(path) is None:
                 self.zookeeper.write(0, [CreateRequest(path)], now, time=0)
@@ -288,7 +288,7 @@ class ZookeeperReplica(FrontendReplica):
         if self.passwords.get(session) != password:
             return 0
         self._renew(now, (session,))
-        if self.version > 1:
+        if self.format > 1:
             self._moved_at[session] = self.store.applied_index
         self.attached(session, server)
         return self.zookeeper.session(session).timeout
@@ -493,9 +493,9 @@ class ZookeeperReplica(FrontendReplica):
         The caller may apply log entries while it iterates over the chunks.
         """
         fields: list[object] = [self.passwords, self.lists.export()]
-        if self.version > 1 or self._imported:
-            fields += [self.version, self._moved_at, self._imported]
-        if self.version > 2:
+        if self.format > 1 or self._imported:
+            fields += [self.format, self._moved_at, self._imported]
+        if self.format > 2:
             fields.append(None)  # releases that support only version 2 reject a sixth field
         head = bytes(msgpack.packb(fields))
         return chain((len(head).to_bytes(_LENGTH, "big") + head,), super().snapshot_pieces())
@@ -507,16 +507,16 @@ class ZookeeperReplica(FrontendReplica):
         before = tuple(self.passwords)
         try:
             self.passwords, lists, *rest = msgpack.unpackb(data[_LENGTH:end], strict_map_key=False)
-            self.version, self._moved_at, self._imported = rest[:3] or (1, {}, [])
+            self.format, self._moved_at, self._imported = rest[:3] or (1, {}, [])
             self._begin()
             self.lists.restore(lists)
         except (ValueError, TypeError) as error:
             raise CannotRestore(
                 f"the snapshot was not written by `shoal zookeeper`: {error}"
             ) from error
-        if self.version > VERSION:
+        if self.format > VERSION:
             raise CannotRestore(
-                f"the snapshot has state version {self.version}, and this release supports "
+                f"the snapshot has state version {self.format}, and this release supports "
                 f"versions up to {VERSION}: install a later release"
             )
         for session in before:

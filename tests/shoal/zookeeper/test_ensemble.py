@@ -100,9 +100,9 @@ def test_the_state_is_upgraded_only_when_every_server_supports_that(
                 patch.setattr(serving, "make_node", make_previous_release)
                 async with server(2):
                     await asyncio.to_thread(write_and_read, current.address[1])
-                    assert current.sessions.copy.version == version
+                    assert current.sessions.copy.format == version
             async with server(2), asyncio.timeout(60):
-                await current.node.until(lambda: current.sessions.copy.version == 3)
+                await current.node.until(lambda: current.sessions.copy.format == 3)
                 await asyncio.to_thread(write_and_read, current.address[1])
 
     asyncio.run(run())

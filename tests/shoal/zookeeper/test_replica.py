@@ -63,7 +63,7 @@ def test_version_1_keeps_its_rules_and_its_snapshot_format_until_the_upgrade():
 
     copy = restored(replica)
     run(copy, kinds.CONFIGURE, b"servers")
-    assert (copy.version, copy.store.get("/zookeeper/config").value) == (2, b"servers")
+    assert (copy.format, copy.store.get("/zookeeper/config").value) == (2, b"servers")
 
 
 def test_an_acl_with_a_subject_in_the_former_spelling_still_matches():

@@ -213,7 +213,7 @@ def test_a_write_with_an_unknown_outcome_is_in_the_audit_log(tmp_path, caplog, c
 def test_a_write_completes_only_when_the_local_replica_has_applied_it():
     async def main():
         node, on_done, proposal = Mock(), Mock(), asyncio.Future()
-        node.tree.version, node.copy.store.applied_index = 3, 6
+        node.tree.format, node.copy.store.applied_index = 3, 6
         node.begin_change.return_value = proposal
         pending = writes.Writes(node, Mock())
         write = writes.Write(writes.Grant(1, 1, 1), (), [set_data("/")], 10, on_done)
@@ -272,11 +272,11 @@ def test_the_upgrade_to_version_3_requests_a_snapshot_that_version_2_cannot_read
     list(in_progress)
     assert (len(header()), replica.is_snapshot_wanted) == (6, True)
     run(replica, kinds.CONFIGURE, b"")
-    assert (restored(replica).version, replica.is_snapshot_wanted) == (3, False)
+    assert (restored(replica).format, replica.is_snapshot_wanted) == (3, False)
 
 
 def test_a_snapshot_of_a_later_version_is_rejected():
     replica, _, _ = upgraded()
-    replica.version = kinds.VERSION + 1
+    replica.format = kinds.VERSION + 1
     with pytest.raises(CannotRestore, match="state version 4"):
         restored(replica)

@@ -1,0 +1,59 @@
+"""Computes the store's digest in steps, while the store continues to change.
+
+Every check hashes every key. An incremental digest would slow down each write, and would miss a
+value that was damaged in memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Final
+
+from kvstore.entry import VALUE
+from kvstore.snapshots.export import View
+from kvstore.state.digest import header_hash, rows_hash, total
+from shoal.node.state.pacing import Pace
+
+_STEP_BYTES: Final = 1 << 20
+
+
+class PendingDigest(Pace):
+    """The digest of `view`, for the check at the log index `index`. It equals `Store.digest()`."""
+
+    __slots__ = ("_parts", "_sum", "_view", "index")
+
+    def __init__(self, index: int, view: View) -> None:
+        super().__init__()
+        self.index = index
+        self._view = view
+        self._parts = _parts(view)
+        self._sum = 0
+
+    def step(self) -> bytes | None:
+        """Hash one batch of rows; return the digest after the last batch."""
+        part = next(self._parts, None)
+        if part is not None:
+            self._sum += part
+            return None
+        self.close()
+        return total(self._sum).to_bytes(8, "big")
+
+    def close(self) -> None:
+        """Release the view, which keeps the store from freeing its history."""
+        self._view.close()
+
+
+def _parts(view: View) -> Iterator[int]:
+    for section, rows in view.batches():
+        if section != "entries":  # the first section
+            break
+        start = size = 0
+        for end, row in enumerate(rows, 1):
+            size += len(row[VALUE])
+            if size >= _STEP_BYTES:
+                yield rows_hash(section, rows[start:end])
+                start, size = end, 0
+        yield rows_hash(section, rows[start:])
+    for section, rows in view.small_batches():
+        yield rows_hash(section, rows)
+    yield header_hash(view.header)
