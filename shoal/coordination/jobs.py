@@ -33,7 +33,7 @@ from kvstore.keys import prefix_end
 from kvstore.results import CountOk, GetOk, PutOk, TxnOk
 from shoal.coordination.backend import Backend, appended_at, expect, now_ms, under
 from shoal.coordination.claim import Claim, OnWait, TicketLost
-from shoal.coordination.errors import NoAnswer
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.coordination.lease import Lease
 from shoal.coordination.metrics import QueueSample
 from shoal.coordination.retry import RetryPolicy, backoff, is_exhausted
@@ -47,7 +47,7 @@ ERROR_MAX: Final = 1000
 #: Without a retry policy, the failed attempts that are logged.
 _LOGGED_ATTEMPTS: Final = frozenset({3, *(10**power for power in range(1, 10))})
 
-_INTERRUPTED: Final = "the worker stopped or lost its claim"
+_INTERRUPTED: Final = "the last attempt recorded no error; its worker may have stopped"
 
 
 class Slot(NamedTuple):
@@ -179,7 +179,11 @@ class JobClaim(Claim):
         self.held, self.job = (expect(each, PutOk).entry for each in taken.results[:2])
         self.fencing = self.held.create_revision
         if is_exhausted(self._retry, self.slot.attempts):
-            raise TicketLost  # `release` moves the job to the dead-letter queue
+            move = self._handoff()  # to the dead-letter queue
+            assert move is not None
+            with suppress(NoAnswer, OutcomeUnknown):  # `release` tries again
+                self._released(expect(await self.store.write(move), TxnOk))
+            raise TicketLost
         return True
 
     def cleanup(self) -> Txn:

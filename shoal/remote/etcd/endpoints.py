@@ -74,6 +74,13 @@ _REJECTIONS: Final = frozenset(
     {"INVALID_ARGUMENT", "NOT_FOUND", "OUT_OF_RANGE", "PERMISSION_DENIED", "FAILED_PRECONDITION"}
 )
 
+#: The messages of such rejections, for `etcd grpc-proxy`, which replaces the code with UNKNOWN.
+_REJECTED: Final = re.compile(
+    "etcdserver: (key is not provided|key not found|too many operations|duplicate key"
+    "|request is too large|mvcc: required revision|requested lease not found|lease already exists"
+    "|too large lease TTL|permission denied|user name is empty|authentication (failed|is not))"
+)
+
 #: Prefixes of the error messages that etcd returns before proposing a write to Raft.
 _NOT_PROPOSED: Final = (
     "etcdserver: no leader",
@@ -100,7 +107,7 @@ def _is_rejection(error: RpcError, request: bytes) -> bool:
     # A proxy has the same message for an oversized response, after the write was applied.
     if limit := re.search(r"received message larger than max \(\d+ vs\. (\d+)\)", error.text):
         return len(request) > int(limit[1])
-    return error.code in _REJECTIONS or _NO_SPACE in error.text
+    return error.code in _REJECTIONS or _NO_SPACE in error.text or bool(_REJECTED.match(error.text))
 
 
 class Link:

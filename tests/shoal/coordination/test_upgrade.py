@@ -1,11 +1,11 @@
-"""The locks of version 0.1 and of this version exclude each other, on the servers of either."""
+"""Locks and queues that are shared with processes of earlier releases."""
 
 import io
 import os
 import subprocess
 import sys
 import tarfile
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -40,18 +40,21 @@ with shoal.sync.Node("old", directory=directory or None, bind="127.0.0.1:0", joi
 """
 
 
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    packages = ["examples/shoal", "kvstore", "memberlist", "raft", "serfevents", "vivaldi"]
+def unpack(commit, runtime, folder):
+    packages = [runtime, "kvstore", "memberlist", "raft", "serfevents", "vivaldi"]
     archive = subprocess.run(
-        ["git", "archive", RELEASE, *packages], cwd=ROOT, capture_output=True, check=False
+        ["git", "archive", commit, *packages], cwd=ROOT, capture_output=True, check=False
     )
     if archive.returncode:
-        pytest.skip(f"this checkout does not have commit {RELEASE}")
-    folder = tmp_path_factory.mktemp("release")
+        pytest.skip(f"this checkout does not have commit {commit}")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(folder, filter="data")
     return folder
+
+
+@pytest.fixture(scope="module")
+def release(tmp_path_factory):
+    return unpack(RELEASE, "examples/shoal", tmp_path_factory.mktemp("release"))
 
 
 @pytest.mark.slow
@@ -108,3 +111,44 @@ def test_locks_of_both_versions_exclude_each_other(release, tmp_path, server):
         if server == "old":
             with pytest.raises(shoal.Refused, match="upgrade"):
                 new.status()
+
+
+#: A worker of version 0.3.3, which fails once and then finishes every job that it can see.
+WORKER = """
+import sys
+from contextlib import suppress
+import shoal, shoal.sync
+assert not hasattr(shoal, "RetryPolicy")
+with shoal.sync.connect(sys.argv[1]) as store, suppress(shoal.LockTimeout):
+    queue = store.queue("mail", ttl=60)
+    with suppress(KeyError), queue.take():
+        raise KeyError
+    while True:
+        with queue.take(timeout=0) as job:
+            print(job.value.decode(), job.attempt)
+"""
+
+
+@pytest.mark.slow
+def test_a_worker_without_retries_loses_no_job(tmp_path):
+    release = unpack("4f11e044", "shoal", tmp_path)
+    with shoal.sync.Node("new", directory=tmp_path / "data", bind="127.0.0.1:0") as node:
+        for value, attempts in ((b"dead", 1), (b"retried", 2)):
+            retry = shoal.RetryPolicy(delay=0.001, max_attempts=attempts)
+            queue = node.queue("mail", ttl=60, retry=retry)
+            queue.put(value)
+            with suppress(KeyError), queue.take():
+                raise KeyError
+        queue.put(b"delayed", delay=3000)
+        queue.put(b"plain")
+        queue.put(b"once", deduplication_key="a")
+
+        with queue.take() as job:
+            output = subprocess.check_output(
+                [sys.executable, "-c", WORKER, "shoal://{}:{}".format(*node.address)],
+                cwd=release,
+                env=os.environ | {"PYTHONPATH": str(release)},
+            )
+
+        assert (job.value, job.attempt, output) == (b"retried", 2, b"plain 2\nonce 1\n")
+        assert (queue.size(), [job.value for job in queue.dead_jobs()]) == (1, [b"dead"])

@@ -10,6 +10,7 @@ import shoal
 from kvstore import CasMismatch, Count, Put, Range, Txn
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Write, check
 from shoal import txn
+from shoal.coordination.contenders import contenders
 
 SCENARIOS = []
 
@@ -235,6 +236,184 @@ async def queues_barriers_counters_and_views(rig, p):
             async with store.register(f"{p}up/a", b"here", ttl=20):
                 await until(lambda: view.get(f"{p}up/a") == "here")
             await until(lambda: not view)
+
+
+async def fail_next(queue, error="the service is down"):
+    """Take a job and fail it; return the job."""
+    with suppress(ConnectionError):
+        async with queue.take() as job:
+            raise ConnectionError(error)
+    return job
+
+
+async def finish_next(queue):
+    async with queue.take() as job:
+        return job
+
+
+async def has_job(queue):
+    with suppress(shoal.LockTimeout):
+        async with queue.take(timeout=0):
+            return True
+    return False
+
+
+@scenario
+async def a_failed_job_does_not_block_later_jobs(rig, p):
+    async with rig.connect() as store:
+        queue = store.queue(f"{p}queue", ttl=20, retry=shoal.RetryPolicy(delay=3000))
+        await queue.put(b"bad")
+        await queue.put(b"later", delay=3000)
+        await queue.put(b"good")
+        assert (await fail_next(queue)).value == b"bad"
+        assert (await finish_next(queue)).value == b"good"
+        assert not await has_job(queue)
+        assert await queue.size() == 2
+
+
+@scenario
+async def a_job_is_retried_and_then_dead_lettered(rig, p):
+    now, value = asyncio.get_running_loop().time, bytes(512 << 10)
+    async with rig.connect() as store:
+        retry = shoal.RetryPolicy(delay=0.2, max_attempts=3)
+        queue = store.queue(f"{p}queue", ttl=20, retry=retry)
+        started = now()
+        await queue.put(value, delay=0.1)
+        jobs = [await fail_next(queue, f"error {number}") for number in (1, 2, 3)]
+        assert now() - started >= 0.1 + 0.2 + 0.4 - 0.01
+        id_ = jobs[0].id
+        assert [(job.id, job.attempt) for job in jobs] == [(id_, 1), (id_, 2), (id_, 3)]
+        (dead,) = await queue.dead_jobs()
+        assert dead == shoal.DeadJob(id_, value, 3, "ConnectionError: error 3", dead.failed_at)
+        assert (await queue.size(), await has_job(queue)) == (0, False)
+
+        assert [await queue.requeue_dead(id_), await queue.requeue_dead(id_)] == [True, False]
+        job = await finish_next(queue)
+        assert (job.id, job.attempt, job.value) == (id_, 1, value)
+        assert await store.keys(p) == []
+
+
+@scenario
+async def dead_jobs_are_listed_in_pages_and_deleted(rig, p):
+    async with rig.connect() as store:
+        queue = store.queue(f"{p}queue", ttl=20, retry=shoal.RetryPolicy(max_attempts=1))
+        for value in (b"1", b"2", b"3"):
+            await queue.put(value)
+            await fail_next(queue, value.decode() * 5000)
+        first = await queue.dead_jobs(limit=2)
+        rest = await queue.dead_jobs(after=first[-1].id)
+        assert [[job.value for job in page] for page in (first, rest)] == [[b"1", b"2"], [b"3"]]
+        assert rest[0].error == ("ConnectionError: " + "3" * 1000)[:1000]
+        assert all([await queue.delete_dead(job.id) for job in (*first, *rest)])
+        assert not await queue.delete_dead(rest[0].id)
+        assert await store.keys(p) == []
+
+
+@scenario
+async def a_repeated_put_adds_one_job(rig, p):
+    async with rig.connect() as store:
+        queue = store.queue(f"{p}queue", ttl=20)
+        await queue.put(b"before")
+        added = await asyncio.gather(*(queue.put(b"a", deduplication_key="é/a") for _ in range(3)))
+        await queue.put(b"after")
+        assert sorted(added) == [False, False, True]
+        assert [(await finish_next(queue)).value for _ in range(3)] == [b"before", b"a", b"after"]
+        assert not await queue.put(b"a", deduplication_key="é/a")
+
+        brief = store.queue(f"{p}brief", deduplication_window=1)
+        assert await brief.put(b"", deduplication_key="é/a")
+        while not await brief.put(b"", deduplication_key="é/a"):  # noqa: ASYNC110
+            await asyncio.sleep(0.2)
+        assert await brief.size() == 2
+
+
+@scenario
+async def every_hold_has_a_safety_margin(rig, p):
+    now, ttl = asyncio.get_running_loop().time, 4
+
+    def recipes(store):
+        """Return what the first and the second client acquire."""
+        alike = (
+            store.lock(f"{p}lock", ttl=ttl),
+            store.election(f"{p}election", ttl=ttl).lead(),
+            store.semaphore(f"{p}semaphore", 1, ttl=ttl),
+            store.queue(f"{p}queue", ttl=ttl).take(),
+        )
+        shared, writer = (store.lock(f"{p}shared", ttl=ttl, shared=it) for it in (True, False))
+        return (*alike, shared), (*alike, writer)
+
+    async def hold(recipe):
+        with suppress(shoal.ShoalError):
+            async with recipe:
+                held.append(recipe)
+                await asyncio.Event().wait()
+
+    async def succeed(recipe):
+        async with recipe:
+            return now() - started
+
+    async with rig.connect() as second:
+        await second.queue(f"{p}queue").put(b"")
+        async with rig.connect() as first:  # a closed client releases nothing
+            held, started = [], now()
+            holders = [asyncio.create_task(hold(each)) for each in recipes(first)[0]]
+            await until(lambda: len(held) == len(holders))
+        gaps = await asyncio.gather(*map(succeed, recipes(second)[1]))
+        await asyncio.gather(*holders)
+    assert min(gaps) >= 1.25 * ttl - 0.05, gaps
+
+
+@scenario
+async def a_registration_never_leads(rig, p):
+    async with rig.connect() as store:
+        for number, name in enumerate(("n1", "1", "ab" * 16, "n1.shared", "zone/n1")):
+            web = f"{p}web{number}"
+            election, reader = store.election(web, ttl=20), store.lock(web, ttl=20, shared=True)
+            async with store.register(f"{web}/{name}", b"", ttl=20):
+                try:
+                    assert await election.leader() is None
+                except shoal.Refused:  # the backend keeps wait queues among the application's keys
+                    for attempt in (election.lead().acquire(), reader.acquire(timeout=0)):
+                        with pytest.raises(shoal.Refused, match=f"{web}/{name}"):
+                            await attempt
+                    with pytest.raises(shoal.Refused):
+                        await anext(election.observe())
+                else:
+                    async with election.lead(b"me"):
+                        assert (await election.leader()).value == b"me"
+
+
+@scenario
+async def operators_see_holders_and_queues(rig, p):
+    async def states(name, count):
+        while len(found := await contenders(store._backend, name)) < count:  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+        return [each.state.replace("leader", "holder") for each in found]
+
+    async with rig.connect() as store:
+        assert isinstance(store, shoal.Coordinator)
+        for name, make, holders in (
+            (f"{p}a", lambda name: store.lock(name, ttl=20), 1),
+            (f"{p}b", lambda name: store.election(name, ttl=20).lead(), 1),
+            (f"{p}c", lambda name: store.semaphore(name, 2, ttl=20), 2),
+        ):
+            async with AsyncExitStack() as stack:
+                for _ in range(holders):
+                    await stack.enter_async_context(make(name))
+                waiter = make(name)
+                waiting = asyncio.ensure_future(waiter.acquire())
+                assert await states(name, holders + 1) == ["holder"] * holders + ["waiting"]
+            await waiting
+            await waiter.release()
+        assert 'shoal_hold_duration_seconds_count{kind="semaphore"} 3\n' in store.metrics()
+
+        queue = store.queue(f"{p}queue")
+        for delay in (0, 0, 3000):
+            await queue.put(b"", delay=delay)
+        line = f'shoal_queue_jobs{{{{queue="{p}queue",state="{{}}"}}}} {{}}\n'.format
+        await until(lambda: line("delayed", 1) in store.metrics())
+        assert line("ready", 2) in store.metrics()
+        assert f'age_seconds{{queue="{p}queue"}} 0.0\n' not in store.metrics()
 
 
 async def _operate(store, key, recorder, rng, value):
