@@ -117,7 +117,7 @@ async def status(address: Address) -> dict[str, Any] | None:
     channel = ClientConnection(encode_hello(Hello("client", "status")), address, lambda: None)
     try:
         async with asyncio.timeout(ATTEMPT):
-            await channel.open()
+            channel.open()
             answer = await channel.request(RequestKind.RELAY, b"status")
     except OSError:  # includes `ConnectionError` and `TimeoutError`
         return None

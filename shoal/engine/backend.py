@@ -6,12 +6,14 @@ select another engine with the context variable `CHOSEN`.
 
 from __future__ import annotations
 
+import asyncio
 import os
 import threading
 from collections.abc import Callable, Coroutine
 from contextvars import ContextVar
 from typing import Any, Protocol, TypeVar
 
+from shoal.engine.calls import Pending
 from shoal.engine.thread import ThreadEngine
 
 _T = TypeVar("_T")
@@ -35,6 +37,12 @@ class Engine(Protocol):
 
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
         """Run a coroutine on Shoal's I/O event loop, and return the coroutine's result."""
+
+    async def call(self, begin: Callable[..., Pending[_T]], *arguments: Any) -> _T:
+        """Call `begin(*arguments)` on the I/O event loop, and await the started operation."""
+
+    async def peek(self, question: Callable[..., _T], *arguments: Any) -> _T | None:
+        """Call a read-only function while the I/O event loop is idle; return None if it is busy."""
 
     def ask(self, question: Callable[[], _T]) -> _T:
         """Call a function on the engine's I/O event loop, and return the function's result."""
@@ -89,6 +97,15 @@ class SameLoop:
     async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
         """Await the coroutine `work` on the caller's event loop, and return its result."""
         return await work
+
+    async def call(self, begin: Callable[..., Pending[_T]], *arguments: Any) -> _T:
+        """Start an operation, and await it."""
+        return await begin(*arguments)
+
+    async def peek(self, question: Callable[..., _T], *arguments: Any) -> _T | None:
+        """Let other tasks run, and then call `question`."""
+        await asyncio.sleep(0)
+        return question(*arguments)
 
     def ask(self, question: Callable[[], _T]) -> _T:
         """Call the function `question` directly on the current thread, and return its result."""

@@ -155,6 +155,16 @@ class ThreadEngine:
         finally:
             del call, answer  # break the cycle through an exception's traceback
 
+    async def peek(self, question: Callable[..., _T], *arguments: Any) -> _T | None:
+        """Call a read-only function on this thread; return None if the I/O thread is busy."""
+        await asyncio.sleep(0)  # a polling loop must let other tasks run
+        if not self.pause():
+            return None
+        try:
+            return question(*arguments)
+        finally:
+            self.resume()
+
     def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
         """Run a coroutine on the background I/O thread; block the caller until the coroutine ends.
 

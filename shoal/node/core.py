@@ -108,6 +108,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         object_service: The class that serves replicated objects.
         service: The class that performs a server's network and disk I/O for the store; simulations
             substitute another class.
+        client_class: The class that sends requests to the store.
         log_writer: The class that writes the Raft log and the bootstrap state to disk.
         compact_every: The minimum number of Raft log entries between two snapshots, unless the
             replica requests an earlier snapshot. A subclass may override the value.
@@ -122,6 +123,7 @@ class NodeCore(CoordinationAPI, MemberCore):
     replica: type[Replica] = ObjectReplica
     object_service: type[ObjectService] = ObjectService
     service: type[StoreServer] = StoreServer
+    client_class: type[StoreClient] = StoreClient
     log_writer: type[LogWriter] = LogWriter
     compact_every: int = COMPACT_EVERY
     roster: Roster | None = None
@@ -207,7 +209,7 @@ class NodeCore(CoordinationAPI, MemberCore):
             local = self._memory.memory.id, self._service
         self._client = self.make_client(local)
         if self._service is not None:
-            self._local_client = LocalClient(self._client, self._service, self.machine)
+            self._local_client = LocalClient(self._client, self.machine)
             self._admin = AdminService(self.machine, self._service, self._client)
             self._service.admin = self._admin
             self._backend.server_started()
@@ -226,7 +228,7 @@ class NodeCore(CoordinationAPI, MemberCore):
             local: The local server's ID and `StoreServer`, if the client runs on the server's loop.
         """
         machine = self.machine  # `self.machine` raises once the node has left
-        client = StoreClient(
+        client = self.client_class(
             self.name,
             lambda: machine.servers,
             local,
@@ -467,7 +469,7 @@ class NodeCore(CoordinationAPI, MemberCore):
                 return
 
     def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        """Mark the node as stopped with `reason`, and fail the `LocalClient`'s pending requests.
+        """Mark the node as stopped with `reason`.
 
         `wanted` is True for a requested shutdown, and False for a failure. After a failure, also
         close the connections of the store client and of the store server.
@@ -475,7 +477,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         super()._end(reason, wanted=wanted)
         self._backend.end(f"the node has stopped: {reason}")
         if self._local_client is not None:
-            self._local_client.end(str(reason))
+            self._local_client.end()
         if not wanted:
             if self._client is not None:
                 self._client.end(str(reason))
@@ -508,10 +510,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     @property
     def local_client(self) -> LocalClient:
-        """A client that submits requests to this node's own server.
-
-        The client handles most requests without creating an asyncio task.
-        """
+        """The store client of a server, which can also read the local replica directly."""
         self._running()
         assert self._local_client is not None
         return self._local_client

@@ -21,7 +21,6 @@ from shoal.engine import backend
 from shoal.engine.calls import Pending
 from shoal.engine.mailbox import Mailbox, own_mailbox
 from shoal.engine.public import add_aliases, renamed_argument
-from shoal.engine.thread import ThreadEngine
 from shoal.errors import NotRunning, ShoalError
 from shoal.member.member import Member
 from shoal.member.options import Profile, check_request_timeout
@@ -40,9 +39,6 @@ from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import ClusterStatus
 
 __all__ = ["Node"]
-
-#: The kinds of read that the local server may be able to serve without waiting.
-_QUICK: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 
 #: Seconds between the leader's checks for lock and barrier keys that dead clients have left behind.
 SWEEP_INTERVAL: Final = 2.0
@@ -77,8 +73,7 @@ class Node(Member, Coordinator):
         join: The addresses of existing members through which to join the cluster; see `Member`.
         tags: The node's gossip tags; see `Member`. The tag name `shoal` is reserved.
         key: The cluster's gossip encryption key; see `Member`. Unless `tls` is given, the key also
-            encrypts and authenticates the connections to the store. Plaintext connections are still
-            allowed during a rolling upgrade from a Shoal version without TLS.
+            encrypts and authenticates the connections to the store.
         profile: The gossip timing profile; see `Member`.
         limits: The `serfevents.Config` for events and queries; see `Member`.
         tls: Certificates for connections to the store, instead of the certificates derived from
@@ -248,52 +243,34 @@ class _NodeStore(ShoalBackend):
         """Send an encoded read."""
         if (own := self._client_here()) is not None:
             return await own.read(request, kind=kind, timeout=wait + own.timeout)
-        if not wait and kind in _QUICK and (engine := self._serving()) is not None:
+        engine = self._engine()
+        if engine is None or kind is RequestKind.WATCH:
+            return await self._node._run(super().send_read(request, kind, wait))
+        if self._core.keeps_store and not request.startswith(QUERY):
             local = self._core.local_client
-            if local.can_read_now(kind) and not request.startswith(QUERY):
-                await asyncio.sleep(0)  # a polling loop must let other tasks run
-                if engine.pause():
-                    try:
-                        if local.can_read_now(kind):  # check again while paused
-                            return local.read_now(request)
-                    finally:
-                        engine.resume()
-            return await engine.call(self._begin_read, request, kind)
-        work = super().send_read(request, kind, wait)
-        return await (work if self._is_on_engine() else self._node._run(work))
+            if local.can_read_now(kind):
+                found = await engine.peek(local.read_now, request, kind)
+                if found is not None:
+                    return found
+        return await engine.call(self._begin_read, request, kind, wait)
 
     async def send_write(self, request: bytes) -> bytes:
         """Send an encoded write command to the store, and return the encoded response."""
         if (own := self._client_here()) is not None:
             return await own.write(request)
-        if (engine := self._serving()) is not None:
+        if (engine := self._engine()) is not None:
             return await engine.call(self._begin_write, request)
-        if self._is_on_engine():
-            return await self._client().write(request)
-        return await self._node._run(super().send_write(request))
+        return await self._node._run(super().send_write(request))  # raises `NotRunning`
 
-    def _is_on_engine(self) -> bool:
-        """Return whether the node is running and the caller is on the background I/O thread."""
-        engine = self._node._engine
-        if engine is None or engine.is_forked:
-            return False
-        return engine.is_here and not self._core.has_ended
+    def _engine(self) -> backend.Engine | None:
+        return None if self._core.has_ended else self._node._engine
 
-    def _serving(self) -> ThreadEngine | None:
-        """Return the background I/O thread if this node is a running store server; otherwise None.
-
-        The result is also None if the node runs without that thread, as in some tests.
-        """
-        engine = self._node._engine
-        if not isinstance(engine, ThreadEngine):
-            return None
-        return engine if self._core.keeps_store and not self._core.has_ended else None
-
-    def _begin_read(self, request: bytes, kind: RequestKind) -> Pending[bytes]:
-        return self._core.local_client.read(request, plain, kind)
+    def _begin_read(self, request: bytes, kind: RequestKind, wait: float) -> Pending[bytes]:
+        client = self._client()
+        return client.begin_read(request, plain, kind, wait + client.timeout)
 
     def _begin_write(self, request: bytes) -> Pending[bytes]:
-        return self._core.local_client.write(request, plain)
+        return self._client().begin_write(request, plain)
 
     def _client_here(self) -> StoreClient | None:
         """Return the store client that runs on the caller's event loop, or None if there is none.

@@ -64,7 +64,7 @@ def executions(node):
 async def needs_no_task(leader, follower):
     before = executions(leader)
     writes = [follower.local_client.write(CREATE, plain) for _ in range(32)]
-    assert {type(write) for write in writes} == {PendingRequest}
+    assert all(isinstance(write, PendingRequest) for write in writes)
     assert len({await write for write in writes}) == 32
     assert executions(leader) == before + 32
 
@@ -80,7 +80,7 @@ async def survives_a_lost_response(leader, follower):
 
 async def survives_an_expired_session(leader, follower):
     before = executions(leader)
-    follower._client._session.id = 1 << 40
+    follower._client._sessions.open[0].id = 1 << 40
     await follower.local_client.write(CREATE, plain)
     assert executions(leader) == before + 1
 
@@ -88,9 +88,9 @@ async def survives_an_expired_session(leader, follower):
 async def frees_the_serial_when_abandoned(follower):
     for abandon in (lambda write: write.cancel(), lambda write: write.fail("timeout")):
         write = follower.local_client.write(CREATE, plain)
-        assert len(follower._client._session.outstanding) == 1
+        assert len(follower._client._sessions.open[0].outstanding) == 1
         abandon(write)
-        assert not follower._client._session.outstanding
+        assert not follower._client._sessions.open[0].outstanding
 
 
 async def is_acknowledged_in_the_flush_that_writes(leader, follower):

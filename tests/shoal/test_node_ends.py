@@ -17,12 +17,10 @@ import pytest
 import shoal
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Range
-from raft.sessions import Session
 from serfevents.members import Status
 from shoal import Node
 from shoal.engine.backend import CHOSEN, SameLoop
 from shoal.node.client.client import StoreClient
-from shoal.node.client.connection import Unsent
 from shoal.node.cluster.bootstrap import BootstrapState, Promise
 from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
 from shoal.node.server.bootstrap_file import BootstrapFile
@@ -40,7 +38,7 @@ from shoal.node.wire.messages import (
     encode_reply,
     encode_request,
 )
-from shoal.node.wire.responses import Answer, Done, Opened, Refused, Retry
+from shoal.node.wire.responses import Answer, Done, Opened, Retry
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.ports import free_port
 from tests.shoal.test_node import PATIENCE, node, play
@@ -210,64 +208,6 @@ def test_a_sent_request_has_an_unknown_outcome_even_if_all_servers_are_gone() ->
     play(story)
 
 
-CLONE = Refused("n2 runs on a copy of this server's directory")
-
-
-def scripted_client(monkeypatch: pytest.MonkeyPatch, *outcomes: Answer | OSError) -> StoreClient:
-    """Return a client whose attempts have the given outcomes, without a network connection."""
-    remaining = iter(outcomes)
-
-    async def attempt(*_: object) -> Answer:
-        if isinstance(outcome := next(remaining), OSError):
-            raise outcome
-        return outcome
-
-    client = asker(dict)
-    monkeypatch.setattr(client, "_choose", lambda *_: "s.1")
-    monkeypatch.setattr(client, "_attempt", attempt)
-    return client
-
-
-@pytest.mark.parametrize(
-    ("earlier", "error"),
-    [
-        ((), shoal.StoreRefused),
-        ((Unsent("connection refused"),), shoal.StoreRefused),
-        ((ConnectionError("connection lost"),), shoal.OutcomeUnknown),
-        ((Retry("leadership lost"),), shoal.OutcomeUnknown),
-    ],
-)
-def test_a_rejected_write_has_an_unknown_outcome_if_an_earlier_attempt_may_have_succeeded(
-    monkeypatch: pytest.MonkeyPatch, earlier: tuple[Answer | OSError, ...], error: type[Exception]
-) -> None:
-    async def story() -> None:
-        with pytest.raises(error, match="n2 runs on a copy"):
-            await scripted_client(monkeypatch, Opened(1), *earlier, CLONE).write(b"a command")
-
-    play(story)
-
-
-def test_a_timeout_during_the_first_attempt_names_the_server(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async def story() -> None:
-        client = scripted_client(monkeypatch)
-        monkeypatch.setattr(client, "_attempt", lambda *_: asyncio.Event().wait())
-        with pytest.raises(shoal.NoAnswer, match=r"the server s\.1 did not respond"):
-            await client.read(b"a query", timeout=0.01)
-
-    play(story)
-
-
-def test_a_rejected_resend_has_an_unknown_outcome(monkeypatch: pytest.MonkeyPatch) -> None:
-    async def story() -> None:
-        client, session = scripted_client(monkeypatch, CLONE), Session(1)
-        with pytest.raises(shoal.OutcomeUnknown, match="n2 runs on a copy"):
-            await client.repeat(session, *session.command(b"a command"), client.clock.time() + 2)
-
-    play(story)
-
-
 @pytest.mark.slow
 def test_closing_while_connecting_leaves_no_connection() -> None:
     async def story() -> None:
@@ -331,7 +271,10 @@ def test_a_client_that_reads_no_responses_costs_little_memory(
             assert one.core._service is not None
             most = 0
             # The system takes some of the bytes before we look.
-            while most < BACKLOG_MAX // 2 or one.core._service._connections.copy().pop()._requests:
+            while (
+                most < BACKLOG_MAX // 2
+                or one.core._service._connections.copy().popitem()[0]._requests
+            ):
                 await asyncio.sleep(0.01)
                 most = max(most, *(each.unread for each in one.core._service._connections))
             assert most < BACKLOG_MAX + 2 * ANSWER_BYTES_MAX

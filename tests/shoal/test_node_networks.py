@@ -107,7 +107,7 @@ def test_a_call_leaves_a_server_that_fell_silent_within_three_seconds(tmp_path: 
                 leader = ServerInfo(lost, "n0", "127.0.0.1", Status.ALIVE)
                 servers = {lost.id: leader, known.server.id: known}
                 caller = Caller(StoreClient("web", lambda: servers, None, rng=Random(1), timeout=9))
-                caller.asker._leader_tracker.leader = lost.id
+                caller.asker.tracker.leader = lost.id
                 async with asyncio.timeout(3):
                     await caller.put("config", b"v2")
                 await caller.asker.close()

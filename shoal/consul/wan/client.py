@@ -8,7 +8,9 @@ message. Servers discover each other through the WAN pool; see `pool`.
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
+from itertools import count
 from random import Random, SystemRandom
 
 import msgpack
@@ -17,8 +19,10 @@ from serfevents import Member as Peer
 from serfevents import Status
 from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.settings import Settings
-from shoal.errors import Refused, ShoalError
+from shoal.errors import NotRunning, Refused, ShoalError
 from shoal.node.client.client import StoreClient
+from shoal.node.client.connection import Channel, OnResponse
+from shoal.node.client.request import Request, Unsent
 from shoal.node.wire import responses as answers
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer
@@ -118,11 +122,40 @@ class _DistantRequests(StoreClient):
     def __init__(self, pool: WanClient, datacenter: str, name: str, patience: float) -> None:
         rng = Random(SystemRandom().getrandbits(64))
         super().__init__(name, dict, None, rng=rng, timeout=patience)
+        self._datacenter = datacenter
+        self._relay = _RelayChannel(pool, datacenter)
+
+    def route(self, request: Request, last: str) -> tuple[str, Channel]:  # noqa: ARG002
+        return self._datacenter, self._relay
+
+    def _channel(self, server: str) -> Channel:  # noqa: ARG002
+        return self._relay
+
+
+class _RelayChannel:
+    def __init__(self, pool: WanClient, datacenter: str) -> None:
         self._pool = pool
         self._datacenter = datacenter
+        self._numbers = count()
+        self._tasks: dict[int, asyncio.Task[None]] = {}
 
-    def _choose(self, kind: RequestKind, last: str) -> str:  # noqa: ARG002
-        return self._datacenter
+    def submit(self, kind: RequestKind, data: bytes, on_response: OnResponse) -> int:
+        number = next(self._numbers)
+        task = self._tasks[number] = asyncio.create_task(self._send(kind, data, on_response))
+        task.add_done_callback(lambda _: self._tasks.pop(number))
+        return number
 
-    async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
-        return await self._pool.pass_on("ask", server, kind, data)
+    def cancel(self, number: int) -> bool:
+        if number in self._tasks:
+            self._tasks[number].cancel()
+        return True
+
+    async def _send(self, kind: RequestKind, data: bytes, on_response: OnResponse) -> None:
+        response: Answer | ConnectionError
+        try:
+            response = await self._pool.pass_on("ask", self._datacenter, kind, data)
+        except ConnectionError as error:
+            response = error
+        except NotRunning as error:
+            response = Unsent(str(error))
+        on_response(response)

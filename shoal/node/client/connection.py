@@ -7,12 +7,14 @@ interprets nor retries requests.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Final, TypeAlias
+from socket import socket
+from typing import Final, Protocol, TypeAlias
 
 from memberlist import Address
 from shoal.engine.deadlines import DeadlineClock, Timer
+from shoal.node.client.request import Unsent
 from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.connection import CONNECT_TIMEOUT, FramedConnection
 from shoal.node.wire.framing import WireError
@@ -20,8 +22,8 @@ from shoal.node.wire.messages import RequestKind, decode_part, decode_reply, enc
 from shoal.node.wire.responses import Answer, Done
 from shoal.node.wire.tls import TlsStream
 
-#: Seconds without any data from a server, while requests are pending, after which the client sends
-#: a `PING`. If the server sends nothing for twice this time, the client closes the connection.
+#: Seconds between two checks of a connection that has pending requests. After an interval without
+#: data, the client sends a `PING`. After a second such interval, it closes the connection.
 SILENCE: Final = 0.75
 
 #: Maximum size of a response in bytes, including all its parts.
@@ -31,9 +33,18 @@ ANSWER_MAX: Final = 1 << 30
 #: lost before the response.
 OnResponse: TypeAlias = Callable[[Answer | ConnectionError], None]
 
+#: A function that returns a socket that is connected to a server, or raises `OSError`.
+Dial: TypeAlias = Callable[[ServerInfo], Awaitable[socket]]
 
-class Unsent(ConnectionError):
-    """The request was not sent; the message or `__cause__` gives the reason."""
+
+class Channel(Protocol):
+    """A way to send requests to one server."""
+
+    def submit(self, kind: RequestKind, data: bytes, on_response: OnResponse) -> int:
+        """Start a request, and return its number. `on_response` is called later, at most once."""
+
+    def cancel(self, number: int) -> bool:
+        """Abandon a request that has no response yet; return whether it may have been sent."""
 
 
 class ClientConnection(FramedConnection):
@@ -42,12 +53,13 @@ class ClientConnection(FramedConnection):
     Args:
         greeting: The encoded handshake frame.
         address: The server's address.
-        on_closed: Called when the connection has ended.
+        on_closed: Called when the connection has ended, or could not be established.
         session: The TLS stream that encrypts the connection; None for plaintext.
         clock: Measures timeouts, excluding time during which the event loop was blocked.
 
     Attributes:
         address: The server's address.
+        is_open: Whether the connection is established and has not been closed.
     """
 
     def __init__(
@@ -61,63 +73,55 @@ class ClientConnection(FramedConnection):
         super().__init__()
         self.session = session
         self.address = address
+        self.is_open = False
         self._greeting = greeting
         self._on_closed = on_closed
         self._clock = clock or DeadlineClock()
         self._loop = asyncio.get_running_loop()
-        self._is_open: asyncio.Future[None] = self._loop.create_future()
+        self._opening: asyncio.Task[None] | None = None
+        self._connect_timer: Timer | None = None
         self._pending: dict[int, OnResponse] = {}
+        # The frames of the pending requests that wait for the connection to open.
+        self._unsent: dict[int, bytes] = {}
         self._parts: dict[int, list[bytes]] = {}
         self._count = 0
-        self._heard_at = 0.0
         self._watchdog: Timer | None = None
+        self._has_heard = self._has_pinged = False
         self._is_over = False
         self._refusal = ""
 
-    def malformed(self, error: WireError) -> None:
-        """Record a protocol error, to report later as the reason why the connection closed."""
-        self._refusal = str(error)
+    def open(self, dial: Callable[[], Awaitable[socket]] | None = None) -> None:
+        """Start connecting. If that fails, the requests submitted meanwhile fail with `Unsent`."""
+        self._opening = self._loop.create_task(self._connect(dial))
+        self._opening.add_done_callback(self._connected)
+        self._connect_timer = self._clock.call_later(CONNECT_TIMEOUT, self._expire)
 
-    async def open(self) -> None:
-        """Connect to the server. Concurrent calls of `request` wait until the connection is open.
+    def _expire(self) -> None:
+        if not self.is_open:
+            self._end(TimeoutError())
 
-        Raises:
-            Unsent: The server can't be reached.
-        """
-        try:
-            with self._clock.limit(self._clock.time() + CONNECT_TIMEOUT):
-                await self._loop.create_connection(lambda: self, *self.address)
-                await asyncio.shield(self._is_open)
-        except OSError as error:
-            self._fail(error)
+    async def _connect(self, dial: Callable[[], Awaitable[socket]] | None) -> None:
+        if dial is None:
+            await self._loop.create_connection(lambda: self, *self.address)
+        else:
+            await self._loop.create_connection(lambda: self, sock=await dial())
+
+    def _connected(self, opening: asyncio.Task[None]) -> None:
+        self._opening = None
+        if opening.cancelled():
             self.close()
-            raise Unsent from error
-        except BaseException as error:
-            self._fail(error)
-            self.close()
-            raise
-
-    def _fail(self, error: BaseException) -> None:
-        if not self._is_open.done():
-            self._is_open.set_exception(ConnectionError(str(error)))
-            # Retrieve the exception, so that asyncio does not log it if no request awaits it.
-            self._is_open.exception()
+        elif (error := opening.exception()) is not None:
+            self._end(error)
 
     async def request(self, kind: RequestKind, data: bytes) -> Answer:
         """Send a request and return its response.
 
         Raises:
-            Unsent: The connection could not be established or was already closed, so the request
-                was not sent.
+            Unsent: The connection could not be established, or was already closed.
             ConnectionError: The connection was lost.
         """
-        if not self._is_open.done() or self._is_open.exception() is not None:
-            try:
-                await asyncio.shield(self._is_open)
-            except ConnectionError as error:
-                raise Unsent from error
-        if self.transport is None:
-            raise Unsent("the server closed the connection")
+        if self._is_over:
+            raise Unsent("the connection is closed")
         future: asyncio.Future[Answer] = self._loop.create_future()
         number = self.submit(kind, data, partial(resolve, future))
         try:
@@ -126,63 +130,81 @@ class ClientConnection(FramedConnection):
             self.cancel(number)
             raise
 
-    @property
-    def is_open(self) -> bool:
-        """Whether the connection is established and has not been closed."""
-        return self.transport is not None and self._is_open.done() and not self._is_over
-
     def submit(self, kind: RequestKind, data: bytes, on_response: OnResponse) -> int:
-        """Send a request on an open connection; return a request ID that `cancel` accepts."""
-        self._count += 1
-        self._pending[self._count] = on_response
-        self.write_soon(encode_request(kind, self._count, data))
+        """Send a request once the connection is open; return a number that `cancel` accepts."""
+        number = self._count = self._count + 1
+        frame = encode_request(kind, number, data)
+        self._pending[number] = on_response
+        if not self.is_open:
+            self._unsent[number] = frame
+            return number
+        self.write_soon(frame)
         if self._watchdog is None:
-            self._heard_at = self._clock.time()
-            self._watchdog = self._clock.call_later(SILENCE, self._watch)
-        return self._count
+            self._start_watchdog()
+        return number
 
-    def cancel(self, number: int) -> None:
-        """Stop waiting for the request `number`; send `CANCEL` if no response has arrived yet."""
+    def cancel(self, number: int) -> bool:
+        """Stop waiting for the request `number`; return whether it may have been sent."""
         self._parts.pop(number, None)
-        if self._pending.pop(number, None) is not None:
+        is_pending = self._pending.pop(number, None) is not None
+        if self._unsent.pop(number, None) is not None:
+            return False
+        if is_pending:
             self.write_soon(encode_request(RequestKind.CANCEL, number))
+        return True
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the handshake (called by asyncio)."""
         super().connection_made(transport)
-        assert self.transport is not None
         if self._is_over:
-            self.transport.abort()
-            return
-        self.begin()
+            super().close()
+        else:
+            self.begin()
 
     def ready(self) -> None:
-        """Send the handshake frame, and wake the requests waiting for this connection to open."""
-        self.write(self._greeting)
-        if not self._is_open.done():
-            self._is_open.set_result(None)
+        """Send the handshake frame, and the requests that have waited for the connection."""
+        if self._connect_timer is not None:
+            self._clock.forget(self._connect_timer)
+        unsent, self._unsent, self.is_open = self._unsent, {}, True
+        self.write(b"".join((self._greeting, *unsent.values())))
+        self._start_watchdog()
+
+    def malformed(self, error: WireError) -> None:
+        """Record a protocol error, to report later as the reason why the connection closed."""
+        self._refusal = str(error)
 
     def close(self) -> None:
-        """Close the connection immediately, or as soon as it is established."""
-        self._is_over = True
-        self._fail(ConnectionError("the connection was closed"))
-        super().close()
+        """Close the connection immediately, and fail the pending requests."""
+        self._end(ConnectionError(self._refusal or "the connection was closed"))
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """Fail all pending requests (called by asyncio)."""
+        """Fail the pending requests (called by asyncio)."""
         self.transport = None
-        self._fail(exc or ConnectionError(self._refusal or "the server closed the connection"))
-        if self._watchdog is not None:
-            self._clock.forget(self._watchdog)
+        self._end(exc or ConnectionError("the server closed the connection"))
+
+    def _end(self, cause: BaseException) -> None:
+        if self._is_over:
+            return
+        self._is_over, self.is_open = True, False
+        super().close()
+        if self._opening is not None:
+            self._opening.cancel()
+        for timer in (self._connect_timer, self._watchdog):
+            if timer is not None:
+                self._clock.forget(timer)
         self._on_closed()
-        pending, self._pending = self._pending, {}
         self._parts.clear()
-        for on_response in pending.values():
-            on_response(ConnectionError(f"the connection broke: {exc or 'end of stream'}"))
+        for number in tuple(self._pending):
+            # A callback may cancel other requests.
+            if (on_response := self._pending.pop(number, None)) is not None:
+                is_unsent = self._unsent.pop(number, None) is not None
+                error = Unsent() if is_unsent else ConnectionError(f"the connection broke: {cause}")
+                error.__cause__ = cause
+                on_response(error)
 
     def data_received(self, data: bytes) -> None:
-        """Receive bytes (asyncio calls this)."""
-        self._heard_at = self._clock.time()
+        """Receive bytes (called by asyncio)."""
+        self._has_heard = True
         super().data_received(data)
 
     def received(self, body: bytes) -> None:
@@ -204,23 +226,23 @@ class ClientConnection(FramedConnection):
             if sum(map(len, parts)) > ANSWER_MAX:
                 raise WireError(f"a response is too long: the limit is {ANSWER_MAX} bytes")
 
-    def _watch(self) -> None:
-        """Check that the server still responds while requests are pending.
+    def _start_watchdog(self) -> None:
+        self._has_heard = self._has_pinged = False
+        self._watchdog = self._clock.call_later(SILENCE, self._watch)
 
-        Send a `PING` after `SILENCE` seconds without data from the server, and close the connection
-        after `2 * SILENCE` seconds without data.
-        """
+    def _watch(self) -> None:
         self._watchdog = None
-        if not self._pending or self.transport is None:
+        if not self._pending or not self.is_open:
             return
-        silent = self._clock.time() - self._heard_at
-        if silent >= 2 * SILENCE:
-            self.close()
-            return
-        if silent >= SILENCE:
+        if self._has_heard:
+            self._start_watchdog()
+        elif self._has_pinged:
+            self._end(ConnectionError("the server did not respond to a ping"))
+        else:
             self._count += 1  # older servers reject duplicate request numbers
             self.write(encode_request(RequestKind.PING, self._count))
-        self._watchdog = self._clock.call_later(SILENCE, self._watch)
+            self._start_watchdog()
+            self._has_pinged = True
 
 
 def resolve(future: asyncio.Future[Answer], outcome: Answer | ConnectionError) -> None:
@@ -240,6 +262,7 @@ class ConnectionPool:
         greeting: The encoded handshake frame for each connection.
         encrypt: Returns the TLS stream for a connection to a server, or None for plaintext.
         clock: The clock for timeouts. This clock pauses while the event loop is blocked.
+        dial: Connects to a server; None to use the address that the server advertises.
     """
 
     def __init__(
@@ -247,53 +270,34 @@ class ConnectionPool:
         greeting: bytes,
         encrypt: Callable[[], TlsStream | None],
         clock: DeadlineClock,
+        dial: Dial | None = None,
     ) -> None:
+        self._dial = dial
         self._greeting = greeting
         self._encrypt = encrypt
         self._clock = clock
         self._channels: dict[str, ClientConnection] = {}
 
-    async def send(
-        self, server: str, known: ServerInfo | None, kind: RequestKind, data: bytes
-    ) -> Answer:
-        """Send a request to a server, connecting first if necessary, and return the response.
+    def channel(self, server: str, known: ServerInfo | None) -> ClientConnection | None:
+        """Return the connection to a server, which may still be opening; None if there is none.
 
-        Raise `Unsent` if the request was not sent, and `ConnectionError` if the connection was lost
-        after the request was sent.
-
-        Args:
-            server: The server's ID.
-            known: The current gossip information about the server, if any.
-            kind: The kind of the request.
-            data: The request.
+        `known` is the current gossip information about the server, if any.
         """
         channel = self._channels.get(server)
-        if channel is not None and known is not None and channel.address != known.address:
-            channel.close()  # the server has moved
-            channel = None
-        if channel is None:
-            if known is None:
-                raise Unsent("the server is no longer known")
-            channel = self._channels[server] = ClientConnection(
-                self._greeting,
-                known.address,
-                lambda: self._closed(server, channel),
-                self._encrypt(),
-                self._clock,
-            )
-            try:
-                await channel.open()
-            except BaseException:
-                self._closed(server, channel)
-                raise
-        return await channel.request(kind, data)
-
-    def find_open(self, server: str, known: ServerInfo | None) -> ClientConnection | None:
-        """Return the open connection to a server's current address, or None."""
-        channel = self._channels.get(server)
-        if channel is None or known is None or channel.address != known.address:
-            return None
-        return channel if channel.is_open else None
+        if known is None or (channel is not None and channel.address == known.address):
+            return channel
+        moved = channel
+        channel = self._channels[server] = ClientConnection(
+            self._greeting,
+            known.address,
+            lambda: self._closed(server, channel),
+            self._encrypt(),
+            self._clock,
+        )
+        channel.open(None if self._dial is None else partial(self._dial, known))
+        if moved is not None:
+            moved.close()
+        return channel
 
     def close(self) -> None:
         """Close all connections."""

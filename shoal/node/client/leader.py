@@ -14,6 +14,7 @@ from random import Random
 from shoal.engine.deadlines import DeadlineClock
 from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.responses import Answer, Retry
 
 #: A server is considered unresponsive if an attempt fails after more than `SILENT_AFTER` seconds.
 #: The server is then avoided for `SILENT_FOR` seconds, even if other servers report it as the
@@ -34,6 +35,7 @@ class LeaderTracker:
 
     Attributes:
         leader: The ID of the presumed leader; "" if none is known. The initial value is `own`.
+        local_leader: Returns the leader that the local server knows, if any.
     """
 
     def __init__(
@@ -44,6 +46,7 @@ class LeaderTracker:
         clock: DeadlineClock,
     ) -> None:
         self.leader = own
+        self.local_leader: Callable[[], str | None] = str
         self._servers = servers
         self._own = own
         self._rng = rng
@@ -51,17 +54,19 @@ class LeaderTracker:
         # For each unresponsive server, the time until which it is avoided.
         self._silent: dict[str, float] = {}
 
-    def lose(self, server: str, began: float) -> None:
-        """Forget the known leader, because a request to `server` has failed.
-
-        `began` is the time at which the request was sent. If the request took more than
-        `SILENT_AFTER` seconds to fail, this client prefers other servers for the next `SILENT_FOR`
-        seconds.
-        """
-        self.leader = ""
-        now = self._clock.time()
-        if now - began > SILENT_AFTER:
-            self._silent[server] = now + SILENT_FOR
+    def observe(
+        self, kind: RequestKind, server: str, response: Answer | ConnectionError, began: float
+    ) -> None:
+        """Learn from the result of an attempt that was sent to `server` at the time `began`."""
+        if type(response) is Retry:
+            self.leader = response.leader or ""
+        elif isinstance(response, ConnectionError):
+            self.leader = ""
+            now = self._clock.time()
+            if now - began > SILENT_AFTER:
+                self._silent[server] = now + SILENT_FOR
+        elif kind is RequestKind.WRITE:
+            self.leader = server
 
     def choose(self, kind: RequestKind, last: str) -> str:
         """Return the server to contact; "" if none is known.
@@ -77,14 +82,17 @@ class LeaderTracker:
         """
         if kind is not RequestKind.WRITE and self._own and last != self._own:
             return self._own
+        leader = (not last and self.local_leader()) or self.leader
+        if leader and leader == self._own:
+            return leader
         servers = self._servers()
         if self._silent:
             now = self._clock.time()
             self._silent = {id_: until for id_, until in self._silent.items() if until > now}
             heard = {id_: known for id_, known in servers.items() if id_ not in self._silent}
             servers = heard or servers
-        if self.leader and (self.leader in servers or self.leader == self._own):
-            return self.leader
+        if leader in servers:
+            return leader
         living = [id_ for id_, known in servers.items() if known.is_alive] or list(servers)
         others = [id_ for id_ in living if id_ != last] or living
         return self._rng.choice(others) if others else ""

@@ -13,13 +13,13 @@ from collections.abc import Callable, Generator
 from typing import Any, Generic, TypeAlias, TypeVar
 
 from shoal.errors import ShoalError
+from shoal.node.client.request import Outcome
+
+__all__ = ["Decode", "Outcome", "PendingRequest", "plain"]
 
 LOGGER = logging.getLogger("shoal.node")
 
 T = TypeVar("T")
-
-#: The outcome of a request: the encoded response, or an error.
-Outcome: TypeAlias = bytes | ShoalError
 
 #: A function that converts a request's encoded response or error to the caller's result, or raises
 #: an exception.
@@ -36,35 +36,13 @@ def plain(outcome: Outcome) -> bytes:
 class PendingRequest(Generic[T]):
     """A pending request; `await` it, or use it as a future.
 
-    Args:
-        read: A function that takes the encoded response, or an error, and returns the request's
-            result.
-        until: The time at which the request times out, on the client's clock.
-        error: A function that `fail` calls with the failure reason, to create the request's
-            exception.
-
-    Attributes:
-        until: The time at which the request times out, on the client's clock.
-        on_cancel: An optional callback, which runs if the request is cancelled or fails without a
-            response.
+    `read` converts the encoded response, or an error, to the request's result.
     """
 
-    __slots__ = (
-        "_callback",
-        "_error",
-        "_failure",
-        "_is_done",
-        "_read",
-        "_result",
-        "on_cancel",
-        "until",
-    )
+    __slots__ = ("_callback", "_failure", "_is_done", "_read", "_result")
 
-    def __init__(self, read: Decode[T], until: float, error: Callable[[str], ShoalError]) -> None:
-        self.until = until
-        self.on_cancel: Callable[[], object] | None = None
+    def __init__(self, read: Decode[T]) -> None:
         self._read = read
-        self._error = error
         self._callback: Callable[[Any], object] | None = None
         self._is_done = False
         self._result: T | None = None
@@ -87,22 +65,11 @@ class PendingRequest(Generic[T]):
             else:
                 self.end(result, None)
 
-    def fail(self, why: str) -> None:
-        """Fail the request, and call `on_cancel` to stop any retries.
-
-        `why` describes the cause of the failure for the error message.
-        """
-        on_cancel = self.on_cancel
-        self.settle(self._error(why))
-        if on_cancel is not None:
-            on_cancel()
-
     def end(self, result: T | None, failure: BaseException | None) -> None:
         """Set the result or the exception, unless the request is already done."""
         if self._is_done:
             return
         self._is_done, self._result, self._failure = True, result, failure
-        self.on_cancel = None  # avoids a reference cycle
         if self._callback is not None:
             try:
                 self._callback(self)
@@ -133,10 +100,7 @@ class PendingRequest(Generic[T]):
         """Cancel the request; return whether it was still pending."""
         if self._is_done:
             return False
-        on_cancel = self.on_cancel
         self.end(None, asyncio.CancelledError())
-        if on_cancel is not None:
-            on_cancel()
         return True
 
     def exception(self) -> BaseException | None:

@@ -125,7 +125,7 @@ class StoreServer:
         self.is_over = False
         self._outgoing: dict[str, list[bytes]] = {}
         self._peers = PeerConnections(machine, security, logger, self._lost)
-        self._connections: set[InboundConnection] = set()
+        self._connections: dict[InboundConnection, None] = {}  # an ordered set
         self.limiter = ConnectionLimiter()
         self.warnings = RateLimitedLog(logger, machine.name)
         self._answered: list[Answering] = []
@@ -147,11 +147,14 @@ class StoreServer:
     async def listen(self, listener: socket.socket) -> None:
         """Accept connections from now on."""
         self._server = await self._loop.create_server(
-            lambda: InboundConnection(self), sock=listener, backlog=_ACCEPT_BATCH
+            self._accept, sock=listener, backlog=_ACCEPT_BATCH
         )
         # asyncio uses `backlog` both as its batch size and as the socket's backlog. Unauthenticated
         # connections could fill such a short backlog, and members would then wait for seconds.
         listener.listen(BACKLOG)
+
+    def _accept(self) -> InboundConnection:
+        return InboundConnection(self)
 
     def hand_over(self) -> None:
         """Transfer leadership, if this server is the leader and not the only voter."""
@@ -454,7 +457,7 @@ class StoreServer:
 
     def connected(self, connection: InboundConnection) -> None:
         """Register a connection; close it immediately if the server has stopped (see `halt`)."""
-        self._connections.add(connection)
+        self._connections[connection] = None
         if self.is_over:
             connection.close()
         else:
@@ -484,7 +487,7 @@ class StoreServer:
 
     def disconnected(self, connection: InboundConnection) -> None:
         """Stop tracking a closed connection, so that it no longer counts towards any limit."""
-        self._connections.discard(connection)
+        self._connections.pop(connection, None)
         self.limiter.left(connection)
 
 

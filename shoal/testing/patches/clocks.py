@@ -11,7 +11,7 @@ import asyncio
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import Final
+from typing import Any, Final
 
 import time_machine
 
@@ -78,12 +78,30 @@ def _clock(clock: int) -> float:
     return time.time() if clock == time.CLOCK_REALTIME else _monotonic()
 
 
+def _ctime(seconds: float | None = None, /) -> str:
+    return _CTIME(time.time() if seconds is None else seconds)
+
+
+def _asctime(*moment: Any) -> str:
+    return _ASCTIME(*(moment or (time.localtime(),)))
+
+
+def _strftime(format_: str, /, *moment: Any) -> str:
+    return _STRFTIME(format_, *(moment or (time.localtime(),)))
+
+
+# time-machine does not patch the first two, and its `strftime` does not use the host's clock.
+_CTIME, _ASCTIME, _STRFTIME = time.ctime, time.asctime, time.strftime
+
 _MONOTONIC: Final = ("monotonic", "perf_counter", "process_time", "thread_time")
 
 CHANGES: Final = tuple(
     replacing(time, name, fake)  # type: ignore[arg-type]
     for name, fake in (
         ("sleep", sleep),
+        ("ctime", _ctime),
+        ("asctime", _asctime),
+        ("strftime", _strftime),
         ("clock_gettime", _clock),
         ("clock_gettime_ns", lambda clock: int(_clock(clock) * 1e9)),
         *((name, _monotonic) for name in _MONOTONIC),

@@ -16,6 +16,7 @@ import socket
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from ipaddress import ip_address
+from math import inf
 from typing import Any, Final, NoReturn, Self, TypeVar
 
 from shoal.testing.errors import refuse
@@ -41,6 +42,7 @@ _T = TypeVar("_T")
 
 _DONT_WAIT: Final = getattr(socket, "MSG_DONTWAIT", 0)
 _REUSE_PORT: Final = (socket.SOL_SOCKET, getattr(socket, "SO_REUSEPORT", None))
+_USER_TIMEOUT: Final = (socket.IPPROTO_TCP, getattr(socket, "TCP_USER_TIMEOUT", None))
 
 
 def _part() -> Part | None:
@@ -198,10 +200,12 @@ class SimulatedSocket(socket.socket):
         return self._timeout != 0
 
     def setsockopt(self, level: int, option: int, value: Any, *_: Any) -> None:
-        """Store a socket option. Only `SO_REUSEPORT` affects the simulation."""
+        """Store a socket option. Only `SO_REUSEPORT` and `TCP_USER_TIMEOUT` have an effect."""
         self._options[level, option] = value
         if (level, option) == _REUSE_PORT and self._endpoint is not None:
             self._endpoint.is_shared = bool(value)
+        elif (level, option) == _USER_TIMEOUT and self._endpoint is not None:
+            self._endpoint.user_timeout = value / 1000 if isinstance(value, int) and value else inf
 
     def getsockopt(self, level: int, option: int, *_: Any) -> Any:
         """Return an option's value. `SO_ERROR` returns and clears the pending error."""
@@ -294,7 +298,7 @@ class SimulatedSocket(socket.socket):
         size: int = self._retry(WRITE, lambda: self._open.send(payload, to), flags)
         endpoint = self._endpoint
         ip, port = to or endpoint.remote
-        if endpoint.host.is_ambushed(AFTER) and ip != LOOPBACK:
+        if endpoint.host.is_ambushed(AFTER) and ip != LOOPBACK and not endpoint.is_store:
             peer = Running.world.sockets.route(ip, endpoint.host).name
             start = payload[:40].partition(b"\r\n")[0]
             where = f"after sending {start!r} to {peer}:{port}{source_line()}"

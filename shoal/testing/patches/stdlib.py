@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import builtins
 import importlib
+import logging
 import multiprocessing.process
 import os
 import random
@@ -28,6 +29,7 @@ from unittest.mock import patch
 
 from shoal.engine import mailbox
 from shoal.engine.mailbox import Mailbox
+from shoal.node.server import limiter
 from shoal.testing.patches import (
     clocks,
     errors,
@@ -149,6 +151,7 @@ def simulated(world: World, rng: Random, listener: Listener) -> Iterator[None]:
     """
     with ExitStack() as stack:
         stack.callback(random.setstate, random.getstate())
+        stack.callback(logging.disable, logging.root.manager.disable)
         random.seed(rng.getrandbits(64))
         stack.callback(setattr, Running, "world", None)
         Running.world, Running.rng, Running.key = world, rng, copy(rng).randbytes(16)
@@ -250,6 +253,7 @@ CHANGES: Final[tuple[Change, ...]] = tuple(
         *sockets.CHANGES,
         *stdio.CHANGES,
         *threads.CHANGES,
+        replacing(limiter, "files_max", lambda: 1 << 30),  # above every simulated descriptor
         (mailbox, "_here", _Mailboxes()),
         *(guard(*each) for each in GUARDED if hasattr(*each[:2])),
     )

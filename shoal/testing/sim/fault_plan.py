@@ -363,10 +363,8 @@ def _response(world: World, _: Host, seconds: float, __: Start) -> bool:
     the write. Writes to the simulated etcd do not trigger this fault.
     """
 
-    def lose(client: str) -> None:
-        member = world.members.get(client)
-        host = world.hosts.get(client) if member is None else member.host
-        if host is None or host not in world.programs():
+    def lose(host: Host) -> None:
+        if host not in world.programs():
             return
         world.on_applied = lambda _: None
         if (left := min(seconds, world.calm - world.network.now)) > 0:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 from raft import Persist, Stored
 from raft.testing import Disk
 from shoal.engine.backend import CHOSEN
+from shoal.engine.calls import Pending
 from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.testing.errors import refuse
 from shoal.testing.sim.calls import Call, current_call
@@ -315,6 +316,14 @@ class Host:
             await asyncio.sleep(0)
         return result
 
+    async def call(self, begin: Callable[..., Pending[_T]], *arguments: Any) -> _T:
+        """Start an operation on the simulated I/O thread, and return its result; see `run`."""
+        return await self.run(_complete(begin, arguments))
+
+    async def peek(self, question: Callable[..., _T], *arguments: Any) -> _T | None:
+        """Call a read-only function on the simulated I/O thread; see `run`."""
+        return await self.run(_peek(question, arguments))
+
     def is_ambushed(self, point: str) -> bool:
         """Return whether this host's process could trigger a pending fault by reaching `point`.
 
@@ -371,6 +380,15 @@ class Host:
         For example, `NodeCore` is replaced by `SimulatedNode`.
         """
         return cast("type[_T]", self.world.cores[cast("type[MemberCore]", kind)])
+
+
+async def _complete(begin: Callable[..., Pending[_T]], arguments: tuple[Any, ...]) -> _T:
+    return await begin(*arguments)
+
+
+async def _peek(question: Callable[..., _T], arguments: tuple[Any, ...]) -> _T:
+    await asyncio.sleep(0)  # a polling loop must let other tasks run
+    return question(*arguments)
 
 
 async def _limited(work: Coroutine[Any, Any, _T], until: float) -> _T:

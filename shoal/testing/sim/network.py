@@ -1,4 +1,4 @@
-"""The simulated network, which carries gossip, Raft messages and requests to the store.
+"""The simulated network, which carries gossip and provides the links for simulated sockets.
 
 The network is built on `memberlist.testing`, which drives the nodes' state machines and simulates
 network faults.
@@ -13,7 +13,7 @@ from typing import Any
 
 from memberlist import Address, PingCompleted
 from memberlist.testing import Birth, Cluster
-from raft import Message, SendMessage
+from raft import Message
 
 #: Seconds after which TCP retransmits a lost segment.
 RETRANSMISSION = 0.2
@@ -25,16 +25,13 @@ class Network(Cluster):
     Args:
         seed: The seed for delays and losses.
         on_output: Called with a member's name and each output of its state machine, except the
-            outputs that send gossip traffic or Raft messages, and the results of periodic probes.
-        on_message: Called when a Raft message arrives. The arguments are the receiving server's
-            name and the tuple `(server ID, cluster ID, message)`. Both IDs are the sender's.
+            outputs that send gossip traffic, and the results of periodic probes.
     """
 
     def __init__(
         self,
         seed: int,
         on_output: Callable[[str, object], None],
-        on_message: Callable[[str, tuple[str, str, Message]], None],
     ) -> None:
         super().__init__(
             self._born,
@@ -45,9 +42,6 @@ class Network(Cluster):
             check=False,
         )
         self._maker: Callable[[Address, float], Any]
-        self._on_message = on_message
-        #: The names of the hosts that connect to store servers without joining the cluster.
-        self.clients: set[str] = set()
         self._usual_latency = self.latency
 
     def step(self, end: float) -> bool:
@@ -94,9 +88,7 @@ class Network(Cluster):
 
     def route(self, name: str, output: Any) -> None:
         """Handle an output of the state machine `name`: perform the I/O, or report the event."""
-        if type(output) is SendMessage:
-            self.send_raft(name, output.message)
-        elif type(output) is not PingCompleted or output.ping is not None:  # not a periodic probe
+        if type(output) is not PingCompleted or output.ping is not None:  # not a periodic probe
             super().route(name, output)
 
     def wake_by(self, name: str, due: float | None) -> None:
@@ -108,51 +100,10 @@ class Network(Cluster):
             self._armed[name] = due = max(due, self.now)
             self.at(due, self._expire, name, due)
 
-    # --- connections between the stores
-
-    def send_raft(self, source: str, message: Message) -> None:
-        """Send a Raft message from `source` to the server `message.to`; the message may be lost."""
-        machine = self.machines[source]
-        known = machine.servers.get(message.to)
+    def report_raft(self, source: str, message: Message) -> None:
+        """Show the witness a Raft message. The reported time of arrival is an estimate."""
+        known = self.machines[source].servers.get(message.to)
         to = None if known is None else self._labels.get(known.name)
-        if to is None or to not in self.machines:
-            return
-        arrives = None
-        if not self._faulty or (self.reaches(source, to) and not self.loses()):
-            arrives = self.now + self.lag(source, to)
-            self.at(arrives, self._deliver, to, (message.source, machine.cluster, message))
-        if self.witness is not None:
+        if to is not None and to in self.machines:
+            arrives = self.now + sum(self.latency) / 2 if self.reaches(source, to) else None
             self.tell(source, "sent", to=to, method="receive", args=(message,), arrives=arrives)
-
-    def owner(self, member: str) -> str | None:
-        """Return the simulator's name for the cluster member whose protocol name is `member`.
-
-        The simulator's name is the member's key in `machines`. Return None if the member is not
-        running.
-        """
-        name = self._labels.get(member)
-        return name if name in self.machines else None
-
-    def _deliver(self, name: str, what: tuple[str, str, Any], _: None) -> None:
-        if self._held and self.held(name, self._deliver, name, what, None):
-            return
-        machine = self.machines.get(name)
-        if machine is not None and machine.store is not None:
-            self._on_message(name, what)
-            if self.witness is not None:
-                self.tell(name, "stepped")
-
-    def carry(self, source: str, to: str, arrive: Callable[[], object]) -> None:
-        """Call `arrive` after the link's latency; a lost packet is retransmitted, as in TCP."""
-        if self.reaches(source, to) and not self.loses():
-            self.at(self.now + self.lag(source, to), self._arrive, to, arrive)
-        else:
-            self.at(self.now + RETRANSMISSION, self._again, source, to, arrive)
-
-    def _again(self, source: str, to: str, arrive: Callable[[], object]) -> None:
-        if all(name in self.machines or name in self.clients for name in (source, to)):
-            self.carry(source, to, arrive)
-
-    def _arrive(self, name: str, arrive: Callable[[], object], _: None) -> None:
-        if not self.held(name, arrive, lossy=False):
-            arrive()

@@ -1,46 +1,42 @@
 """Subclasses that run Shoal's real member and node code on the simulated network and disks.
 
-These classes replace the sockets, files and threads. They also change some settings, such as the
-heartbeat interval and the maximum timeout of store calls made by the program under test. In
-addition, the classes implement the "watch" fault, in which a process's watch requests stall and
-then fail. The protocol logic is inherited from `shoal.member` and `shoal.node`.
+These classes replace sockets, files and threads, adjust settings such as the heartbeat interval,
+and trigger faults. Requests and Raft messages pass through the production connection classes, over
+simulated TCP. Gossip uses the links of `memberlist.testing`.
 """
 
 from __future__ import annotations
 
 import asyncio
 import errno
+import socket
 from collections.abc import Callable, Iterable
-from functools import partial
 from pathlib import Path
-from random import Random, SystemRandom
 from tempfile import gettempdir
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from attrs import define, evolve
 
-from memberlist import Address
-from raft import EntriesCommitted, Message, Persist, SendMessage
+from memberlist import Address, Keyring
+from raft import Persist, SendMessage
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart
 from shoal.member.core import MemberCore
 from shoal.node.client.client import StoreClient
-from shoal.node.client.connection import SILENCE, Unsent, resolve
 from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
 from shoal.node.objects.replica import Task
 from shoal.node.objects.service import ObjectService
+from shoal.node.server.inbound import InboundConnection
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.server import StoreServer
 from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer
+from shoal.node.wire.responses import Answer, Done
 from shoal.testing.sim.host import Directory, Host, Writer, current
 from shoal.testing.sim.trace import Kind
 
 if TYPE_CHECKING:
-    import socket
-
     from shoal.node.server.bootstrap_file import BootstrapFile
 
 _T = TypeVar("_T")
@@ -115,11 +111,6 @@ class Simulated(MemberCore):
         """Handle an output of this member's protocol state machine, `machine`."""
         self._on_output(output)
 
-    @property
-    def served(self) -> SimulatedService | None:
-        """The service that handles clients' store requests; always None in this base class."""
-        return None
-
     async def _drive(self, make: Callable[[Address, float], Any], at: Address) -> None:
         host = current()
         address = host.address, at[1] or 7946
@@ -168,19 +159,6 @@ class _Memory:
         self.directory.write(memory)
 
 
-class _Listener:
-    """A simulated listener for a server's store port."""
-
-    def __init__(self, address: Address) -> None:
-        self._address = address
-
-    def getsockname(self) -> Address:
-        return self._address
-
-    def close(self) -> None:
-        """Do nothing."""
-
-
 class SimulatedLogWriter(LogWriter):
     """Writes to a simulated disk, in virtual time."""
 
@@ -205,46 +183,49 @@ class SimulatedLogWriter(LogWriter):
         function(argument)
 
 
+class TappedConnection(InboundConnection):
+    """Triggers the faults that strike just before a server responds to a client's write."""
+
+    def __init__(self, server: SimulatedService) -> None:
+        super().__init__(server)
+        self._name = server.name
+        self._writes: set[int] = set()
+
+    def _request(self, kind: int, number: int, data: bytes) -> None:
+        if kind == RequestKind.WRITE:
+            self._writes.add(number)
+        super()._request(kind, number, data)
+
+    def _reply(self, number: int, answer: Answer) -> None:
+        if number in self._writes and self.transport is not None:
+            self._writes.remove(number)
+            host = current()
+            world = host.world
+            if not world.on_write(self._name) and type(answer) is Done:
+                address = self.transport.get_extra_info("peername")[0]
+                world.on_applied(world.sockets.route(address, host))
+        super()._reply(number, answer)
+
+
 class SimulatedService(StoreServer):
-    """A store server that receives Raft messages and requests over the simulated network."""
+    """A store server that also reports its Raft messages to the recorder of a replay."""
 
     def __init__(self, *arguments: Any) -> None:
         super().__init__(*arguments)
+        self.name = self._machine.name
         self._network = current().world.network
-        self._name = self._machine.name
-        self._wake_by = partial(self._network.wake_by, self._name)
 
-    def hear(self, server: str, cluster: str, message: Message) -> None:
-        """Deliver a Raft message from `server` to this server, and handle the resulting outputs.
-
-        The message is dropped if this server does not admit the sender, whose cluster ID is
-        `cluster`.
-        """
-        now = self._network.now
-        if self._machine.admit(server, cluster, now):
-            self._store.receive(message, now)
-            if not self._is_scheduled:
-                self._flush()
-        else:
-            self.schedule_member()
-
-    async def listen(self, listener: Any) -> None:
-        """Do nothing, because the simulator passes requests directly to `submit`."""
+    def _accept(self) -> InboundConnection:
+        return TappedConnection(self)
 
     def take(self, output: object) -> None:
-        """Handle one output of the store; send Raft messages over the simulated network."""
-        if type(output) is SendMessage:
-            self._network.send_raft(self._name, output.message)
-        else:
-            super().take(output)
+        if self._network.witness is not None and type(output) is SendMessage:
+            self._network.report_raft(self.name, output.message)
+        super().take(output)
 
-    def servers_changed(self) -> None:
-        """Do nothing, because a simulated server has no connections to other servers."""
-
-    async def close(self) -> None:
-        """Stop the server immediately."""
-        self.halt()
-        await self._log_writer.close()
+    def receive(self, server: str, body: bytes) -> None:
+        super().receive(server, body)
+        self._network.tell(self.name, "stepped")
 
 
 class SimulatedObjects(ObjectService):
@@ -284,65 +265,6 @@ def _create(host: Host, directory: Path) -> None:
         Path(directory).mkdir(parents=True, exist_ok=True)
 
 
-class SimulatedNode(NodeCore, Simulated):
-    """A simulated node; if the node is a server, its Raft log is on a simulated disk."""
-
-    service = SimulatedService
-    log_writer = SimulatedLogWriter
-    object_service = SimulatedObjects
-
-    @property
-    def served(self) -> SimulatedService | None:
-        """The service that handles clients' store requests, or None if the node runs none."""
-        return self._service  # type: ignore[return-value]  # an instance of `service`
-
-    def hear(self, output: object) -> None:
-        """Handle an output of the state machine.
-
-        An `EntriesCommitted` output also schedules a flush of the store server. The flush notifies
-        the server's watches.
-        """
-        if type(output) is not EntriesCommitted:
-            super().hear(output)
-        elif self._service is not None:
-            self._service.schedule_flush()
-            self._service.take(output)
-
-    def _make(self, bound: Address, now: float) -> NodeMachine:
-        machine = super()._make(bound, now)
-        machine.reconcile_interval = CARE_INTERVAL
-        return machine
-
-    async def _open_disk(self, directory: Path) -> None:
-        self.compact_every = COMPACT_EVERY
-        own = self._consensus
-        rare = max(own.heartbeat_interval, own.election_timeout / HEARTBEATS)
-        self._consensus = evolve(own, heartbeat_interval=rare)
-        host = current()
-        _create(host, directory)
-        kept: Any = host.log_directory(directory)
-        if kept.owner is host.process:
-            raise CannotStart(f"can't use directory={str(directory)!r}: another node is using it")
-        kept.open(host.process)
-        self._disk, self._memory = kept, cast("BootstrapFile", _Memory(kept))
-        self._listener = cast("socket.socket", _Listener((host.address, 8300)))
-
-    def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
-        """Return a client that sends requests to the cluster's servers.
-
-        If this node is itself a server, `local` holds that server's ID and `StoreServer`.
-        """
-        machine, host = self.machine, current()
-        return SimulatedRequests(
-            self.name,
-            lambda: machine.servers,
-            local,
-            rng=Random(SystemRandom().getrandbits(64)),
-            timeout=self._timeout if host.process.is_test else min(self._timeout, PATIENCE),
-            entry_size_max=self._consensus.payload_size_max,
-        )
-
-
 async def _loses_watch() -> bool:
     """Return whether an injected fault makes the calling process lose its watch.
 
@@ -362,7 +284,7 @@ async def _loses_watch() -> bool:
 
 
 class SimulatedRequests(StoreClient):
-    """Sends a node's requests to other servers over the simulated network."""
+    """A store client that is subject to the "watch" fault."""
 
     async def read(self, *arguments: Any, **options: Any) -> bytes:
         """Send a read request, and return the response.
@@ -375,25 +297,41 @@ class SimulatedRequests(StoreClient):
             return NO_HISTORY.result
         return await super().read(*arguments, **options)
 
-    async def _send_remote(self, server: str, kind: RequestKind, data: bytes) -> Answer:
-        known = self._servers().get(server)
-        world = current().world
-        to = None if known is None else world.network.owner(known.name)
-        is_running = self._name in world.members or self._name in world.network.clients
-        if to is None or not is_running:  # a closing node ends its session late
-            raise Unsent("the server is not running")
-        answer: asyncio.Future[Answer] = world.loop.create_future()
-        request = world.request(self._name, to, kind, data, partial(resolve, answer))
-        request.timer = world.loop.call_later(2 * SILENCE, self._check_connection, request, answer)
-        try:
-            return await answer
-        finally:
-            request.forget()
 
-    def _check_connection(self, request: Any, answer: asyncio.Future[Answer]) -> None:
-        """Fail a pending request if its connection is broken; otherwise check again later."""
-        if not self._over and request.is_open():
-            loop = answer.get_loop()
-            request.timer = loop.call_later(2 * SILENCE, self._check_connection, request, answer)
-        elif not answer.done():
-            answer.set_exception(ConnectionError("the connection to the server was lost"))
+class SimulatedNode(NodeCore, Simulated):
+    """A simulated node; if the node is a server, its Raft log is on a simulated disk."""
+
+    service = SimulatedService
+    client_class = SimulatedRequests
+    log_writer = SimulatedLogWriter
+    object_service = SimulatedObjects
+
+    def _make(self, bound: Address, now: float) -> NodeMachine:
+        machine = super()._make(bound, now)
+        machine.reconcile_interval = CARE_INTERVAL
+        return machine
+
+    def _certify(self, keyring: Keyring | None) -> None:
+        """Use no TLS, because OpenSSL's randomness cannot be seeded."""
+
+    async def _open_disk(self, directory: Path) -> None:
+        self.compact_every = COMPACT_EVERY
+        own = self._consensus
+        rare = max(own.heartbeat_interval, own.election_timeout / HEARTBEATS)
+        self._consensus = evolve(own, heartbeat_interval=rare)
+        host = current()
+        _create(host, directory)
+        kept: Any = host.log_directory(directory)
+        if kept.owner is host.process:
+            raise CannotStart(f"can't use directory={str(directory)!r}: another node is using it")
+        kept.open(host.process)
+        self._disk, self._memory = kept, cast("BootstrapFile", _Memory(kept))
+        self._listener = socket.create_server((host.address, self._store_port))
+        host.world.sockets.find(self._listener).is_store = True
+        self._announced_port = 0  # there is no NAT
+
+    def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
+        client = super().make_client(local)
+        if not current().process.is_test:
+            client.timeout = min(client.timeout, PATIENCE)
+        return client

@@ -163,7 +163,6 @@ class SimulatedServers(ShoalServers):
     def __init__(self, name: str, url: Any, timeout: float, key: bytes | None, tls: Any) -> None:
         del tls, key  # the simulated network is not encrypted
         self._host = host = current()
-        host.world.network.clients.add(host.name)
         limit = timeout if host.process.is_test else min(timeout, PATIENCE)
         super().__init__(name, url, limit, None, None)
 

@@ -12,6 +12,7 @@ from collections import deque
 from collections.abc import Callable
 from enum import Enum
 from itertools import count
+from math import inf
 from typing import Any, Final
 
 from shoal.testing.errors import refuse
@@ -180,6 +181,8 @@ class Endpoint:
         watchers: Called whenever the socket's readiness may have changed.
         is_shared: Whether other sockets may bind the same port. The simulator allows port sharing
             for an IPv6 socket, and for a socket with `SO_REUSEPORT`.
+        is_store: Whether the socket is the port of a Shoal store, or is connected to one.
+        user_timeout: `TCP_USER_TIMEOUT` in seconds: how long sent data may stay undelivered.
     """
 
     def __init__(self, sockets: Sockets, host: Any, process: Process) -> None:
@@ -190,7 +193,8 @@ class Endpoint:
         self.remote: Address | None = None
         self.error = 0
         self.watchers: dict[object, Callable[[], object]] = {}
-        self.is_closed = self.is_shared = False
+        self.is_closed = self.is_shared = self.is_store = False
+        self.user_timeout = inf
         sockets.open[self.descriptor] = self
 
     @property
@@ -303,6 +307,7 @@ class Stream(Endpoint):
         self._inbox = bytearray()
         self._outbox: deque[bytes | Control] = deque()
         self._in_flight: deque[tuple[float, bytes | Control]] = deque()
+        self._stalled_since = inf  # when the oldest queued segment was first lost
         self._unread = 0  # bytes that were sent and that the peer has not read
         self._is_waiting = self._has_sent_fin = self._is_at_eof = self._is_reset = False
 
@@ -448,8 +453,13 @@ class Stream(Endpoint):
             return
         seconds = sockets.latency(self.host, self._target)
         if seconds is None:
+            self._stalled_since = min(self._stalled_since, now)
             self._wait(now + RETRANSMISSION)
+            if now - self._stalled_since >= self.user_timeout and not self._is_reset:
+                self._break(errno.ETIMEDOUT)
+                self._queue(Control.RST)
             return
+        self._stalled_since = inf
         arrival = max(now + seconds, self._in_flight[-1][0] if self._in_flight else 0.0)
         self._in_flight.extend((arrival, segment) for segment in self._outbox)
         self._outbox.clear()
@@ -476,6 +486,7 @@ class Stream(Endpoint):
             return
         accepted = Stream(self._sockets, self._target, listener.process)
         accepted.local, accepted.is_connected = self.remote, True
+        self.is_store = accepted.is_store = listener.is_store
         self.pair(accepted)
         accepted._queue(Control.SYN_ACK)
         listener._backlog.append(accepted)  # noqa: SLF001

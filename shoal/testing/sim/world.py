@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import os
-from asyncio import TimerHandle
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from contextvars import copy_context
 from functools import partial
 from itertools import count
 from math import inf
@@ -15,12 +13,9 @@ from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 
-from raft import Message
 from shoal.engine.backend import CHOSEN
 from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
-from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Answer, Done
 from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.shoal import ShoalServers
 from shoal.testing.sim.dialer import SimulatedDialer
@@ -44,60 +39,6 @@ def directory_prefix(process: int) -> str:
     return f"shoal-hosts-{process}-"
 
 
-class Request:
-    """A request in flight to one of the store's servers.
-
-    Attributes:
-        timer: The client's timer for its next check of the connection.
-    """
-
-    def __init__(self, world: World, source: str, to: str) -> None:
-        self._world = world
-        self.source, self.to = source, to
-        # A client that has left the gossip pool still closes its session.
-        self._ends = world.members.get(source), world.members[to]
-        self.number: int | None = None
-        self.timer: TimerHandle | None = None
-        self.is_over = self.is_broken = False
-
-    def is_open(self) -> bool:
-        """Return whether a response to the request could be delivered now.
-
-        The client and the server must be running and able to reach each other, the server must not
-        be paused, and the response must not have been lost.
-        """
-        network = self._world.network
-        return (
-            self.is_alive()
-            and not self.is_broken
-            and network.reaches(self.source, self.to)
-            and network.reaches(self.to, self.source)
-            and not network.is_paused(self.to)
-        )
-
-    def is_alive(self) -> bool:
-        """Return False if the client or the server has stopped since the request was sent.
-
-        The client is checked only if it is a cluster member.
-        """
-        members = self._world.members
-        return self._ends == (members.get(self.source), members.get(self.to))
-
-    def forget(self) -> None:
-        """Abandon the request, so that any later response is ignored.
-
-        If the request is still pending on the server, the server stops tracking the request.
-        """
-        self.is_over = True
-        if self.timer is not None:
-            self.timer.cancel()
-        if self.number is not None and self.is_alive():
-            server = self._ends[1]
-            number, self.number = self.number, None
-            if (service := server.core.served) is not None:
-                self._world.inside(server.host, lambda: service.forget(number))
-
-
 class World:
     """The complete state of one simulation: its hosts, network, event loop and trace.
 
@@ -112,7 +53,7 @@ class World:
         members: The running Shoal members and nodes, by name.
         stores: The simulated clusters that were started for `shoal.connect`, by URL scheme ("shoal"
             or "etcd").
-        sockets: The sockets that the programs under test open directly, not through Shoal.
+        sockets: The sockets of the programs under test, and of the store's connections.
         trace: The recorded events.
         ambushes: The faults that are injected when a program reaches a trigger point, such as
             "before a call". The dict maps each trigger point to a function that injects the fault.
@@ -126,9 +67,9 @@ class World:
         conditions: Maps the name of each `sometimes` assertion to whether its condition has been
             true at least once.
         shared_files: The files outside the hosts' directories that programs have written.
-        on_write: Called with a server's name before the server responds to a write. The response is
-            lost if the callback returns True.
-        on_applied: Called with a client's name after the client's write has been applied, and
+        on_write: Called with a server's name before the server responds to a write. Returns True if
+            it has injected a fault.
+        on_applied: Called with a client's host after the client's write has been applied, and
             before the response is sent. Not called if `on_write` returns True.
     """
 
@@ -142,7 +83,7 @@ class World:
     def __init__(self, seed: int, names: tuple[str, ...]) -> None:
         rng = self._rng = Random(seed)
         self._mounts = ExitStack()
-        self.network = Network(rng.getrandbits(32), self._hear, self._receive)
+        self.network = Network(rng.getrandbits(32), self._hear)
         self.sockets = Sockets(self, self.network)
         self.loop = Loop(self.network, self.sockets, Random(rng.getrandbits(32)))
         self.hosts = {
@@ -162,7 +103,7 @@ class World:
         self.conditions: dict[str, bool] = {}
         self.shared_files: dict[str, None] = {}
         self.on_write: Callable[[str], bool] = lambda _: False
-        self.on_applied: Callable[[str], None] = lambda _: None
+        self.on_applied: Callable[[Host], None] = lambda _: None
 
     @contextmanager
     def mounted(self) -> Iterator[None]:
@@ -224,11 +165,6 @@ class World:
         member = self.members.get(name)
         if member is not None:
             self.inside(member.host, partial(member.core.hear, output))
-
-    def _receive(self, name: str, what: tuple[str, str, Message]) -> None:
-        member = self.members.get(name)
-        if member is not None and (service := member.core.served) is not None:
-            member.host.thread.run(service.hear, *what)
 
     def release(self, host: Host) -> None:
         """Stop the cluster members that run on a host, and close the host's files and sockets."""
@@ -297,61 +233,3 @@ class World:
     def later(self, seconds: float, function: Callable[..., object], *args: object) -> None:
         """Call `function(*args)` after `seconds` of virtual time, outside any simulated process."""
         self.loop.call_at(self.network.now + seconds, function, *args, context=detached())
-
-    # --- requests for the store, over connections
-
-    def request(
-        self,
-        source: str,
-        to: str,
-        kind: RequestKind,
-        data: bytes,
-        answer: Callable[[Answer], object],
-    ) -> Request:
-        """Send a request from the client `source` to the store server `to`.
-
-        `answer` is called with the response, in the caller's `contextvars` context.
-        """
-        request = Request(self, source, to)
-        context = copy_context()
-
-        def arrive() -> None:
-            # A write that was sent is executed even if its caller has since been cancelled.
-            if request.is_alive() and (kind is RequestKind.WRITE or not request.is_over):
-                server = self.members[to]
-                server.host.thread.run(serve, server)
-
-        def serve(server: Member) -> None:
-            service = server.core.served
-            if service is None:
-                return
-            refusal = service.refuse(kind, data)
-            if refusal is not None:
-                reply(refusal)
-            else:
-                request.number = service.submit(kind, data, reply)
-
-        def reply(found: Answer) -> None:
-            request.number = None
-            if kind is RequestKind.WRITE and self._loses_response(request, found):
-                request.is_broken = True  # a surviving connection would deliver the response later
-                return
-            self.network.carry(to, source, partial(heard, found))
-
-        def heard(found: Answer) -> None:
-            if not request.is_over and request.is_alive():
-                context.run(answer, found)
-
-        self.network.carry(source, to, arrive)
-        return request
-
-    def _loses_response(self, write: Request, response: Answer) -> bool:
-        """Inject any pending fault that the write request `write` triggers.
-
-        Return True if the caller must drop the response.
-        """
-        if self.on_write(write.to):
-            return True
-        if type(response) is Done:
-            self.on_applied(write.source)
-        return False

@@ -50,7 +50,7 @@ def test_the_server_port_rejects_plain_store_requests() -> None:
     async def say(port: int) -> list[Answer]:
         greeting = encode_hello(Hello("client", "guest"))
         channel = ClientConnection(greeting, ("127.0.0.1", port), lambda: None)
-        await channel.open()
+        channel.open()
         answers = [await channel.request(kind, data) for kind, data in asked.items()]
         channel.close()
         return answers

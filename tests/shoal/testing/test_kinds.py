@@ -120,11 +120,10 @@ def test_each_fault_is_felt(kind: str, calm: Cluster) -> None:
 
 
 @pytest.mark.slow
-def test_a_lost_response_breaks_the_connection() -> None:
-    """Even if the fault ends immediately; otherwise the call would wait until its timeout."""
+def test_tcp_delivers_a_response_after_a_short_partition() -> None:
     cluster = run(Fault(AT, "answer", "n1", 0.2))
 
-    assert 1.0 < slowest(cluster) < 5.0
+    assert 0.2 <= slowest(cluster) < 1.0
     assert lives(cluster) == [1, 1, 1]
 
 
