@@ -7,5 +7,6 @@
 | base.py | what the backends have in common |
 | inline.py | runs a blocking request directly on the calling thread |
 | shoal.py | the backend for `shoal://` |
+| postgresql/ | the backend for `postgresql://` |
 | etcd/ | the backend for `etcd://` and `etcds://` |
 """

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import asyncio
 from abc import abstractmethod
-from collections.abc import Coroutine
+from collections.abc import Coroutine, Iterator
+from contextlib import contextmanager
 from os import PathLike
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
 
 from shoal.coordination.backend import Backend
-from shoal.errors import NotRunning
+from shoal.errors import NotRunning, Refused
 
 if TYPE_CHECKING:
     import ssl
@@ -22,6 +23,20 @@ Tls: TypeAlias = "ssl.SSLContext | File | tuple[File, File, File] | None"
 CLOSED: Final = "the client is closed"
 
 _T = TypeVar("_T")
+
+
+class MissingExtra(Refused, ImportError):
+    """A package that a backend needs is not installed."""
+
+
+@contextmanager
+def needs_extra(scheme: str, extra: str) -> Iterator[None]:
+    """Convert a failed import to `MissingExtra`."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        text = f"{scheme} needs the module {error.name}: pip install 'shoal[{extra}]'"
+        raise MissingExtra(text) from error
 
 
 class RemoteStore(Backend):

@@ -1,4 +1,4 @@
-"""`shoal.connect`: a client of Shoal's servers or of etcd."""
+"""`shoal.connect`: a client of Shoal's servers, etcd or PostgreSQL."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning, Refused
 from shoal.parsing.arguments import check_request_timeout, read_key
 from shoal.remote.base import CLOSED, RemoteStore, Tls
+from shoal.remote.postgresql.factory import BackendFactory
+from shoal.remote.postgresql.url import PostgresqlUrl
 from shoal.remote.url import Url, parse_url
 
 if TYPE_CHECKING:
@@ -52,7 +54,7 @@ class Client(Coordinator, PublicObject):
 
     _backend: RemoteStore
 
-    def __init__(self, url: Url, store: RemoteStore) -> None:
+    def __init__(self, url: Url | PostgresqlUrl, store: RemoteStore) -> None:
         self._url = url
         self._backend = store
 
@@ -75,8 +77,7 @@ class Client(Coordinator, PublicObject):
         Raises:
             Unreachable: No server responded, or the cluster has no store server. The message gives
                 the cause for each address.
-            Refused: etcd rejected the user or the password, or requires credentials and none were
-                given.
+            Refused: The credentials are wrong or missing, or the PostgreSQL schema is unusable.
             NotRunning: The client is closed.
             RuntimeError: The client is running already.
         """
@@ -119,7 +120,7 @@ class Client(Coordinator, PublicObject):
         """Return a handle for the replicated object that Shoal's servers run under `name`.
 
         Raises:
-            Refused: The client uses etcd, which cannot run replicated objects.
+            Refused: The store is etcd or PostgreSQL, which cannot run replicated objects.
             TypeError: The class has no methods decorated with `writes` or `reads`, or their
                 annotations are not supported.
         """
@@ -128,8 +129,8 @@ class Client(Coordinator, PublicObject):
 
         if not isinstance(self._backend, ShoalBackend):
             raise Refused(
-                f"etcd cannot run the replicated object {name!r}: connect to a Shoal store with a "
-                "shoal:// URL"
+                f"{self.url} cannot run the replicated object {name!r}: connect to a Shoal store "
+                "with a shoal:// URL"
             )
         return Replicated(Caller(self._backend, name, cls))
 
@@ -150,7 +151,8 @@ def connect(
         url: `shoal://HOST:PORT,...` with the gossip addresses of any members of a Shoal cluster,
             or `etcd://HOST:PORT,...` with the client addresses of etcd. Use `etcds://` for etcd
             with TLS. A path, as in `etcd://db1/myapp`, confines the client to the keys under
-            `myapp/`.
+            `myapp/`. For PostgreSQL, pass a libpq URL: `postgresql://USER@HOST/DATABASE`. The
+            additional parameter `?schema=NAME` selects the schema (default: `shoal`).
         name: The client's name; by default the host name and the process ID.
         timeout: Seconds after which a request fails.
         key: For `shoal://`: the cluster's encryption key, as `bytes` or as a base64 string.
@@ -158,9 +160,9 @@ def connect(
             certificate, and the client's private key. `shoal://` also accepts an `ssl.SSLContext`.
             `etcds://` also accepts the CA file alone, and trusts gRPC's list of public CAs if `tls`
             is omitted.
-        user: For etcd: the user's name. The URL may contain the credentials instead:
-            `etcd://USER:PASSWORD@...`.
-        password: For etcd: the user's password.
+        user: For etcd and PostgreSQL: the user's name. The URL may contain the credentials
+            instead: `etcd://USER:PASSWORD@...`.
+        password: For etcd and PostgreSQL: the user's password.
 
     Raises:
         TypeError, ValueError: An argument is invalid, or does not apply to the URL's scheme.
@@ -169,12 +171,23 @@ def connect(
     if not isfinite(check_request_timeout(timeout)):
         raise ValueError(f"timeout must be a finite number of seconds, not {timeout}")
     name = f"{socket.gethostname()}-{os.getpid()}" if name is None else check_name("client", name)
+    if isinstance(target, PostgresqlUrl):
+        if key is not None or tls is not None:
+            raise ValueError(
+                "key= and tls= do not apply to postgresql://: put libpq's parameters, such as "
+                "sslmode and sslrootcert, in the URL"
+            )
+        given = {k: v for k, v in (("user", user), ("password", password)) if v is not None}
+        if not all(isinstance(each, str) for each in given.values()):
+            raise TypeError("user and password must be strings")
+        return Client(target, backend.core(BackendFactory)().create(name, target, timeout, given))
     login = _login(target, user, password)
     # Import lazily, because importing a backend takes longer than running a short command.
     if target.scheme == "shoal":
         if login is not None:
             raise ValueError(
-                "a user and a password apply only to etcd: with shoal://, pass key= or tls="
+                "a user and a password apply only to etcd and PostgreSQL: with shoal://, pass "
+                "key= or tls="
             )
         from shoal.remote.shoal import ShoalServers  # noqa: PLC0415
 

@@ -8,11 +8,13 @@ from urllib.parse import quote, unquote
 
 from memberlist.node import Address, parse_address
 from shoal.net.addresses import format_address
+from shoal.remote.postgresql import url as postgresql
 
 #: The default port of each scheme.
 PORTS: Final = {"shoal": 7946, "etcd": 2379, "etcds": 2379}
 
 _ADVICE: Final = {"http": "for etcd, write etcd://", "https": "for etcd with TLS, write etcds://"}
+_SCHEMES: Final = "the URL must begin with shoal://, etcd://, etcds:// or postgresql://"
 _NO_QUERY: Final = "expected HOST or HOST:PORT, with no query string or fragment"
 
 #: The hosts and the path. Each host may repeat the scheme, and may end with a slash.
@@ -36,7 +38,7 @@ class Url(NamedTuple):
         return str(self)
 
 
-def parse_url(text: str) -> Url:
+def parse_url(text: str) -> Url | postgresql.PostgresqlUrl:
     """Parse the URL of a store.
 
     >>> parse_url("etcd://root:secret@db1,[::1]:4001/")
@@ -52,8 +54,10 @@ def parse_url(text: str) -> Url:
     credentials, _, hosts = rest.rpartition("@")
     shown = _redact(text.strip())
     scheme = scheme.lower()
+    if scheme in postgresql.SCHEMES:
+        return postgresql.parse(rest)
     if scheme not in PORTS:
-        advice = _ADVICE.get(scheme, "the URL must begin with shoal://, etcd:// or etcds://")
+        advice = _ADVICE.get(scheme, _SCHEMES)
         raise ValueError(f"{shown!r} has {'an unknown' if scheme else 'no'} scheme: {advice}")
     path = ""
     if scheme in {"etcd", "etcds"} and (found := _PATH.fullmatch(hosts)):

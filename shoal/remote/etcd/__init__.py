@@ -17,7 +17,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from shoal.engine import backend
-from shoal.remote.etcd.dialer import Dialer, needs_extra
+from shoal.remote.base import needs_extra
+from shoal.remote.etcd.dialer import Dialer
 
 if TYPE_CHECKING:
     from shoal.remote.base import RemoteStore, Tls
@@ -30,7 +31,7 @@ def make_store(
     """Return an unopened `EtcdStore` for a URL; see `connect` for the arguments."""
     if tls is not None and url.scheme != "etcds":
         raise ValueError(f"tls= needs the scheme etcds://, but the URL is {url}")
-    with needs_extra():
+    with needs_extra("etcd://", "etcd-client"):
         from shoal.remote.etcd.store import EtcdStore  # noqa: PLC0415
 
     dialer = backend.core(Dialer)(tls, is_encrypted=url.scheme == "etcds")

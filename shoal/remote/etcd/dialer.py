@@ -6,28 +6,13 @@ In a simulation, `shoal.testing` replaces this class with a simulated dialer.
 from __future__ import annotations
 
 import ssl
-from collections.abc import Iterator
-from contextlib import contextmanager
 from os import PathLike
 from pathlib import Path
 
 from memberlist.node import Address
-from shoal.errors import Refused, describe_os_error
+from shoal.errors import describe_os_error
+from shoal.remote.base import needs_extra
 from shoal.remote.etcd.transport import Channel
-
-
-class MissingExtra(Refused, ImportError):
-    """A package that the etcd client needs is not installed."""
-
-
-@contextmanager
-def needs_extra() -> Iterator[None]:
-    """Convert a failed import of `grpcio` or `protobuf` to `MissingExtra`."""
-    try:
-        yield
-    except ModuleNotFoundError as error:
-        text = f"etcd:// needs the module {error.name}: pip install 'shoal[etcd-client]'"
-        raise MissingExtra(text) from error
 
 
 class Dialer:
@@ -41,7 +26,7 @@ class Dialer:
     is_thread_safe = True
 
     def __init__(self, tls: object, *, is_encrypted: bool) -> None:
-        with needs_extra():
+        with needs_extra("etcd://", "etcd-client"):
             from shoal.remote.etcd.grpc_channel import GrpcChannel  # noqa: PLC0415
 
         self._channel = GrpcChannel

@@ -1,0 +1,206 @@
+"""`PostgresqlBackend`: the interface of `shoal.coordination`, on the routines of schema.sql."""
+
+from __future__ import annotations
+
+import asyncio
+import select
+from collections.abc import Sequence
+from functools import partial
+from math import ceil
+from typing import Any, Final
+from uuid import uuid4
+
+from attrs import evolve
+
+from kvstore.change import Event
+from kvstore.commands import Command, Operation, Range
+from kvstore.config import TIME_MAX
+from kvstore.entry import Entry
+from kvstore.refusals import Refusal
+from kvstore.results import RangeOk, Result
+from shoal.coordination.backend import Position, expect
+from shoal.coordination.errors import StoreRefused, WatchLost
+from shoal.errors import Unreachable
+from shoal.remote.base import RemoteStore
+from shoal.remote.inline import is_inline, move_to_loop
+from shoal.remote.postgresql import requests, results
+from shoal.remote.postgresql.connection import Connection, Failure, read_options
+from shoal.remote.postgresql.hints import Hints
+from shoal.remote.postgresql.sender import PAUSES, Sender
+from shoal.remote.postgresql.url import PostgresqlUrl
+
+#: Seconds after which `open` starts no new attempt to connect.
+CONNECT_TIME = 10.0
+
+#: The size of the keys and values in one page of a listing.
+PAGE_BYTES: Final = 1 << 20
+
+#: The number of keys in one page of a listing.
+PAGE_KEYS: Final = 5000
+
+
+class PostgresqlBackend(RemoteStore):
+    """A client with up to three connections, each opened on first use.
+
+    The application's threads use the first when it is free. The background I/O thread uses the
+    second for all other requests. The third carries leases and hints, so that no request delays a
+    renewal.
+    """
+
+    runs_inline = hasattr(select, "poll")  # on Windows, no event loop of the caller's will do
+    creates_schema = True
+
+    def __init__(
+        self, name: str, url: PostgresqlUrl, timeout: float, login: dict[str, str]
+    ) -> None:
+        super().__init__(name)
+        self._timeout = timeout
+        self._open = partial(Connection.open, read_options(url, login), url.schema)
+        connect = partial(self._open, create=False)
+        self._direct = Sender(self, connect, url.schema, timeout)
+        self._shared = Sender(self, connect, url.schema, timeout)
+        self._leases = Sender(self, self._connect_and_listen, url.schema, timeout)
+        self._hints = Hints(self, self._leases)
+
+    async def open(self) -> None:
+        """Connect to the primary, and create the schema if it is missing."""
+        loop, problem = asyncio.get_running_loop(), "no response in time"
+        last_attempt = loop.time() + min(self._timeout, CONNECT_TIME) - PAUSES[1]
+        try:
+            async with asyncio.timeout(self._timeout):
+                while True:
+                    try:
+                        connection = await self._open(create=self.creates_schema)
+                    except Failure as error:
+                        problem = str(error)
+                    else:
+                        (self._direct if self.runs_inline else self._shared).connection = connection
+                        return
+                    if loop.time() > last_attempt:
+                        break
+                    await asyncio.sleep(PAUSES[1])
+        except TimeoutError:
+            pass
+        raise Unreachable(f"cannot reach a PostgreSQL primary: {problem}")
+
+    async def _connect_and_listen(self) -> Connection:
+        connection = await self._open(create=False)
+        try:
+            await connection.listen(self._hints.on_notification)
+        except BaseException:
+            connection.close()
+            raise
+        self._hints.on_notification(None)  # poll for what was missed
+        return connection
+
+    async def disconnect(self) -> None:
+        """Close the connections, once the cancelled background tasks have stopped using them."""
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+        for sender in (self._direct, self._shared, self._leases):
+            sender.close()
+        self._hints.wake_all()
+
+    async def _call(self, op: requests.Op, *, is_write: bool) -> Any:
+        self.check_running()
+        if self.runs_inline and not self._is_on_engine() and self._direct.try_acquire():
+            return await self._direct.call_here(op, is_write=is_write)
+        await move_to_loop()
+        return await self.run(self._call_shared(op, is_write))
+
+    def _is_on_engine(self) -> bool:
+        return not is_inline() and self.engine is not None and self.engine.is_here
+
+    async def _call_shared(self, op: requests.Op, is_write: bool) -> Any:
+        if is_write:
+            self._hints.expect_changes()
+        return await self._shared.call(op, is_write=is_write)
+
+    async def read(
+        self, command: Operation, *, stale: bool = False, actor: str | None = None
+    ) -> Result:
+        """Execute a read on the primary, which is never stale; see `Backend.read`."""
+        del stale
+        if isinstance(op := requests.encode(command, actor, is_read=True), Refusal):
+            return op
+        return results.decode(command, await self._call(op, is_write=False))
+
+    async def write(self, command: Command, *, actor: str | None = None) -> Result:
+        """Apply a command at most once; see `Backend.write`."""
+        if isinstance(op := requests.encode(command, actor), Refusal):
+            return op
+        return results.decode(command, await self._call(op, is_write=True))
+
+    async def select(self, selection: Range, *, stale: bool = False) -> tuple[Sequence[Entry], int]:
+        """Read a range in pages. Unlike `read`, do not count its keys, which takes linear time."""
+        del stale
+        is_paged = selection.sort == "key" and selection.max_bytes is None
+        entries: list[Entry] = []
+        page = selection
+        while True:
+            if isinstance(op := requests.encode(page), Refusal):
+                raise StoreRefused(str(op), op)
+            op["count"] = False
+            if is_paged:
+                wanted = PAGE_KEYS if selection.limit is None else selection.limit - len(entries)
+                op |= {"limit": min(wanted, PAGE_KEYS), "max_bytes": PAGE_BYTES}
+            found = expect(results.decode(page, await self._call(op, is_write=False)), RangeOk)
+            entries += found.entries
+            if not is_paged or not found.more or len(entries) == selection.limit:
+                return entries, found.revision
+            page = evolve(page, after=found.next, revision=found.revision)
+
+    async def changes(
+        self, selection: Range, after: Position, timeout: float
+    ) -> tuple[Sequence[Event], Position]:
+        """Wait for changes; see `Backend.changes`."""
+        if isinstance(op := requests.events(selection, after.revision), Refusal):
+            raise StoreRefused(str(op), op)
+        return await self.run(self._changes(op, timeout))
+
+    async def _changes(self, op: requests.Op, timeout: float) -> tuple[Sequence[Event], Position]:
+        loop = asyncio.get_running_loop()
+        deadline = loop.time() + timeout
+        while True:
+            self.check_running()
+            with self._hints.subscribe(op["low"], op["high"]) as changed:
+                status, found, *_ = await self._shared.call(op, is_write=False)
+                if status != "ok":
+                    raise WatchLost(requests.watch_lost(op["revision"]))
+                op["revision"], rows = found
+                if rows:
+                    self._hints.expect_changes()
+                else:
+                    await asyncio.wait([changed], timeout=deadline - loop.time())
+                if rows or not changed.done():
+                    return [results.event(row) for row in rows], Position(op["revision"])
+
+    @property
+    def has_current_watches(self) -> bool:
+        """Always true: watches read from the primary."""
+        return True
+
+    def line_prefix(self, kind: str, name: str) -> str:
+        """Return `NAME.KIND/`."""
+        return requests.line_prefix(kind, name)
+
+    async def open_session(self, ttl: float, name: str) -> str:
+        """Grant a lease; `name` is not stored."""
+        del name
+        lease = uuid4().hex
+        op = {"op": "grant", "id": lease.encode().hex(), "ttl": min(ceil(ttl * 1000), TIME_MAX)}
+        await self._leases.call(op, is_write=True)
+        return lease
+
+    async def renew_session(self, session: str) -> bool:
+        """Renew a lease; return False if it has expired or is from an earlier timeline."""
+        op = {"op": "renew", "id": session.encode().hex()}
+        return bool(await self._leases.call(op, is_write=True))
+
+    async def skip_lost_revisions(self) -> list[str]:
+        """Advance the revision to the Unix time in microseconds, for `shoal kv import`."""
+        await self._call({"op": "skip"}, is_write=True)
+        return []
+
+    async def mark_restored(self) -> int:
+        """Do what a change of timeline does, and return the new revision."""
+        return int(await self._call({"op": "restored"}, is_write=True))

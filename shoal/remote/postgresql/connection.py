@@ -1,0 +1,310 @@
+"""A connection to the primary.
+
+Statements go through `psycopg.pq`, because psycopg's connection classes belong to one event loop
+or thread, and ask the server to cancel a statement when their caller is cancelled. Cancelling a
+commit that waits for a standby makes it visible before it is replicated.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import re
+import select
+import shlex
+import time
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, Final
+
+import psycopg
+from psycopg import pq
+from psycopg.conninfo import conninfo_to_dict
+
+from shoal.engine.mailbox import resolve
+from shoal.errors import Refused
+from shoal.remote.inline import is_inline
+from shoal.remote.postgresql import schema
+from shoal.remote.postgresql.url import PostgresqlUrl
+
+#: The default of libpq's `connect_timeout`, in seconds for each host.
+CONNECT_TIMEOUT: Final = 3
+
+#: Seconds to wait for a statement that prepares a new connection.
+SETUP_TIME: Final = 10.0
+
+#: SQLSTATE prefixes of errors that a retry may overcome: connection failures, a read-only server,
+#: rollbacks, lack of resources, lock timeouts, shutdowns and I/O errors.
+_TRANSIENT: Final = ("08", "25006", "40", "53", "55", "57", "58")
+
+#: The errors for a missing schema or table.
+_MISSING: Final = ("3F000", "42P01")
+
+# libpq reports no SQLSTATE for a failed login.
+_LOGIN_FAILED: Final = re.compile(
+    "authentication failed|no password supplied|pg_hba.conf|no such (database|user)"
+    '|(role|database) ".*" does not exist|permission denied for database|not permitted to log in'
+)
+
+_FIELD: Final = pq.DiagnosticField
+
+
+class Failure(Exception):
+    """A statement failed, or got no response.
+
+    Attributes:
+        state: The SQLSTATE, or "" if the server sent none.
+    """
+
+    def __init__(self, text: str, state: str = "") -> None:
+        super().__init__(" ".join(text.split()))
+        self.state = state
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether a retry may succeed."""
+        return not self.state or self.state.startswith(_TRANSIENT)
+
+
+def read_options(url: PostgresqlUrl, login: dict[str, str]) -> dict[str, Any]:
+    """Return libpq's connection parameters."""
+    try:
+        options: dict[str, Any] = conninfo_to_dict(url.conninfo)
+    except (psycopg.Error, UnicodeError) as error:
+        # libpq quotes the invalid text.
+        is_secret = re.search("@|password", url.conninfo)
+        reason = "check its parameters and percent-encoding" if is_secret else str(error).strip()
+        problem = f"invalid PostgreSQL URL: {reason}"
+    else:
+        problem = ""
+    if problem:  # outside the handler, so that the exception has no context
+        raise ValueError(problem)
+    if login.keys() & options.keys():
+        raise ValueError("pass the user and the password in the URL or as arguments, not both")
+    if options.get("target_session_attrs", "any") not in {"any", "primary", "read-write"}:
+        raise ValueError("the store needs the primary: use target_session_attrs=read-write")
+    if "PGCONNECT_TIMEOUT" not in os.environ:
+        options.setdefault("connect_timeout", CONNECT_TIMEOUT)
+    options.setdefault("fallback_application_name", "shoal")
+    return options | login | {"target_session_attrs": "read-write"}
+
+
+class Connection:
+    """Runs one statement at a time, on any event loop or inline (see `shoal.remote.inline`).
+
+    Attributes:
+        is_direct: Whether the connection has its own server process. Behind a pooler it does not,
+            and must leave no prepared statement, setting or `LISTEN` in the session.
+        is_listening: Whether `listen` has subscribed to notifications.
+    """
+
+    def __init__(self, connection: psycopg.AsyncConnection[Any]) -> None:
+        self.is_direct = self.is_listening = self.is_closed = False
+        self._owner = connection  # closes `_pq` when it is collected
+        self._pq = connection.pgconn
+        self._socket = self._pq.socket
+        self._pq.notice_handler = self._on_notice
+        self._channel = ""
+        self._prepared: dict[bytes, bytes] = {}
+        self._is_busy = self._is_unreplicated = False
+        self._failure: Failure | None = None
+        self._notify: Callable[[bytes | None], None] = lambda _: None
+
+    @classmethod
+    async def open(cls, options: dict[str, Any], name: str, *, create: bool) -> Connection:
+        """Connect and check the schema `name`. If `create` is true, create a missing schema.
+
+        Raises:
+            Failure: No primary is available.
+            Refused: The login or the schema is unusable.
+        """
+        try:
+            self = cls(await psycopg.AsyncConnection.connect(autocommit=True, **options))
+        except psycopg.Error as error:  # which refers to the password, so it must not be chained
+            text, is_invalid = " ".join(str(error).split()), type(error) is psycopg.ProgrammingError
+        else:
+            try:
+                await self._check_schema(name, create)
+            except BaseException:
+                self.close()
+                raise
+            return self
+        if is_invalid or _LOGIN_FAILED.search(text):
+            raise Refused(f"PostgreSQL refuses the connection: {text}")
+        raise Failure(text)
+
+    async def _check_schema(self, name: str, create: bool) -> None:
+        if self._pq.server_version < 140000:
+            raise Refused("the PostgreSQL backend needs PostgreSQL 14 or later")
+        query = f"SELECT concat_ws(' ', version, channel, pg_backend_pid()) FROM \"{name}\".head"  # noqa: S608
+        try:
+            try:
+                found = await self._run(query)
+            except Failure as error:
+                if not create or error.state not in _MISSING:
+                    raise
+                found = await self._create_schema(name, query)
+        except Failure as error:
+            if error.is_transient:
+                raise
+            role = shlex.quote(self._pq.user.decode(errors="replace"))
+            raise Refused(
+                f"cannot use the schema {name!r}: {error}. `shoal postgresql sql --schema {name} "
+                f"--role {role}` prints the SQL with which an "
+                "administrator can create it"
+            ) from None
+        if not found:
+            raise Refused(f"the schema {name!r} has lost its data: the table `head` is empty")
+        version, self._channel, pid = found.decode().split()
+        if int(version) != schema.VERSION:
+            raise Refused(
+                f"the schema {name!r} has version {version}, but this release of Shoal supports "
+                f"only version {schema.VERSION}"
+            )
+        self.is_direct = int(pid) == self._pq.backend_pid
+
+    async def _create_schema(self, name: str, query: str) -> bytes | None:
+        try:
+            await self._run(schema.create_sql(name))
+        except Failure:
+            # If another client has created the schema, its transaction has committed by now.
+            with suppress(Failure):
+                return await self._run(query)
+            raise
+        return await self._run(query)
+
+    async def _run(self, script: str) -> bytes | None:
+        return await self._exchange(SETUP_TIME, self._pq.send_query, script.encode())
+
+    async def listen(self, notify: Callable[[bytes | None], None]) -> None:
+        """Pass each notification to `notify`, and None when the connection closes.
+
+        The connection must then stay on this event loop. Behind a pooler, this method does nothing.
+        """
+        if self.is_direct:
+            # The timeout disconnects a paused client, which would hold up the notification queue.
+            await self._run(f'SET tcp_user_timeout = 30000; LISTEN "{self._channel}"')
+            self._notify, self.is_listening = notify, True
+            self._receive()
+            self._watch_idle()
+
+    async def execute(
+        self, statement: bytes, parameters: Sequence[bytes | None], timeout: float
+    ) -> bytes | None:
+        """Run a statement that returns one value.
+
+        Raises:
+            Failure: The statement may or may not have taken effect.
+        """
+        if self._is_busy:  # the previous caller was cancelled
+            try:
+                await self._exchange(timeout, lambda: None)
+            except Failure as error:  # not this statement's error, so make it transient
+                raise Failure(str(error)) from None
+        if not self.is_direct:
+            return await self._exchange(timeout, self._pq.send_query_params, statement, parameters)
+        if (name := self._prepared.get(statement)) is None:
+            name = os.urandom(8).hex().encode()
+            await self._exchange(timeout, self._pq.send_prepare, name, statement)
+            self._prepared[statement] = name
+        return await self._exchange(timeout, self._pq.send_query_prepared, name, parameters)
+
+    async def _exchange(
+        self, timeout: float, send: Callable[..., None], *args: Any
+    ) -> bytes | None:
+        deadline = time.monotonic() + timeout
+        is_sent, self._is_busy, self._is_unreplicated, self._failure = False, True, False, None
+        try:
+            send(*args)
+            while self._pq.flush():
+                await self._wait(deadline, is_writing=True)
+                self._receive()
+            is_sent = True
+            value = await self._read_results(deadline)
+        except BaseException as error:
+            if not (is_sent and isinstance(error, asyncio.CancelledError)):
+                self.close()
+            if isinstance(error, psycopg.Error | OSError):
+                raise Failure(str(self._failure or error)) from None
+            raise
+        self._is_busy = False
+        if self.is_listening:
+            self._deliver()
+            self._watch_idle()
+        if self._is_unreplicated:
+            raise Failure("the wait for a synchronous standby was cancelled")
+        if self._failure is not None:
+            raise self._failure
+        return value
+
+    async def _read_results(self, deadline: float) -> bytes | None:
+        value = None
+        while True:
+            while self._pq.is_busy():
+                await self._wait(deadline, is_writing=False)
+                self._receive()
+            if (result := self._pq.get_result()) is None:
+                return value
+            if result.status == pq.ExecStatus.FATAL_ERROR and self._failure is None:
+                text = result.error_field(_FIELD.MESSAGE_PRIMARY) or result.error_message
+                state = result.error_field(_FIELD.SQLSTATE) or b""
+                self._failure = Failure(text.decode(errors="replace"), state.decode())
+            elif result.ntuples:
+                value = result.get_value(0, 0)
+
+    async def _wait(self, deadline: float, *, is_writing: bool) -> None:
+        """Wait for the socket. Data that has arrived counts even if this process was paused."""
+        seconds = max(deadline - time.monotonic(), 0.0)
+        if is_inline():
+            poll = select.poll()
+            poll.register(self._socket, select.POLLIN | (select.POLLOUT if is_writing else 0))
+            is_ready = bool(poll.poll(seconds * 1000))
+        else:
+            loop = asyncio.get_running_loop()
+            ready = loop.create_future()
+            loop.add_reader(self._socket, resolve, ready, True)
+            if is_writing:
+                loop.add_writer(self._socket, resolve, ready, True)
+            timer = loop.call_later(seconds, resolve, ready, False)
+            try:
+                is_ready = await ready
+            finally:
+                timer.cancel()
+                loop.remove_reader(self._socket)
+                if is_writing:
+                    loop.remove_writer(self._socket)
+        if not is_ready:
+            raise Failure("PostgreSQL has not responded")
+
+    def _receive(self) -> None:
+        self._pq.consume_input()
+        self._deliver()
+
+    def _deliver(self) -> None:
+        while (notification := self._pq.notifies()) is not None:
+            self._notify(notification.extra)
+
+    def _watch_idle(self) -> None:
+        asyncio.get_running_loop().add_reader(self._socket, self.check)
+
+    def check(self) -> None:
+        """Read what the server has sent, and close the connection if the server has closed it."""
+        try:
+            self._receive()
+            self._receive()  # an error message may precede the end of the stream
+        except psycopg.Error:
+            self.close()
+
+    def _on_notice(self, notice: pq.abc.PGresult) -> None:
+        if notice.error_field(_FIELD.SOURCE_FUNCTION) == b"SyncRepWaitForLSN":
+            self._is_unreplicated = True
+
+    def close(self) -> None:
+        """Close the connection. No statement may be running on another task or thread."""
+        self.is_closed = True
+        if self.is_listening:
+            self.is_listening = False
+            with suppress(OSError):  # libpq has closed the socket of a broken connection
+                asyncio.get_running_loop().remove_reader(self._socket)
+            self._notify(None)
+        self._pq.finish()

@@ -1,0 +1,240 @@
+"""Sends operations over one connection, in batches, and retries them on a new connection.
+
+Each batch of writes has a number. The database keeps the results of a sender's last batch, and
+answers a retry with them after a new, replicated commit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import threading
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from typing import Any, Final
+from uuid import uuid4
+
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
+from shoal.coordination.lease import boot_time
+from shoal.engine.mailbox import resolve
+from shoal.errors import NotRunning, Refused
+from shoal.remote.base import CLOSED, RemoteStore
+from shoal.remote.inline import move_to_loop
+from shoal.remote.postgresql.connection import Connection, Failure
+from shoal.remote.postgresql.requests import Op
+
+#: Seconds after which the client abandons a connection that has not responded. This exceeds
+#: `lock_timeout` in schema.sql, so that abandoned statements do not pile up. Each retry doubles it.
+ATTEMPT_TIME = 3.0
+
+#: Seconds for which a write is retried at most. The database keeps a receipt for an hour.
+RETRY_TIME: Final = 600.0
+
+#: The first and the longest pause between attempts, in seconds.
+PAUSES: Final = (0.01, 0.5)
+
+#: The limits of a batch. Each transaction in it is a subtransaction, and more than 64 of those slow
+#: down the whole server.
+BATCH_SIZE, BATCH_BYTES = 32, 1 << 20
+
+_dumps: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+
+
+@dataclass(eq=False)
+class _Request:
+    text: str
+    is_write: bool
+    is_sent: bool = False
+    outcome: asyncio.Future[Any] | None = None
+
+
+@dataclass
+class _Batch:
+    requests: list[_Request]
+    number: int | None  # None for reads
+    started: float
+    is_in_doubt: bool = False
+
+
+class Sender:
+    """One connection and the requests that wait for it.
+
+    Attributes:
+        connection: The last connection that was opened.
+        problem: Why the last attempt failed.
+    """
+
+    def __init__(
+        self,
+        backend: RemoteStore,
+        connect: Callable[[], Awaitable[Connection]],
+        schema: str,
+        timeout: float,
+    ) -> None:
+        self.connection: Connection | None = None
+        self.problem = ""
+        self._backend, self._connect, self._timeout = backend, connect, timeout
+        self._read = f'SELECT "{schema}".read($1)'.encode()
+        self._write = f'CALL "{schema}".write($1, $2, $3, NULL)'.encode()
+        self._id, self._number = uuid4().hex.encode(), 0
+        self._queue: dict[_Request, None] = {}
+        self._worker: asyncio.Task[None] | None = None
+        self._in_use = threading.Lock()
+
+    async def call(self, op: Op, *, is_write: bool) -> Any:
+        """Queue an operation, and return its output. Call this on the background I/O thread."""
+        self._backend.check_running()
+        request = _Request(_dumps(op), is_write)
+        self._queue[request] = None
+        if self._worker is None:
+            self._worker = self._backend.spawn(self._work())
+        try:
+            return await self._outcome(request, self._timeout)
+        finally:
+            self._queue.pop(request, None)
+
+    def try_acquire(self) -> bool:
+        """Reserve this sender for one `call_here`, from any thread. Never mix this with `call`."""
+        return self._in_use.acquire(blocking=False)
+
+    async def call_here(self, op: Op, *, is_write: bool) -> Any:
+        """Make the first attempt on the caller's thread, which saves two thread switches."""
+        try:
+            batch = self._batch([_Request(_dumps(op), is_write)])
+            if (connection := self._connected(batch)) is not None:
+                outputs = await self._attempt(connection, batch, min(ATTEMPT_TIME, self._timeout))
+                if outputs is not None:
+                    return outputs[0]
+            await move_to_loop()
+            return await self._backend.run(self._retry(batch))
+        finally:
+            self._in_use.release()
+            if self._backend.stopped:
+                self.close()
+
+    async def _retry(self, batch: _Batch) -> Any:
+        (request,) = batch.requests
+        if self._backend.stopped:
+            raise self._error(request)
+        task = self._backend.spawn(self._deliver(batch))
+        try:
+            return await self._outcome(request, batch.started + self._timeout - boot_time())
+        finally:
+            task.cancel()
+            await asyncio.wait([task])
+
+    async def _outcome(self, request: _Request, timeout: float) -> Any:
+        request.outcome = asyncio.get_running_loop().create_future()
+        timer = request.outcome.get_loop().call_later(timeout, self._fail, request)
+        try:
+            return await request.outcome
+        finally:
+            timer.cancel()
+
+    def _error(self, request: _Request) -> Exception:
+        why = self._backend.stopped or self.problem or "PostgreSQL has not responded"
+        if request.is_write and request.is_sent:
+            return OutcomeUnknown(f"the write may or may not have been applied: {why}")
+        return NotRunning(why) if why == CLOSED else NoAnswer(why, sent=request.is_sent)
+
+    def _fail(self, request: _Request, error: Exception | None = None) -> None:
+        if request.outcome is not None and not request.outcome.done():
+            request.outcome.set_exception(error or self._error(request))
+
+    def _batch(self, requests: list[_Request]) -> _Batch:
+        self._number += requests[0].is_write
+        return _Batch(requests, self._number if requests[0].is_write else None, boot_time())
+
+    async def _work(self) -> None:
+        try:
+            while self._queue:
+                is_write, size, requests = next(iter(self._queue)).is_write, 0, []
+                for request in self._queue:
+                    if len(requests) == BATCH_SIZE or size > BATCH_BYTES:
+                        break
+                    if request.is_write == is_write:
+                        requests.append(request)
+                        size += len(request.text)
+                for request in requests:
+                    del self._queue[request]
+                await self._deliver(self._batch(requests))
+        finally:
+            self._worker = None
+
+    async def _deliver(self, batch: _Batch) -> None:
+        """Retry a batch for as long as a caller waits for it."""
+        pause, patience, refusal = PAUSES[0], ATTEMPT_TIME, None
+        try:
+            while waiting := [it for it in batch.requests if it.outcome and not it.outcome.done()]:
+                if not batch.is_in_doubt:  # a write that has raised `NoAnswer` must not be sent
+                    batch.requests, batch.started = waiting, boot_time()
+                elif boot_time() > batch.started + RETRY_TIME:
+                    return
+                if (connection := self._connected(batch)) is None:
+                    if await self._reconnect():
+                        continue
+                elif (outputs := await self._attempt(connection, batch, patience)) is not None:
+                    for request, output in zip(batch.requests, outputs, strict=True):
+                        assert request.outcome is not None
+                        resolve(request.outcome, output)
+                    return
+                else:
+                    patience = min(2 * patience, max(self._timeout, ATTEMPT_TIME))
+                await asyncio.sleep(pause)
+                pause = min(2 * pause, PAUSES[1])
+        except Refused as error:
+            self.problem, refusal = str(error), None if batch.is_in_doubt else error
+        finally:
+            for request in batch.requests:
+                self._fail(request, refusal)
+
+    def _connected(self, batch: _Batch) -> Connection | None:
+        """Return the open connection. A write to one that the server has closed is in doubt."""
+        if (connection := self.connection) is None or connection.is_closed:
+            return None
+        if batch.number is not None:
+            connection.check()
+        return None if connection.is_closed else connection
+
+    async def _reconnect(self) -> bool:
+        try:
+            self.connection = await self._connect()
+        except Failure as error:
+            self.problem = str(error)
+            return False
+        return True
+
+    async def _attempt(self, connection: Connection, batch: _Batch, timeout: float) -> Any:
+        """Return the batch's outputs, or None after a transient failure.
+
+        Raises:
+            StoreRefused: The database has rolled back this attempt.
+        """
+        ops = f"[{','.join([request.text for request in batch.requests])}]".encode()
+        for request in batch.requests:
+            request.is_sent = True
+        try:
+            if batch.number is not None:
+                receipt = self._id, b"%d" % batch.number
+                response = await connection.execute(self._write, (ops, *receipt), timeout)
+            elif (response := await connection.execute(self._read, (ops,), timeout)) is None:
+                response = await connection.execute(self._write, (ops, None, None), timeout)
+        except Failure as error:
+            if not error.is_transient:
+                raise StoreRefused(f"PostgreSQL rejects the request: {error}") from None
+            self.problem, batch.is_in_doubt = str(error), batch.number is not None
+            if error.state != "55P03":  # after a lock timeout, the server is still the primary
+                connection.close()
+            return None
+        assert response is not None
+        self.problem = ""
+        return json.loads(str(response, "ascii"))
+
+    def close(self) -> None:
+        """Fail the queued requests, and close the connection unless `call_here` is using it."""
+        for request in self._queue:
+            self._fail(request)
+        if self.try_acquire():
+            if self.connection is not None:
+                self.connection.close()
+            self._in_use.release()

@@ -1,0 +1,73 @@
+"""libpq's connection URLs, with the additional parameter `schema`."""
+
+from __future__ import annotations
+
+import re
+from typing import Final, NamedTuple
+from urllib.parse import unquote
+
+SCHEMES: Final = ("postgresql", "postgres")
+
+DEFAULT_SCHEMA: Final = "shoal"
+
+# As in libpq, the credentials end at the first "@" unless a "/" precedes it.
+_PARTS: Final = re.compile(r"(?s)(?:([^@/]*)@)?([^?]*)(?:\?(.*))?")
+
+
+class PostgresqlUrl(NamedTuple):
+    """A parsed URL. Its string form has only the hosts, the database and the schema.
+
+    Attributes:
+        location: The hosts and the database.
+        conninfo: The URL for libpq, which may contain a password.
+    """
+
+    location: str
+    schema: str
+    conninfo: str
+    scheme: str = "postgresql"
+
+    def __repr__(self) -> str:
+        query = "" if self.schema == DEFAULT_SCHEMA else f"?schema={self.schema}"
+        return f"postgresql://{self.location}{query}"
+
+
+def parse(rest: str) -> PostgresqlUrl:
+    """Parse the text after `postgresql://`.
+
+    >>> parse("app:secret@db1,db2:5433/shop?sslmode=require&schema=locks")
+    postgresql://db1,db2:5433/shop?schema=locks
+    """
+    match = _PARTS.fullmatch(rest)
+    assert match is not None
+    credentials, location, query = match.groups("")
+    # libpq would take a part of the password for a host or a database, and quote it in errors.
+    if re.search("[@\0]", location) or re.search(r"\?.*password=|\0", credentials + "\n" + query):
+        raise ValueError(_ESCAPE)
+    if "@" in query and not re.fullmatch(r"(?:(?:\[.*?\]|[^:/,]*)(?::\d*)?(?:,|/.*|$))+", location):
+        raise ValueError(_ESCAPE)
+    schema, kept = DEFAULT_SCHEMA, []
+    for parameter in filter(None, query.split("&")):
+        name, _, value = parameter.partition("=")
+        if name == "schema":
+            schema = check_schema(unquote(value))
+        else:
+            kept.append(parameter)
+    base = rest[: match.end(2)] + ("?" if kept else "")
+    return PostgresqlUrl(location, schema, f"postgresql://{base}{'&'.join(kept)}")
+
+
+_ESCAPE: Final = (
+    "invalid PostgreSQL URL: percent-encode special characters in the user, the password and the "
+    "database, such as %40 for @ and %2F for /"
+)
+
+
+def check_schema(name: str) -> str:
+    """Return `name` if it can appear in SQL, also inside strings and routines, without escaping."""
+    if not re.fullmatch(r"(?!pg_)[A-Za-z0-9_-]{1,63}", name):
+        raise ValueError(
+            "the schema's name must have 1 to 63 ASCII letters, digits, underscores or hyphens, "
+            "and must not begin with pg_"
+        )
+    return name

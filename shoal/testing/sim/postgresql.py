@@ -1,0 +1,314 @@
+"""A simulated PostgreSQL store, at the backend interface: a primary and two synchronous standbys.
+
+A `kvstore.Store` holds the data; the tests compare it with the real backend. If the primary stays
+unavailable for a few seconds, a standby is promoted. No write is lost, but the timeline changes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from functools import partial
+from math import ceil
+from typing import Any, Final, TypeVar
+
+from attrs import evolve
+
+from kvstore import Store
+from kvstore.change import Event
+from kvstore.commands import (
+    Command,
+    Delete,
+    Operation,
+    Put,
+    Range,
+    SessionOpen,
+    SessionRenew,
+    Tick,
+    Txn,
+)
+from kvstore.keys import first_of
+from kvstore.refusals import NoSession, Refusal
+from kvstore.results import RenewOk, Result, SessionOk
+from shoal.coordination.backend import Position, expect
+from shoal.coordination.errors import NoAnswer, OutcomeUnknown, WatchLost
+from shoal.engine.mailbox import resolve
+from shoal.errors import Unreachable
+from shoal.remote.base import RemoteStore
+from shoal.remote.postgresql import requests
+from shoal.remote.postgresql.factory import BackendFactory
+from shoal.remote.postgresql.url import PostgresqlUrl
+from shoal.testing.sim.host import current
+from shoal.testing.sim.network import RETRANSMISSION
+from shoal.testing.sim.nodes import PATIENCE
+from shoal.testing.sim.remote import ExternalStore
+from shoal.testing.sim.trace import Kind
+
+#: Seconds between two checks for expired keys and for a failed primary.
+TICK: Final = 0.25
+
+#: The shortest and the longest outage of the primary before a failover, in seconds.
+FAILOVER: Final = (3.0, 8.0)
+
+#: How far a failover advances the revision.
+JUMP: Final = 10**7
+
+_CONFIG: Final = evolve(
+    requests.LIMITS, session_ttl_max=2**40, session_keys_max=2**30, history_changes=100_000
+)
+
+_T = TypeVar("_T")
+
+
+class Schema:
+    """The data of one store."""
+
+    def __init__(self) -> None:
+        self.store = Store(_CONFIG)
+        self.revoked: set[str] = set()
+        self.compacted = 0
+        self.watchers: list[asyncio.Future[None]] = []
+
+    def apply(self, command: Command, now: int) -> Result:
+        before = self.store.revision
+        result = self.store.apply(command, now=now).result
+        if self.store.revision != before:
+            self._wake()
+        return result
+
+    def _wake(self) -> None:
+        while self.watchers:
+            resolve(self.watchers.pop(0))
+
+    def compact(self) -> None:
+        self.compacted = self.store.applied_index
+
+    def change_timeline(self, now: int) -> None:
+        """Do what `recover` in schema.sql does."""
+        store = self.store
+        store.skip_to(store.applied_index + JUMP)
+        self.revoked.update(session.id for session in store.sessions())
+        owned = [entry for entry in store.range("").entries if entry.owner]
+        for it in sorted(owned, key=lambda entry: entry.create_revision):
+            self.apply(Delete(it.key), now)
+            self.apply(Put(it.key, it.value, it.flags, owner=it.owner, ttl=it.ttl), now)
+        self.compact()
+        self._wake()
+
+    def write(self, command: Command, now: int) -> Result:
+        owner = self._revoked_owner(command)
+        return self.apply(command, now) if owner is None else NoSession(owner)
+
+    def _revoked_owner(self, command: object) -> str | None:
+        if isinstance(command, Txn):
+            owners = map(self._revoked_owner, (*command.then, *command.otherwise))
+            return next(filter(None, owners), None)
+        owner = command.owner if isinstance(command, Put) else None
+        return owner if isinstance(owner, str) and owner in self.revoked else None
+
+    def changes(self, low: str, high: str | None, after: int) -> tuple[list[Event], Position]:
+        store = self.store
+        if not max(self.compacted, store.floor) <= after <= store.applied_index:
+            raise WatchLost(requests.watch_lost(after))
+        events = [
+            evolve(event, previous=None)
+            for event in store.changes_since(after)
+            if first_of(low) <= event.key and (high is None or event.key < high)
+        ]
+        return sorted(events, key=lambda it: (it.revision, it.key)), Position(store.applied_index)
+
+
+class PostgresqlCluster(ExternalStore):
+    """The servers to which every `postgresql://` URL connects.
+
+    Attributes:
+        schemas: The stores, by the names of their database and schema.
+    """
+
+    def __init__(self, world: Any) -> None:
+        super().__init__(world, "postgresql")
+        self.primary = self.names[0]
+        self.schemas: dict[tuple[str, str], Schema] = {}
+        self._until = dict.fromkeys(self.names, 0.0)
+        self._failover: float | None = None
+        self._tick()
+
+    @property
+    def now(self) -> int:
+        """The database's clock, in milliseconds."""
+        return int(self.world.network.now * 1000)
+
+    def _healthy(self) -> list[str]:
+        return [name for name in self.names if self._until[name] <= self.world.network.now]
+
+    def serves(self, source: str, target: str) -> bool:
+        """Return whether a message between a client and the primary gets through."""
+        network, healthy = self.world.network, self._healthy()
+        is_up = self.primary in healthy and len(healthy) > 1
+        return is_up and network.reaches(source, target) and not network.loses()
+
+    def _strike(self, effect: str, name: str, seconds: float) -> None:
+        del effect
+        self._until[name] = max(self._until[name], self.world.network.now + seconds)
+
+    def keys(self) -> list[str]:
+        """Return the keys of all schemas."""
+        return [key for schema in self.schemas.values() for key in schema.store.range("").keys]
+
+    def _tick(self) -> None:
+        network, healthy = self.world.network, self._healthy()
+        if self.primary in healthy:
+            self._failover = None
+        elif self._failover is None:
+            self._failover = network.now + network.rng.uniform(*FAILOVER)
+        elif network.now >= self._failover and len(healthy) > 1:
+            self.primary = healthy[0]
+            self.world.record(self.primary, Kind.NOTE, "is promoted, which ends holds and watches")
+            for schema in self.schemas.values():
+                schema.change_timeline(self.now)
+        for schema in self.schemas.values():
+            if schema.store.next_deadline is not None:
+                schema.apply(Tick(), self.now)
+        self.world.later(TICK, self._tick)
+
+
+class SimulatedPostgresql(RemoteStore):
+    """The backend for `postgresql://` URLs in a simulation. Passwords are not checked."""
+
+    def __init__(self, name: str, url: PostgresqlUrl, timeout: float) -> None:
+        super().__init__(name)
+        self._host = host = current()
+        self._timeout = timeout if host.process.is_test else min(timeout, PATIENCE)
+        if "postgresql" not in host.world.stores:
+            host.world.stores["postgresql"] = PostgresqlCluster(host.world)
+        self._cluster: PostgresqlCluster = host.world.stores["postgresql"]
+        database = url.location.partition("/")[2]
+        self._schema = self._cluster.schemas.setdefault((database, url.schema), Schema())
+
+    async def _travel(self, *, is_request: bool) -> None:
+        while True:
+            ends = self._host.name, self._cluster.primary
+            source, target = ends if is_request else ends[::-1]
+            await asyncio.sleep(self._host.world.network.lag(source, target))
+            if self._cluster.serves(source, target):
+                return
+            await asyncio.sleep(RETRANSMISSION)
+
+    async def _call(self, work: Callable[[], _T], *, is_write: bool = False) -> _T:
+        self.check_running()
+        world, is_applied = self._host.world, False
+        try:
+            async with asyncio.timeout(self._timeout):
+                await self._travel(is_request=True)
+                before = self._schema.store.revision
+                result, is_applied = work(), is_write
+                if self._schema.store.revision != before and world.on_write(self._cluster.primary):
+                    note = "applies a write, and loses the response"
+                    world.record(self._cluster.primary, Kind.NOTE, note)
+                    world.injected["answer"] += 1
+                    await asyncio.sleep(self._timeout + 1)  # the retries fail too
+                elif is_write:
+                    world.on_applied(self._host.name)
+                await self._travel(is_request=False)
+                return result
+        except TimeoutError:
+            why = "PostgreSQL has not responded"
+            if is_applied:
+                raise OutcomeUnknown(f"the write may or may not have been applied: {why}") from None
+            raise NoAnswer(why, sent=False) from None
+
+    async def open(self) -> None:
+        """Wait for the primary."""
+        try:
+            await self._call(lambda: None)
+        except NoAnswer:
+            raise Unreachable("cannot reach a PostgreSQL primary: no response in time") from None
+
+    async def disconnect(self) -> None:
+        """Wake the watches, which then raise `NotRunning`."""
+        for watcher in self._schema.watchers:
+            resolve(watcher)
+
+    async def read(
+        self, command: Operation, *, stale: bool = False, actor: str | None = None
+    ) -> Result:
+        """Execute a read; see `Backend.read`."""
+        del stale
+        if isinstance(refusal := requests.encode(command, actor, is_read=True), Refusal):
+            return refusal
+        return await self.run(self._call(partial(self._schema.store.read, command)))
+
+    async def write(self, command: Command, *, actor: str | None = None) -> Result:
+        """Apply a command at most once; see `Backend.write`."""
+        if isinstance(refusal := requests.encode(command, actor), Refusal):
+            return refusal
+        return await self.run(self._write(command))
+
+    async def _write(self, command: Command) -> Result:
+        schema, cluster = self._schema, self._cluster
+        return await self._call(lambda: schema.write(command, cluster.now), is_write=True)
+
+    async def changes(
+        self, selection: Range, after: Position, timeout: float
+    ) -> tuple[Sequence[Event], Position]:
+        """Wait for changes; see `Backend.changes`."""
+        return await self.run(self._changes(selection, after, timeout))
+
+    async def _changes(
+        self, selection: Range, after: Position, timeout: float
+    ) -> tuple[Sequence[Event], Position]:
+        loop, schema, world = asyncio.get_running_loop(), self._schema, self._host.world
+        deadline = loop.time() + timeout
+        if (stall := self._host.process.watches_lost_until - world.network.now) > 0:
+            await asyncio.sleep(stall)
+            if schema.store.revision > after.revision:
+                world.injected["watch"] += 1
+                world.healed = max(world.healed, world.network.now)
+                note = f"compacts revisions that {self._host.name} has not received"
+                world.record(self._cluster.primary, Kind.NOTE, note)
+                schema.compact()
+        while True:
+            read = partial(schema.changes, selection.start or "", selection.end, after.revision)
+            events, after = await self._call(read)
+            if events or loop.time() >= deadline:
+                return events, after
+            if schema.store.revision <= after.revision and schema.compacted <= after.revision:
+                schema.watchers.append(changed := loop.create_future())
+                await asyncio.wait([changed], timeout=deadline - loop.time())
+
+    @property
+    def has_current_watches(self) -> bool:
+        """Always true: watches read from the primary."""
+        return True
+
+    def line_prefix(self, kind: str, name: str) -> str:
+        """Return `NAME.KIND/`."""
+        return requests.line_prefix(kind, name)
+
+    async def open_session(self, ttl: float, name: str) -> str:
+        """Grant a lease."""
+        del name
+        command = SessionOpen(ttl=ceil(ttl * 1000), lock_delay=0)
+        return expect(await self._write(command), SessionOk).session.id
+
+    async def renew_session(self, session: str) -> bool:
+        """Renew a lease; return False if it has expired or is from an earlier timeline."""
+
+        def renew() -> bool:
+            if session in self._schema.revoked:
+                return False
+            result = self._schema.apply(SessionRenew((session,)), self._cluster.now)
+            return not expect(result, RenewOk).missing
+
+        return await self._call(renew)
+
+
+class SimulatedFactory(BackendFactory):
+    """Creates `SimulatedPostgresql`."""
+
+    def create(
+        self, name: str, url: PostgresqlUrl, timeout: float, login: dict[str, str]
+    ) -> RemoteStore:
+        """Return an unopened backend."""
+        del login
+        return SimulatedPostgresql(name, url, timeout)
