@@ -22,6 +22,7 @@ COMMANDS = {
     "serve": "run a server of a replicated store",
     "kv": "use the store of a running cluster: keys, watches, locks, exports",
     "store": "inspect, resize, back up and recover a replicated store",
+    "postgresql": "administer a store in a PostgreSQL database",
     "members": "list the members of a running cluster",
     "agent": "run a member of a Serf cluster, with Serf's own flags",
     "consul": "run a Consul agent, or use one",

@@ -22,7 +22,7 @@ _REQUESTS = frozenset(
 
 
 class Client(Coordinator[client.Client]):
-    """A blocking client of a Shoal or etcd key-value store; see `connect`.
+    """A blocking client of a store on Shoal's servers, etcd or PostgreSQL; see `connect`.
 
     The client has the same methods as `shoal.sync.Node` for keys, watches, locks and the other
     coordination recipes.
@@ -49,7 +49,7 @@ class Client(Coordinator[client.Client]):
         """Return a handle for the replicated object that Shoal's servers run under `name`.
 
         Raises:
-            Refused: The store is etcd, which has no replicated objects.
+            Refused: The store is etcd or PostgreSQL, which has no replicated objects.
             TypeError: The class has no methods decorated with `writes` or `reads`, or their
                 annotations are not supported.
         """

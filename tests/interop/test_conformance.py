@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from tests.interop.conftest import required
+from tests.interop.postgresql import PostgresqlRig
 from tests.interop.servers import ETCD
 from tests.interop.stores import EtcdRig, NodeRig, ShoalRig
 from tests.shoal.remote.conformance import SCENARIOS
@@ -16,6 +17,8 @@ RIGS = {
     "shoal": ShoalRig,
     "etcd": lambda directory: EtcdRig(directory, required(ETCD, "etcd", "etcd-server")),
     "shoal-etcd": EtcdRig,
+    "postgresql": PostgresqlRig,
+    "pgbouncer": lambda directory: PostgresqlRig(directory, is_pooled=True),
 }
 
 

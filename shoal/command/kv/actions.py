@@ -42,10 +42,9 @@ def prepare(name: str, options: argparse.Namespace) -> Callable[[], int]:
 
 async def _use(client: Client, work: Work, options: argparse.Namespace) -> int:
     scheme, _, addresses = client.url.partition("://")
+    server = {"shoal": "a member", "postgresql": "PostgreSQL"}.get(scheme, "etcd")
     async with AsyncExitStack() as stack:
-        with report_if_slow(
-            f"waiting for {'a member' if scheme == 'shoal' else 'etcd'} at {addresses}"
-        ):
+        with report_if_slow(f"waiting for {server} at {addresses}"):
             await stack.enter_async_context(client)
         return await work(client, options)
 
@@ -116,10 +115,10 @@ async def _prepare_lock_key(store: Client, name: str) -> bytes | None:
     """Create the lock's key `name` if it is missing; return the value to store in it on locking.
 
     If the key is new or its value is empty, return the client's name, which identifies the holder.
-    If the key has a non-empty value, return None, so that the lock preserves the value. For etcd,
-    create no key and return None.
+    If the key has a non-empty value, return None, so that the lock preserves the value. For other
+    stores than Shoal's, create no key and return None.
     """
-    if not store.url.startswith("shoal:"):  # etcd's locks use only the keys under the name
+    if not store.url.startswith("shoal:"):  # their locks use only a wait queue
         return None
     entry = await store.get(name)
     if entry is None:

@@ -13,7 +13,7 @@ In etcd, a key that a session owns cannot be distinguished from a key with a TTL
 have a lease. An export from etcd therefore includes each key that has a lease, with the lease's TTL
 as `ttl`. An import into etcd drops the keys' flags and advances no counters, because etcd has
 neither. The import also cannot advance etcd's revision to the Unix time, because etcd's client
-API has no such operation.
+API has no such operation. An import into PostgreSQL advances only the revision.
 """
 
 from __future__ import annotations
@@ -179,7 +179,7 @@ async def import_(store: Client, options: argparse.Namespace) -> int:
     if _is_etcd(store):
         jobs = [key for key in keys if _JOB.search(key)]
         _warn("new jobs of a queue may be dequeued before these imported jobs", jobs)
-    else:
+    elif store.url.startswith("shoal:"):  # PostgreSQL has no counters
         await _advance_counters(store, keys)
     print(f"imported {count} key{'' if count == 1 else 's'}")
     return 0

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from shoal.net.addresses import format_address
 from shoal.process.arguments import Parser, member_address, natural, seconds, secret, utf8
 from shoal.process.menu import choose
-from shoal.remote.url import parse_url
+from shoal.remote.url import Url, parse_url
 
 _STORE_FLAGS = ("--at", "--key", "--user", "--tls-ca-file", "--tls-cert-file", "--tls-key-file")
 
@@ -90,14 +90,12 @@ def add_store(parser: Parser) -> None:
         type=store_url,
         default=os.environ.get("SHOAL_AT") or "127.0.0.1:7946",
         metavar="ADDRESS",
-        help="HOST:PORT of any member, or a URL: shoal://, etcd:// or etcds://HOST:PORT,... "
+        help="HOST:PORT of any member, or a URL: shoal://, etcd://, etcds:// or postgresql:// "
         "(default: $SHOAL_AT, or 127.0.0.1:7946)",
     )
     about = "the encryption key of a Shoal cluster (default: $SHOAL_KEY)"
     add("--key", type=secret, metavar="BASE64", help=about)
-    add(
-        "--user", metavar="NAME:PASSWORD", help="etcd user name and password (default: $SHOAL_USER)"
-    )
+    add("--user", metavar="NAME:PASSWORD", help="for etcd (default: $SHOAL_USER) or PostgreSQL")
     add("--tls-ca-file", metavar="PEM", help="the CA certificate that verifies the servers")
     add("--tls-cert-file", metavar="PEM", help="the client's certificate")
     add("--tls-key-file", metavar="PEM", help="the client's private key")
@@ -125,7 +123,7 @@ def read_credentials(options: argparse.Namespace) -> dict[str, Any]:
             key = secret(text)
         except argparse.ArgumentTypeError as error:
             raise argparse.ArgumentTypeError(f"argument --key: {error}") from None
-    if url.scheme != "shoal" and login is None and url.user is None:
+    if isinstance(url, Url) and url.scheme != "shoal" and login is None and url.user is None:
         login = os.environ.get("SHOAL_USER") or None
     user, colon, password = (login or "").partition(":")
     files = options.tls_ca_file, options.tls_cert_file, options.tls_key_file
