@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
+from math import inf
 from typing import Any, Final, NamedTuple
 
 from shoal.errors import ShoalError
@@ -25,6 +26,9 @@ SAMPLE_INTERVAL: Final = 5.0
 
 #: A queue is sampled until neither it nor the metrics have been used for this many seconds.
 IDLE_TIME: Final = 300.0
+
+#: Counting takes linear time on etcd, so a queue with more jobs is sampled only for a scraper.
+UNSCRAPED_JOBS_MAX: Final = 1000
 
 #: The number of most recently used queues that are sampled.
 QUEUES_MAX: Final = 100
@@ -47,6 +51,7 @@ class _Tracked:
     def __init__(self, read: Callable[[], Awaitable[QueueSample]]) -> None:
         self.read = read
         self.used = time.monotonic()
+        self.is_large = False
         self.since: dict[str, float] = {}
         self.values: tuple[Mapping[str, int], float] | None = None  # the depth and the age
 
@@ -57,7 +62,7 @@ class _Tracked:
         except (ShoalError, TimeoutError):
             self.values = None  # an outdated value would hide a growing backlog
             return
-        now = time.time()
+        now, self.is_large = time.time(), sum(found.depth.values()) > UNSCRAPED_JOBS_MAX
         self.since = {
             key: self.since.get(key, now) if added is None else added / 1000
             for key, added in found.oldest.items()
@@ -74,7 +79,7 @@ class RecipeMetrics:
         self._losses = dict.fromkeys(KINDS, 0)
         self._queues: dict[str, _Tracked] = {}
         self._sampler: asyncio.Task[None] | None = None
-        self._scraped = time.monotonic()
+        self._scraped = -inf
 
     def waited(self, kind: str, seconds: float) -> None:
         """Record the end of a wait, whether or not it was successful."""
@@ -113,7 +118,8 @@ class RecipeMetrics:
         await asyncio.sleep(SAMPLE_INTERVAL / 10)
         while True:
             for queue in tuple(self._queues.values()):
-                if time.monotonic() < max(queue.used, self._scraped) + IDLE_TIME:
+                wanted = self._scraped if queue.is_large else max(queue.used, self._scraped)
+                if time.monotonic() < wanted + IDLE_TIME:
                     await queue.sample()
                 else:
                     queue.values = None

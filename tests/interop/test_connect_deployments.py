@@ -71,6 +71,7 @@ def test_conformance_with_a_prefix_behind_the_proxy(proxy, scenario):
     asyncio.run(asyncio.wait_for(scenario(Rig(proxy, "/app"), f"{scenario.__name__}/"), 120))
 
 
+@pytest.mark.essential
 def test_a_path_confines_the_client(etcd):
     with ExitStack() as stack:
         root, one, two = (
@@ -91,6 +92,16 @@ def test_a_path_confines_the_client(etcd):
         assert root.keys("my app") == ["my app", "my app0", "my app2/key"]
         assert root.get("zebra")
         assert one.url.endswith("/my%20app")
+
+
+def test_only_contenders_are_reported_as_leaders(etcd):
+    with shoal.sync.connect(Rig(etcd.address).url) as store:
+        store.put(f"sessions/{'ab' * 16}", b"", ttl=600)
+        with pytest.raises(shoal.Refused, match="not a contender's key"):
+            store.election("sessions").leader()
+        with store.lock("outer/inner", ttl=60):
+            assert store.election("outer").leader() is None
+            assert not store.election("outer").lead().acquire(timeout=0)
 
 
 def test_writes_at_the_quota(tmp_path):

@@ -64,8 +64,8 @@ _HANDSHAKE: Final = {
 
 _REPLACED: Final = "the store was replaced by a store with a different history"
 
-#: The first eight hexadecimal digits of the lease ID of a marked session. An ID that etcd chooses
-#: begins with 16 bits of the member's ID, and continues with a timestamp.
+#: The first hexadecimal digits of the lease IDs of registrations, barriers and keys with a TTL.
+#: They tell such keys from those of contenders, whose lease IDs etcd chooses.
 _MARK: Final = "72656769"
 
 #: A transaction that needs no permission and changes nothing, but is committed through the Raft
@@ -190,7 +190,7 @@ class EtcdStore(RemoteStore):
         if builder.leases:
             builder.build(txn)  # raises before a lease is granted
             for ttl in builder.leases:
-                builder.leases[ttl] = await self._grant(ttl)
+                builder.leases[ttl] = await self._grant_marked(ttl)
         for _ in range(ATTEMPTS):
             request, is_nested = builder.request(txn)
             response = await self._call(endpoints.TXN, request, is_repeatable=_only_reads(txn))
@@ -316,10 +316,12 @@ class EtcdStore(RemoteStore):
     async def open_marked_session(self, ttl: float, name: str) -> str:
         """Grant a lease whose ID begins with `_MARK`."""
         del name
+        return requests.session_of(await self._grant_marked(round(ttl * 1000)))
+
+    async def _grant_marked(self, milliseconds: int) -> int:
         while True:
             try:
-                id_ = int(_MARK, 16) << 32 | randbits(32)
-                return requests.session_of(await self._grant(round(ttl * 1000), id_))
+                return await self._grant(milliseconds, int(_MARK, 16) << 32 | randbits(32))
             except StoreRefused as error:
                 if "lease already exists" not in str(error):  # also after a lost response
                     raise

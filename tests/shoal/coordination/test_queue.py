@@ -191,7 +191,7 @@ async def test_a_job_that_cannot_be_moved_stays_in_the_queue(node):
 @simulated
 async def test_taking_reads_no_delayed_or_dead_jobs(node):
     keys, due = jobs.QueueKeys("mail"), round(time.time() + 3600) * 1000
-    for batch in range(10):
+    for batch in range(11):
         ids = [str(50 * batch + number) for number in range(50)]
         names = [keys.delayed_key(jobs.Slot(it, due, 1)) for it in ids]
         await node.execute(Txn(then=tuple(map(Put, names + [keys.dead + it for it in ids]))))
@@ -200,6 +200,7 @@ async def test_taking_reads_no_delayed_or_dead_jobs(node):
     await asyncio.sleep(1)  # the first sample for the metrics counts all jobs
     reads = record(node._backend, "read")
     assert [await has_job(queue), await has_job(queue)] == [True, False]
+    await asyncio.sleep(20)
 
     for selection in tuple(reads):  # etcd's cost grows with the range, whatever the limit
         assert (await node.read(selection)).count <= 1
