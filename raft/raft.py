@@ -81,7 +81,7 @@ class Raft:
         ValueError, TypeError: An argument is out of range, or of the wrong type.
     """
 
-    __slots__ = ("_core", "_queue", "_server")
+    __slots__ = ("_core", "_group_record", "_queue", "_server")
 
     def __init__(
         self,
@@ -98,6 +98,7 @@ class Raft:
         self._server = Server(id, config, rng, check_time(now), check_stored(stored))
         self._core = self._server.core
         self._queue = self._core.outputs
+        self._group_record = stored.group_record
 
     def __repr__(self) -> str:
         core = self._core
@@ -166,6 +167,16 @@ class Raft:
     def regressed(self) -> bool:
         """Whether this server has lost entries that it had acknowledged; see `Status.regressed`."""
         return self._core.regressed
+
+    @property
+    def is_quiescent(self) -> bool:
+        """Whether this server has stopped its heartbeats and timers; see `quiesce`."""
+        return self._core.quiescent
+
+    @property
+    def group_record(self) -> bytes:
+        """The `Stored.group_record` that this server started with."""
+        return self._group_record
 
     @property
     def commit_index(self) -> int:
@@ -703,6 +714,17 @@ class Raft:
         self._core.clock(now)
         self._server.wake_if_quiescent()
         self._server.leader.resign(Cause.STEPPED_DOWN)
+
+    def stop_campaigning(self, now: float) -> None:
+        """Step down and start no elections, because this server is known to have been removed.
+
+        The server still votes. The effect lasts until a restart or the next configuration.
+        """
+        self._core.clock(now)
+        self._server.wake_if_quiescent()
+        self._core.is_electable = False
+        if self._core.role is not FOLLOWER:
+            self._server.step_down(Cause.REMOVED)
 
     def forget_leader(self, now: float) -> None:
         """Make a follower forget its leader, so that it can vote in a new election immediately.

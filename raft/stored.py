@@ -185,6 +185,7 @@ class Stored:
         streaming: Whether the storage handles `Persist.chunks` and `Persist.obsolete_files`. If
             true, a snapshot from the leader is written to a file chunk by chunk, instead of being
             assembled in memory. `raft.wal.StreamingStorage` sets this field.
+        group_record: A group's latest item of `PersistGroups.records`.
     """
 
     hard_state: HardState = field(factory=HardState)
@@ -192,6 +193,7 @@ class Stored:
     entries: Entries = NO_ENTRIES
     applied: int = 0
     streaming: bool = False
+    group_record: bytes = field(default=b"", repr=False)
 
 
 #: The stored state of a server that starts for the first time.

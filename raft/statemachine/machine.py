@@ -84,6 +84,7 @@ ENTRY_OVERHEAD: Final = 44
 _DEFAULT_CONFIG: Final = Config()
 _DEFAULT_SETTINGS: Final = Settings()
 _NO_STATUS: Final = ReplicaStatus()
+_OUTCOMES: Final = (RequestCompleted, RequestFailed)
 _WITH_ENTRIES: Final = (AppendEntries, Propose)
 _WITNESS: Final = "a witness has no application state: send the request to another server"
 
@@ -172,7 +173,7 @@ class ReplicatedStateMachine:
         # Queries that wait for a read index, by Raft's read number, and queries that the driver has
         # received.
         self._reads: dict[int, Query] = {}
-        self._queries: set[int] = set()
+        self._queries: dict[int, Query] = {}
         # The last index covered by a queued task, and by a finished task.
         self._dispatched = self._applied = min(stored.applied, raft.last_index)
         self._is_witness = id in raft.configuration.witnesses
@@ -356,7 +357,7 @@ class ReplicatedStateMachine:
             self._unapplied_size -= task.entries.size
         elif type(task) is Query:
             _check_open(task.request in self._queries, task)
-            self._queries.remove(task.request)
+            del self._queries[task.request]
             if self._monitor.problem:
                 self._fail_query(task, self._monitor.problem)
             elif isinstance(result, Exception):
@@ -399,6 +400,23 @@ class ReplicatedStateMachine:
         now = self._clock(now)
         self._monitor.report(name, index, label, digest, now)
         self._monitor.step(self._applied, now)
+
+    def abandon(self, reason: str, now: float) -> list[RequestCompleted | RequestFailed]:
+        """End every pending request before this server is discarded, and return the outcomes.
+
+        A request whose result is not known fails with `reason`. Do not use the server afterwards.
+        """
+        self._commands.fail_all(reason)
+        self._snapshots.fail(reason)
+        self._membership.fail_all(reason, self._clock(now))
+        for query in (*self._queries.values(), *self._reads.values()):
+            self._fail_query(query, reason)
+        for number, context in self._proposals.values():
+            self._outputs.append(RequestFailed(number, reason, True, context))
+        outputs = [each for each in self._outputs if isinstance(each, _OUTCOMES)]
+        for pending in (self._outputs, self._queries, self._reads, self._proposals):
+            pending.clear()
+        return outputs
 
     # --- requests
 
@@ -752,7 +770,7 @@ class ReplicatedStateMachine:
         if refusal := self._refusal:
             self._fail_query(query, refusal)
         else:
-            self._queries.add(query.request)
+            self._queries[query.request] = query
             self._outputs.append(query)
 
     def _fail_query(self, query: Query, reason: str) -> None:

@@ -261,6 +261,13 @@ class Membership:
         is_busy = self.pending or self._assignments
         self.due = now + self._raft.config.heartbeat_interval if is_busy else inf
 
+    def fail_all(self, reason: str, now: float) -> None:
+        """Fail the pending requests, except those that have already succeeded."""
+        for request in self.pending.values():
+            failure = RequestFailed(request.number, reason, True, request.context)
+            self._emit(self._outcome(request, now) or failure)
+        self.pending.clear()
+
     def _is_leader_of(self, term: int) -> bool:
         return (self._raft.leader, self._raft.term) == (self._raft.id, term)
 

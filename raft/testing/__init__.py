@@ -21,6 +21,9 @@ methods and attributes of `Cluster` are:
 custom client operation as `use=`. With `raft.testing.strategies`, Hypothesis chooses the steps and
 shrinks a failing scenario. `raft.testing.tracing` writes a trace of a simulation run.
 
+`GroupCluster` runs hosts with `raft.groups.Groups`, and `GroupChaos(seed).play()` adds, moves and
+removes their replicas under random faults.
+
 To test a custom storage implementation, run the conformance checks in `STORAGE_CHECKS`. If the
 storage is built on `raft.wal.Files`, also test crash recovery with `check_crashes` and
 `SimulatedDisk`. `raft.wal.WalStorage` (also exported here as `WalDriver`) passes both kinds of
@@ -41,6 +44,8 @@ from raft.testing.chaos import Chaos
 from raft.testing.cluster import Cluster, make_raft
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
+from raft.testing.group_chaos import GroupChaos
+from raft.testing.group_cluster import GroupCluster
 from raft.testing.host import Application, Birth, Clock, Host, Journal
 from raft.testing.invariants import InvariantBroken, Invariants
 from raft.testing.mixes import Mix
@@ -59,6 +64,8 @@ __all__ = [
     "Cluster",
     "Disk",
     "DiskStopped",
+    "GroupChaos",
+    "GroupCluster",
     "Host",
     "InvariantBroken",
     "Invariants",

@@ -4,6 +4,7 @@ The shared log is an ordinary single-group storage, such as `WalStorage`. Each o
 one record that belongs to one group. A record holds either a group's whole state (the group's
 "base"), one `Persist` of the group, or the group's deletion. Each group needs only its latest base
 and the records after it, so a record is obsolete if it precedes the latest base of every group.
+A deletion with a tombstone counts as a base, and is kept for ever.
 
 Let `live` be the total size of all groups' current states. The constructor argument `slack_bytes`
 allows the log extra space. When the records that are not obsolete exceed `2 * live + slack_bytes /
@@ -53,11 +54,24 @@ class _State:
         base_position: The byte offset of the base record, counted from the first record that the
             storage object recovered or wrote.
         size: Approximate size in bytes of a record with the group's whole current state.
+        identity: The group's item of `PersistGroups.records`, which each base record repeats.
+        is_deleted: Whether only `identity` is left. The base record is then a deletion.
     """
 
-    __slots__ = ("base_index", "base_position", "hard_state", "log", "size", "snapshot")
+    __slots__ = (
+        "base_index",
+        "base_position",
+        "hard_state",
+        "identity",
+        "is_deleted",
+        "log",
+        "size",
+        "snapshot",
+    )
 
-    def __init__(self) -> None:
+    def __init__(self, identity: bytes = b"", *, is_deleted: bool = False) -> None:
+        self.identity = identity
+        self.is_deleted = is_deleted
         self.hard_state = HardState()
         self.snapshot: Snapshot | None = None
         self.log = Log()
@@ -92,16 +106,17 @@ class _State:
         return Persist(0, self.hard_state, entries, self.snapshot)
 
 
-def _encode(kind: int, group: str, persist: Persist) -> bytes:
+def _encode(kind: int, group: str, persist: Persist, identity: bytes) -> bytes:
     snapshot = persist.snapshot
     marker = None if snapshot is None else SnapshotMarker.of(snapshot)
     body = encode_body(Body(persist.hard_state, marker, persist.truncate_from, persist.entries))
     data = b"" if snapshot is None else snapshot.data
-    return bytes(msgpack.packb((_VERSION, kind, group, body, data)))
+    extra = (identity,) if identity else ()
+    return bytes(msgpack.packb((_VERSION, kind, group, body, data, *extra)))
 
 
-def _decode(record: bytes) -> tuple[int, str, Persist]:
-    version, kind, group, encoded, data, *_ = msgpack.unpackb(record, max_array_len=16)
+def _decode(record: bytes) -> tuple[int, str, Persist, bytes]:
+    version, kind, group, encoded, data, *extra = msgpack.unpackb(record, max_array_len=16)
     if version != _VERSION:
         raise ValueError(f"a record has version {describe_number(version)}, expected {_VERSION}")
     body = decode_body(encoded)
@@ -109,7 +124,8 @@ def _decode(record: bytes) -> tuple[int, str, Persist]:
     if marker is not None:
         where = (marker.index, marker.term, marker.configuration, marker.configuration_index)
         snapshot = Snapshot(*where, data)
-    return kind, group, Persist(0, body.hard_state, body.entries, snapshot, body.truncate_from)
+    persist = Persist(0, body.hard_state, body.entries, snapshot, body.truncate_from)
+    return kind, group, persist, extra[0] if extra and type(extra[0]) is bytes else b""
 
 
 class GroupStorage:
@@ -155,16 +171,28 @@ class GroupStorage:
     @property
     def groups(self) -> list[str]:
         """The names of the stored groups, sorted."""
-        return sorted(self._states)
+        return sorted(group for group, state in self._states.items() if not state.is_deleted)
+
+    @property
+    def records(self) -> dict[str, bytes]:
+        """The latest `PersistGroups.records` of each group, including removed groups."""
+        return {group: state.identity for group, state in self._states.items() if state.identity}
+
+    @property
+    def is_streaming(self) -> bool:
+        """Whether the storage has a `snapshot_disk`."""
+        return self._files is not None
 
     def stored(self, group: str) -> Stored:
         """Return the stored state of the Raft group `group`; the state is empty for a new group."""
-        whole = (self._states.get(group) or _State()).whole()
+        state = self._states.get(group) or _State()
+        whole = state.whole()
         return Stored(
             hard_state=whole.hard_state,
             snapshot=whole.snapshot,
             entries=whole.entries,
-            streaming=self._files is not None,
+            streaming=self.is_streaming,
+            group_record=state.identity,
         )
 
     def snapshots(self, group: str) -> SnapshotFiles:
@@ -202,7 +230,9 @@ class GroupStorage:
         for group, persist in with_files:
             self.snapshots(group).store_chunks([persist])
         for write in writes:
-            records += [self._delete(group) for group in write.removed]
+            identities = dict(write.records)
+            records += [self._delete(group, identities.pop(group, b"")) for group in write.removed]
+            records += [self._identify(group, identity) for group, identity in identities.items()]
             records += [self._change(group, persist) for group, persist in write.persists]
         records += self._rewrite(budget=2 * (self._position - position))
         entries = Entries(first, ((first, 1),), tuple(records))
@@ -211,7 +241,8 @@ class GroupStorage:
             self.snapshots(group).delete_obsolete([persist])
         for write in writes:
             for group in write.removed:
-                if self._files is not None and group not in self._states:
+                state = self._states.get(group)
+                if self._files is not None and (state is None or state.is_deleted):
                     self.snapshots(group).delete_all_but(())
         self._has_failed = False
         return writes[-1].seq
@@ -227,12 +258,12 @@ class GroupStorage:
         for index, record in stored.entries.commands():
             if index <= self._index:
                 continue
-            kind, group, persist = _decode(record)
+            kind, group, persist, identity = _decode(record)
             if kind != _CHANGE:
                 without_base.pop(group, None)
                 self._drop(group)
-            if kind == _BASE:
-                self._states[group] = _State()
+            if kind == _BASE or identity:
+                self._states[group] = _State(identity, is_deleted=kind == _DELETION)
             if group in self._states:
                 self._states[group].apply(persist)
             elif kind == _CHANGE:
@@ -256,7 +287,7 @@ class GroupStorage:
         state = self._states.get(group)
         if state is not None:
             size = state.size + persist.entries.size + 4 * len(persist.entries)
-            if kind == _BASE:
+            if kind != _CHANGE:
                 size, state.base_index, state.base_position = (
                     len(record),
                     self._index,
@@ -268,22 +299,32 @@ class GroupStorage:
         self._position += len(record)
         return record
 
-    def _record(self, kind: int, group: str, persist: Persist) -> bytes:
-        return self._count(kind, group, _encode(kind, group, persist), persist)
+    def _base(self, group: str, state: _State) -> bytes:
+        kind, whole = _DELETION if state.is_deleted else _BASE, state.whole()
+        return self._count(kind, group, _encode(kind, group, whole, state.identity), whole)
 
-    def _delete(self, group: str) -> bytes:
+    def _delete(self, group: str, identity: bytes) -> bytes:
         self._drop(group)
-        return self._record(_DELETION, group, _State().whole())
+        state = _State(identity, is_deleted=True)
+        if identity:
+            self._states[group] = state
+        return self._base(group, state)
+
+    def _identify(self, group: str, identity: bytes) -> bytes:
+        state = self._states.setdefault(group, _State())
+        state.identity, state.is_deleted = identity, False
+        return self._base(group, state)
 
     def _change(self, group: str, persist: Persist) -> bytes:
         state = self._states.get(group)
-        is_base = state is None or persist.snapshot is not None
+        is_base = state is None or state.is_deleted or persist.snapshot is not None
         if state is None:
             state = self._states[group] = _State()
+        state.is_deleted = False
         state.apply(persist)
         if is_base:
-            return self._record(_BASE, group, state.whole())
-        return self._record(_CHANGE, group, persist)
+            return self._base(group, state)
+        return self._count(_CHANGE, group, _encode(_CHANGE, group, persist, b""), persist)
 
     # --- reclaiming space
 
@@ -300,7 +341,7 @@ class GroupStorage:
             group, state = next(iter(self._states.items()))
             if self._position - state.base_position <= 2 * self._live + self._slack // 2:
                 break
-            records.append(self._record(_BASE, group, state.whole()))
+            records.append(self._base(group, state))
         return records
 
     def _release(self) -> list[Persist]:

@@ -153,20 +153,23 @@ def test_a_new_group_knows_the_hosts_that_are_down():
     assert server._core.down == {"b"}
 
 
-def test_a_removed_group_is_deleted_and_its_name_is_free_afterwards():
+def test_a_removed_group_is_deleted_and_its_replica_cannot_return():
     groups = one_group()
     [first] = of(PersistGroups, drain(groups))
     assert (list(groups), len(groups), groups.next_timeout()) == (["g"], 1, None)
 
     groups.remove("g", 0.0)
-    assert drain(groups) == [PersistGroups(2, (), ("g",))]
+    [deletion] = drain(groups)
+    assert (deletion.seq, deletion.persists, deletion.removed) == (2, (), ("g",))
     groups.persisted(first.seq, 0.0)
     with pytest.raises(ValueError, match="being deleted"):
         groups.add("g", plain("a", Stored(), Random(1), 0.0), 0.0)
     groups.persisted(2, 0.0)
+    groups.remove("g", 0.0)
 
     assert ("g" in groups, drain(groups)) == (False, [])
-    groups.add("g", plain("a", Stored(), Random(1), 0.0), 0.0)
+    with pytest.raises(ValueError, match="was removed and cannot return"):
+        groups.add("g", plain("a", Stored(), Random(1), 0.0), 0.0)
 
 
 @pytest.mark.parametrize(
@@ -215,6 +218,7 @@ def test_groups_obey_the_contract():
         refusals=(UnknownSequence, KeyError),
         misuse=(call("persisted", 99), call("remove", "x")),
         network=("receive", "handle_timeout"),
+        queries={"hosts": ("g",), "leader": ("g",)},
         renders=True,
     )
 

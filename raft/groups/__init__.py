@@ -1,0 +1,41 @@
+"""Many Raft groups in one process, and the life cycle of their replicas.
+
+`Groups` is a sans-I/O state machine, like `Raft`. It runs the timers of all groups on one host,
+batches their messages into frames, and combines their disk writes for `raft.wal.GroupStorage`. Idle
+groups stop their heartbeats. `Groups` also creates, moves and removes replicas.
+
+Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats; CockroachDB and TiKV on replica
+IDs and tombstones.
+"""
+
+from __future__ import annotations
+
+from raft.groups.group import Machine
+from raft.groups.groups import Groups
+from raft.groups.identity import Replica
+from raft.groups.outputs import (
+    CompactionNeeded,
+    FrameRejected,
+    GroupOutput,
+    Output,
+    ReplicaCreated,
+    ReplicaRemoved,
+    SendFrame,
+    UnknownGroup,
+)
+from raft.outputs import PersistGroups
+
+__all__ = [
+    "CompactionNeeded",
+    "FrameRejected",
+    "GroupOutput",
+    "Groups",
+    "Machine",
+    "Output",
+    "PersistGroups",
+    "Replica",
+    "ReplicaCreated",
+    "ReplicaRemoved",
+    "SendFrame",
+    "UnknownGroup",
+]

@@ -1,0 +1,66 @@
+"""Tells removed replicas of their removal, until they acknowledge it.
+
+A quiescent replica sends nothing, so it would not find out by asking.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Container
+from math import inf
+from typing import Final
+
+from attrs import define, field
+
+from raft.groups.identity import host_of
+from raft.groups.notices import Members
+
+#: The first and the longest interval between attempts, in seconds.
+_INTERVAL_MIN: Final = 1.0
+_INTERVAL_MAX: Final = 32.0
+
+
+@define
+class _Host:
+    due: float = inf
+    interval: float = _INTERVAL_MIN
+    notices: dict[tuple[str, str], Members] = field(factory=dict)
+
+
+class Announcements:
+    """The unacknowledged notices by host. Nothing is sent to the hosts in `down`."""
+
+    def __init__(self, send: Callable[[Members], None], down: Container[str]) -> None:
+        self._send = send
+        self._down = down
+        self._hosts: dict[str, _Host] = {}
+
+    def add(self, notice: Members, now: float) -> None:
+        """Send `notice` now and until `acknowledged` is called for it."""
+        name = host_of(notice.to)
+        host = self._hosts.setdefault(name, _Host())
+        host.notices[notice.group, notice.to] = notice
+        host.due, host.interval = min(host.due, now + _INTERVAL_MIN), _INTERVAL_MIN
+        if name not in self._down:
+            self._send(notice)
+
+    def acknowledged(self, group: str, replica: str) -> None:
+        """Stop telling `replica`."""
+        if (host := self._hosts.get(host_of(replica))) is not None:
+            host.notices.pop((group, replica), None)
+            if not host.notices:
+                del self._hosts[host_of(replica)]
+
+    @property
+    def due(self) -> float:
+        """The time of the next attempt; infinite if there is none."""
+        hosts = self._hosts.items()
+        return min((host.due for name, host in hosts if name not in self._down), default=inf)
+
+    def handle_timeout(self, now: float) -> None:
+        """Repeat the notices that are due."""
+        for name, host in self._hosts.items():
+            if host.due <= now and name not in self._down:
+                host.interval = min(2 * host.interval, _INTERVAL_MAX)
+                host.due = now + host.interval
+                for notice in host.notices.values():
+                    self._send(notice)

@@ -1,0 +1,235 @@
+"""One running replica: its state machine, and the timers that `Groups` adds to it."""
+
+from __future__ import annotations
+
+from math import ceil, inf
+from typing import Any, Final, Generic, Protocol, TypeVar
+
+from raft.groups.batches import Batches
+from raft.groups.identity import Record, View, host_of
+from raft.groups.mover import FOUNDING, JOINING, LEAVING, Mover, marked
+from raft.groups.notices import Invite, MoveRefused, MoveRequest, Probe
+from raft.groups.outputs import GroupOutput
+from raft.groups.requests import Move, Outcome, Request
+from raft.membership.configuration import Configuration
+from raft.messages import Message
+from raft.outputs import ConfigurationChanged, Role
+from raft.raft import Raft
+
+#: The first and the longest interval between probes, in election timeouts.
+_PROBE_INTERVAL_MIN: Final = 2
+_PROBE_INTERVAL_MAX: Final = 32
+
+
+class Machine(Protocol):
+    """The state machine of one Raft group: a `Raft`, or a wrapper with a `raft` attribute."""
+
+    def poll(self) -> Any:
+        """See `Raft.poll`."""
+
+    def next_timeout(self) -> float | None:
+        """See `Raft.next_timeout`."""
+
+    def handle_timeout(self, now: float, /) -> None:
+        """Fire the timers that are due at `now`; see `Raft.handle_timeout`."""
+
+    def receive(self, message: Message, now: float, /) -> None:
+        """Handle a message from a peer; see `Raft.receive`."""
+
+    def persisted(self, seq: int, now: float, /) -> None:
+        """Record that all writes up to `seq` are durable; see `Raft.persisted`."""
+
+    def unreachable(self, peer: str, now: float, /) -> None:
+        """Report that `peer` is down or that its connection broke; see `Raft.unreachable`."""
+
+    def reachable(self, peer: str, now: float, /) -> None:
+        """Report that `peer` is reachable again; see `Raft.reachable`."""
+
+    def quiesce(self, now: float, /) -> bool:
+        """Stop the heartbeats and timers of an idle group; see `Raft.quiesce`."""
+
+
+M = TypeVar("M", bound=Machine)
+
+
+class Group(Generic[M]):
+    """This host's replica of one group."""
+
+    def __init__(self, name: str, machine: M, record: Record, batches: Batches) -> None:
+        self.name = name
+        self.machine = machine
+        self.raft: Raft = getattr(machine, "raft", machine)  # type: ignore[arg-type]
+        self.id = self.raft.id
+        self.record = record
+        self.requests: list[Request] = []
+        self.due = inf  # the deadline that is valid in the timer heap
+        self.configuration: Configuration | None = None  # the last one that the host handled
+        self.is_removed = False  # but kept until the application calls `Groups.remove`
+        self._batches = batches
+        self._invited: list[str] = []
+        self._is_moving = self._needs_probes = False
+        self._view: View | None = None
+        self._mover: Mover | None = None
+        self._requests_due = inf
+        self._probed_at, self._probe_interval = -inf, _PROBE_INTERVAL_MIN
+        # The leader's term, last index and number of reads, and when they last changed.
+        self._activity: tuple[int, int, int] | None = None
+        self._active_at = 0.0
+        self.configure()
+
+    @property
+    def cluster_id(self) -> str:
+        """The cluster ID, which the record holds even while the log is empty."""
+        return self.record.cluster_id or self.raft.cluster_id
+
+    @property
+    def view(self) -> View:
+        """The current configuration."""
+        view = self._view
+        if view is None or view.index != self.raft.configuration_index or not view.index:
+            view = self._view = View.of(self.raft, self.cluster_id)
+        return view
+
+    def is_receiver_of(self, message: Message) -> bool:
+        """Return whether `message` is certainly not meant for an earlier replica on this host."""
+        return message.to == self.id and message.cluster_id in (self.cluster_id, "")
+
+    def peers_on(self, host: str) -> list[str]:
+        """Return the IDs under which this replica may know `host`."""
+        known = (host, self.raft.leader or host, *self.raft.configuration.members)
+        return [server for server in dict.fromkeys(known) if host_of(server) == host]
+
+    def configure(self) -> None:
+        """Update what is derived from the configuration."""
+        configuration = self.raft.configuration
+        self._invited = marked(configuration, FOUNDING, JOINING)
+        self._is_moving = bool(marked(configuration, JOINING, LEAVING))
+        has_contacts = bool(configuration.members or self.record.inviter)
+        self._needs_probes = has_contacts and not configuration.is_electable(self.id)
+
+    # --- outputs
+
+    def send(self, message: Message) -> None:
+        """Batch a message, preceded by an invitation if its receiver may not exist yet."""
+        if message.to in self._invited:
+            raft = self.raft
+            # A group that has never had a leader needs the new members' votes.
+            if raft.role is Role.LEADER or raft.term_at(raft.last_index) == 1:
+                self._batches.notify(Invite(self.name, message.to, self.id, self.cluster_id))
+        self._batches.send(self.name, message)
+
+    def emit(self, output: object) -> None:
+        """Queue an output for the application."""
+        self._batches.outputs.append(GroupOutput(self.name, output, machine=self.machine))
+
+    # --- time
+
+    def next_timeout(self) -> float:
+        """Return the next deadline; infinite if there is none."""
+        due = self.machine.next_timeout()
+        return min(inf if due is None else due, self._requests_due, self._probe_due())
+
+    def handle_timeout(self, now: float, idle_timeout: float | None) -> None:
+        """Fire the timers that are due, and quiesce the group if it is idle."""
+        if self._requests_due <= now:
+            self._pursue_requests(now)
+        if self.raft.role is Role.LEADER:
+            if self._invited or self._is_moving:
+                self.machine.handle_timeout(now)  # `Raft.status` needs the current time.
+                self._lead(now).advance(now)
+            if self._is_idle(now, idle_timeout) and self.machine.quiesce(now):
+                self._activity = None
+        elif self._probe_due() <= now:
+            self._probe_interval = min(2 * self._interval(), _PROBE_INTERVAL_MAX)
+            self._probed_at = now
+            self.probe(self.view)
+        self.machine.handle_timeout(now)
+
+    def _is_idle(self, now: float, idle_timeout: float | None) -> bool:
+        if idle_timeout is None or self._is_moving:
+            return False
+        activity = (self.raft.term, self.raft.last_index, self.raft.stats.reads)
+        if activity != self._activity:
+            self._activity, self._active_at = activity, now
+        return now - self._active_at >= idle_timeout
+
+    # --- probes: a replica that does not campaign must ask whether it is still a member
+
+    def _interval(self) -> int:
+        is_repeated = self._probed_at > self.raft.leader_heard_at
+        return self._probe_interval if is_repeated else _PROBE_INTERVAL_MIN
+
+    def _probe_due(self) -> float:
+        raft = self.raft
+        if not (self._needs_probes or raft.regressed) or raft.is_quiescent or self.is_removed:
+            return inf
+        since = max(self._probed_at, raft.leader_heard_at)
+        return since + self._interval() * raft.config.election_timeout
+
+    def probe(self, view: View) -> None:
+        """Ask the members of `view` for a newer view."""
+        for server in view.configuration.members or (self.record.inviter,):
+            if server and host_of(server) != host_of(self.id):
+                self._batches.notify(Probe(self.name, server, self.id, self.cluster_id, view.index))
+
+    # --- requests of this host
+
+    def request(self, request: Request, now: float) -> None:
+        """Pursue `request` until it has an outcome."""
+        self.requests.append(request)
+        self._pursue_requests(now)
+
+    def _pursue_requests(self, now: float) -> None:
+        raft = self.raft
+        for request in list(self.requests):
+            if (outcome := request.outcome(raft, now)) is not None:
+                self._finish(request, outcome)
+            elif type(request) is Move and raft.leader is not None:
+                self._ask_leader(request, raft.leader, now)
+        self._requests_due = now + raft.config.heartbeat_interval if self.requests else inf
+
+    def _ask_leader(self, move: Move, leader: str, now: float) -> None:
+        nonce = move.nonce if move.replicas is None and now < move.deadline else b""
+        left = max(0, ceil(1000 * (move.deadline - now)))
+        header = (self.name, leader, self.id, self.cluster_id, self.raft.configuration_index)
+        request = MoveRequest(*header, nonce, move.old_host, move.new_host, left)
+        if leader == self.id:
+            self.on_move_request(request, now)
+        else:
+            self._batches.notify(request)
+
+    def _finish(self, request: Request, outcome: Outcome) -> None:
+        self.requests = [each for each in self.requests if each is not request]
+        self.emit(outcome)
+
+    def _unacknowledged(self, nonce: bytes) -> list[Move]:
+        moves = [each for each in self.requests if type(each) is Move]
+        return [move for move in moves if move.nonce == nonce and move.replicas is None]
+
+    def on_configuration(self, event: ConfigurationChanged) -> None:
+        """Note the leader's acknowledgement of a request."""
+        for move in self._unacknowledged(event.context):
+            move.acknowledged(event.configuration)
+
+    def on_move_refused(self, refusal: MoveRefused) -> None:
+        """Fail a request, unless it was repeated for a newer configuration."""
+        if refusal.index == self.raft.configuration_index:
+            for move in self._unacknowledged(refusal.nonce):
+                self._finish(move, move.failed(refusal.reason, indeterminate=False))
+
+    # --- requests to the leader
+
+    def _lead(self, now: float) -> Mover:
+        if self._mover is None or self._mover.term != self.raft.term:
+            self._mover = Mover(self.raft, now)
+        return self._mover
+
+    def on_move_request(self, request: MoveRequest, now: float) -> None:
+        """Start a move, if this replica is the leader."""
+        if self.raft.role is Role.LEADER and (reason := self._lead(now).request(request, now)):
+            header = (self.name, request.source, self.id, self.cluster_id, request.index)
+            refusal = MoveRefused(*header, request.nonce, reason)
+            if request.source == self.id:
+                self.on_move_refused(refusal)
+            else:
+                self._batches.notify(refusal)

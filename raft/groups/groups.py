@@ -1,0 +1,438 @@
+"""The public state machine: validates calls, and schedules the groups' outputs and timers."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Iterator
+from hashlib import sha256
+from heapq import heappop, heappush
+from typing import Any, Generic
+
+from raft.arguments import check_time, check_type
+from raft.codec import DecodeError, decode_batch
+from raft.groups.batches import Batches
+from raft.groups.budget import LogBudget
+from raft.groups.founding import Founding, check_generation, first_chunks
+from raft.groups.group import Group, M
+from raft.groups.identity import check_host, host_of
+from raft.groups.mover import TIMEOUT
+from raft.groups.notices import decode_notices
+from raft.groups.outputs import FrameRejected, GroupOutput, Output, UnknownGroup
+from raft.groups.replicas import Replicas
+from raft.groups.requests import Move, Request
+from raft.membership.changes import check_id
+from raft.messages import Message
+from raft.outputs import ConfigurationChanged, MessageRejected, Persist, SendMessage
+from raft.statemachine.outputs import RequestCompleted, RequestFailed
+from raft.stored import Stored
+from raft.wal.groups import GroupStorage
+
+_TIMEOUT_MAX = 1e9
+
+
+class Groups(Generic[M]):
+    """The Raft groups of one host.
+
+    With `host`, `storage`, `make` and `now`, `Groups` manages the replicas: it starts the stored
+    ones, and creates and deletes replicas as their groups change. Without them, the application
+    starts each replica with `add` and deletes it with `remove`.
+
+    `create`, `move`, `add_replica` and `remove_replica` return a negative request number. `poll`
+    later returns one `GroupOutput` with a `RequestCompleted` or a `RequestFailed` that carries the
+    number and the `context`. Call `next_timeout` after `poll`.
+
+    Args:
+        host: This host's name, to which peers send frames. A host that lost its disk must use a new
+            name.
+        storage: The storage to which the driver writes each `PersistGroups`.
+        make: Called as `make(group, server_id, stored, now)` to build a replica's state machine,
+            with a new application. It must not bootstrap the state machine.
+        now: The current time.
+        idle_timeout: A leader tries to quiesce its group (stop its heartbeats) after this many
+            seconds without proposals or reads. None disables quiescence.
+        grain: The timer resolution in seconds. Deadlines are rounded up to multiples of this value,
+            so that many groups send their heartbeats in one frame.
+        frame_size_max: The maximum size of a frame in bytes. A larger message is sent alone.
+        log_bytes_max: When the logs in memory exceed this size in total, the groups with the
+            largest logs take snapshots. None disables the limit.
+
+    Raises:
+        ValueError: A setting is out of range, or `storage` belongs to another host.
+    """
+
+    def __init__(
+        self,
+        *,
+        host: str | None = None,
+        storage: GroupStorage | None = None,
+        make: Callable[[str, str, Stored, float], M] | None = None,
+        now: float | None = None,
+        idle_timeout: float | None = 1.0,
+        grain: float = 0.025,
+        frame_size_max: int = 1 << 20,
+        log_bytes_max: int | None = 64 << 20,
+    ) -> None:
+        limits = {"idle_timeout": idle_timeout, "grain": grain, "frame_size_max": frame_size_max}
+        for name, value in {**limits, "log_bytes_max": log_bytes_max}.items():
+            if value is not None and not 0 < value < math.inf:
+                raise ValueError(f"{name} must be positive and finite, not {value}")
+        self._idle_timeout = idle_timeout
+        self._grain = grain
+        self._now = -math.inf
+        self._number = 0
+        self._batches = Batches(frame_size_max)
+        self._budget = None if log_bytes_max is None else LogBudget(log_bytes_max)
+        self._replicas: Replicas[M] = Replicas(
+            self._batches, self._budget, needs_quiescence=idle_timeout is not None
+        )
+        self._groups = self._replicas.groups
+        # A heap of deadlines. An entry is outdated unless it equals its group's `due`.
+        self._deadlines: list[tuple[float, str]] = []
+        if host is not None and storage is not None and make is not None and now is not None:
+            check_type(storage, GroupStorage, "storage")
+            self._replicas.open(check_host(host), storage, make, self._clock(now))
+        elif (host, storage, make, now) != (None,) * 4:
+            raise TypeError("pass all of `host`, `storage`, `make` and `now`, or none of them")
+
+    def _clock(self, now: float) -> float:
+        self._now = max(self._now, check_time(now))
+        return self._now
+
+    # --- the groups
+
+    def __len__(self) -> int:
+        return len(self._groups)
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._groups)
+
+    def __contains__(self, group: object) -> bool:
+        return group in self._groups
+
+    def __getitem__(self, group: str) -> M:
+        """Return a group's state machine, and mark the group so that the next `poll` checks it.
+
+        Look up the state machine again for each request: the outputs of a call through a stored
+        reference would be delayed. Never call the state machine's own `poll`.
+        """
+        return self._replicas.touch(self._groups[group])
+
+    def hosts(self, group: str) -> list[str]:
+        """Return the hosts of a group's voters, in the configuration that this host has applied."""
+        return sorted(map(host_of, self._groups[group].raft.configuration.voters))
+
+    def leader(self, group: str) -> str | None:
+        """Return the host of a group's leader, or None if the leader is unknown."""
+        leader = self._groups[group].raft.leader
+        return None if leader is None else host_of(leader)
+
+    def create(
+        self,
+        group: str,
+        hosts: Iterable[str],
+        now: float,
+        *,
+        generation: int = 1,
+        state: bytes | Iterable[bytes] | None = None,
+        first_index: int = 1,
+        version: int = 1,
+        timeout: float = TIMEOUT,
+        context: Any = None,
+    ) -> int:
+        """Create a group with a voter on each of `hosts`, and return the request number.
+
+        Call this method on one or more of `hosts`, with equal arguments. The other hosts create
+        their replicas when they are contacted. The request completes once a quorum has stored the
+        group. Repeating the call is harmless, even after the group has moved to other hosts.
+
+        Args:
+            group: The group's name.
+            hosts: The hosts of the first replicas, including this host.
+            now: The current time.
+            generation: To reuse the name of a group, pass a higher generation than before. **The
+                replicas of earlier generations are deleted.**
+            state: The initial state of a `raft.statemachine` application, as its `snapshot` or
+                `snapshot_chunks` returns it. Every replica restores it. It is read during the call.
+            first_index: The log index of `state`. Commands get higher indexes.
+            version: The version of `state`, if the application has `supported_versions`.
+            timeout: Seconds after which the request fails. The group keeps trying to form.
+            context: Any value. It is returned in the outcome.
+
+        Raises:
+            ValueError: `hosts` lacks this host, this generation exists with other arguments, or the
+                group was started with `add`.
+        """
+        request = Request(self._number - 1, context, self._deadline(timeout, now))
+        chunks = first_chunks(state, first_index, version)
+        check_generation(generation, 1)
+        founding = Founding(check_id(group), hosts, generation, chunks, first_index)
+        if self._replicas.host not in founding.hosts:
+            raise ValueError(f"hosts must include this host, {self._replicas.host!r}")
+        self._replicas.create(founding, request, max(self._now, now))
+        self._clock(now)
+        self._number = request.number
+        return request.number
+
+    def move(
+        self,
+        group: str,
+        source: str,
+        target: str,
+        now: float,
+        *,
+        timeout: float = TIMEOUT,
+        context: Any = None,
+    ) -> int:
+        """Replace a group's voter on the host `source` with a new one on `target`.
+
+        Call this method on any host that has a replica. `source` may be down. The new replica
+        catches up as a learner before it votes. The request completes when `target` has a voter and
+        `source` has no replica, so it can be repeated after a crash. A group runs one move at a
+        time, and finishes it even if the caller or the leader fails.
+
+        The move is rolled back, and its learner removed, after `timeout` seconds, or when `target`
+        or a majority of the new voters has been silent for ten election timeouts.
+
+        Returns:
+            The request number.
+
+        Raises:
+            KeyError: This host has no replica of the group.
+            ValueError: `source` equals `target`.
+        """
+        if check_host(source) == check_host(target):
+            raise ValueError("source and target must be different hosts")
+        return self._move(group, source, target, timeout, context, now)
+
+    def add_replica(
+        self, group: str, host: str, now: float, *, timeout: float = TIMEOUT, context: Any = None
+    ) -> int:
+        """Add a voter on `host`, like a `move` without a source."""
+        return self._move(group, "", check_host(host), timeout, context, now)
+
+    def remove_replica(
+        self, group: str, host: str, now: float, *, timeout: float = TIMEOUT, context: Any = None
+    ) -> int:
+        """Remove the replica on `host`, like a `move` without a target.
+
+        The request fails if the remaining voters have no live majority.
+        """
+        return self._move(group, check_host(host), "", timeout, context, now)
+
+    def _move(self, name: str, old: str, new: str, timeout: float, context: Any, now: float) -> int:
+        deadline, group = self._deadline(timeout, now), self._groups[name]
+        now = self._clock(now)
+        self._number -= 1
+        unique = (group.id, group.raft.term, group.raft.last_index, self._number, now)
+        nonce = sha256(repr(unique).encode()).digest()[:16]
+        self._replicas.touch(group)
+        group.request(Move(self._number, context, deadline, old, new, nonce), now)
+        return self._number
+
+    def _deadline(self, timeout: float, now: float) -> float:
+        self._check_managed()
+        if not 0 < timeout <= _TIMEOUT_MAX:
+            raise ValueError(f"timeout must be positive and at most 1e9, not {timeout}")
+        return max(self._now, check_time(now)) + timeout
+
+    def _check_managed(self) -> None:
+        if self._replicas.make is None:
+            raise TypeError("this call needs Groups(host=..., storage=..., make=..., now=...)")
+
+    def drop(self, group: str, now: float, *, generation: int) -> None:
+        """Delete one generation of a group, with its data, on every host.
+
+        This host's replica stops at once, and `ReplicaRemoved` follows. The other replicas serve
+        requests until the news reaches them. Repeating the call is harmless.
+
+        Args:
+            group: The group's name.
+            now: The current time.
+            generation: As passed to `create`; 0 for a group that was started with `add`.
+
+        Raises:
+            KeyError: This host has had no replica of this generation or a later one.
+        """
+        self._check_managed()
+        time = max(self._now, check_time(now))
+        self._replicas.drop(group, check_generation(generation, 0), time)
+        self._clock(now)
+
+    def add(self, group: str, machine: M, now: float) -> None:
+        """Start a replica that the application has built from `GroupStorage.stored(group)`.
+
+        Its server ID is the host's name. After `remove`, the group can return to this host only
+        with a new server ID, or bootstrapped with a new cluster ID.
+
+        Raises:
+            ValueError: The name is invalid, in use or being deleted; the replica was removed; its
+                server ID differs from that of the other groups; or `idle_timeout` is set and
+                `Config.quiescence` is not.
+        """
+        self._replicas.add(check_id(group), machine, max(self._now, check_time(now)))
+        self._clock(now)
+
+    def remove(self, group: str, now: float) -> None:
+        """Stop this host's replica, and replace its log with a tombstone.
+
+        The replica's pending requests fail, and it never votes again. The group's configuration
+        does not change: a replica that is still a member counts as a failed one.
+
+        Raises:
+            KeyError: This host has never had a replica of the group.
+        """
+        check_time(now)
+        if group in self._groups or not self._replicas.was_removed(group):
+            replica = self._groups[group]
+            self._replicas.remove(replica, replica.view, self._clock(now))
+
+    # --- outputs
+
+    def poll(self) -> Output | None:
+        """Return the next output, or None if there is no output.
+
+        The batches, `SendFrame` and `PersistGroups`, follow all other outputs of the groups.
+        """
+        batches, replicas = self._batches, self._replicas
+        outputs, unpolled = batches.outputs, replicas.unpolled
+        while unpolled and not outputs:
+            group = next(iter(unpolled.values()))
+            replicas.unarmed[group.name] = group
+            while (output := group.machine.poll()) is not None:
+                if type(output) is SendMessage:
+                    group.send(output.message)
+                elif type(output) is Persist:
+                    batches.persist(group.name, group, output)
+                elif self._is_for_application(group, output):
+                    # Not queued, so that `Raft.applied_index` is not ahead of the application.
+                    return GroupOutput(group.name, output, machine=group.machine)
+            if group.raft.configuration is not group.configuration:
+                replicas.on_configuration(group, self._now)  # The group is then polled again.
+                continue
+            del unpolled[group.name]
+            if self._budget is not None:
+                for each in self._budget.update(group, self._now):
+                    replicas.touch(each)
+        if not outputs:
+            batches.flush()
+        return outputs.popleft() if outputs else None
+
+    def _is_for_application(self, group: Group[M], output: Any) -> bool:
+        kind = type(output)
+        if kind is ConfigurationChanged:
+            group.on_configuration(output)
+        is_outcome = kind is RequestCompleted or kind is RequestFailed
+        return not (is_outcome and type(output.context) is LogBudget)
+
+    # --- time
+
+    def next_timeout(self) -> float | None:
+        """Return the time at which `handle_timeout` is due, or None if no timer is running."""
+        due = min(self._next_group_due(), self._replicas.announcements.due)
+        return None if due == math.inf else due
+
+    def _next_group_due(self) -> float:
+        deadlines, unarmed = self._deadlines, self._replicas.unarmed
+        for group in unarmed.values():
+            due = group.next_timeout()
+            if due != math.inf:
+                due = max(due, math.ceil(due / self._grain) * self._grain)
+                if due != group.due:
+                    heappush(deadlines, (due, group.name))
+            group.due = due
+        unarmed.clear()
+        while deadlines:
+            due, name = deadlines[0]
+            if name in self._groups and self._groups[name].due == due:
+                return due
+            heappop(deadlines)
+        return math.inf
+
+    def handle_timeout(self, now: float) -> None:
+        """Handle the timeouts of all groups that are due, and quiesce idle groups."""
+        now = self._clock(now)
+        self._replicas.announcements.handle_timeout(now)
+        while self._next_group_due() <= now:
+            group = self._groups[heappop(self._deadlines)[1]]
+            group.due = math.inf
+            self._replicas.touch(group)
+            group.handle_timeout(now, self._idle_timeout)
+
+    # --- inputs from the network and the disk
+
+    def receive(self, data: bytes, now: float) -> None:
+        """Handle a frame from a peer. Undecodable data produces a `FrameRejected` event."""
+        check_type(data, bytes, "data")
+        now, replicas = self._clock(now), self._replicas
+        try:
+            messages = decode_batch(data)
+            notices = () if messages else decode_notices(data)
+        except DecodeError as error:
+            self._batches.outputs.append(FrameRejected(error.reason))
+            return
+        for notice in notices:
+            self.reachable(host_of(notice.source), now)
+            replicas.on_notice(notice, now)
+        unknown: dict[str, UnknownGroup] = {}
+        for name, message in messages:
+            if replicas.down:
+                self.reachable(host_of(message.source), now)
+            group = self._groups.get(name)
+            is_own = group is not None and group.is_receiver_of(message)
+            if not is_own and replicas.answer_for_removed(name, message):
+                continue
+            if group is None:
+                unknown[name] = UnknownGroup(name, message.source)
+            else:
+                self._deliver(group, message, now)
+        self._batches.outputs.extend(unknown.values())
+
+    def _deliver(self, group: Group[M], message: Message, now: float) -> None:
+        cluster_id = group.record.cluster_id
+        if cluster_id and message.cluster_id not in (cluster_id, ""):
+            group.raft.stats.reject("another cluster")
+            group.emit(MessageRejected(message.source, type(message).__name__, "another cluster"))
+            return
+        if message.source not in group.raft.configuration.voters:
+            self._replicas.on_stranger(group, message)
+        self._replicas.touch(group).receive(message, now)
+
+    def persisted(self, seq: int, now: float) -> None:
+        """Report that every `PersistGroups` write up to and including number `seq` is durable.
+
+        Raises:
+            UnknownSequence: `poll` has not returned a `PersistGroups` with this `seq`.
+        """
+        self._batches.check_sequence(seq)
+        now = self._clock(now)
+        writers, deleted = self._batches.confirm(seq)
+        for writer, writer_seq in writers.items():
+            is_running = self._groups.get(writer.name) is writer
+            if is_running and writer_seq:  # A founder's first write is not its state machine's.
+                self._replicas.touch(writer).persisted(writer_seq, now)
+        for name in deleted:
+            self._replicas.on_deleted(name, now)
+
+    def unreachable(self, peer: str, now: float) -> None:
+        """Report that the host `peer` is down. Quiescent groups detect a failure only this way.
+
+        Groups whose leader is on `peer` can then elect a new leader, and leaders on this host
+        quiesce without waiting for `peer`. Any later frame from `peer`, even a delayed one, marks
+        it as reachable again, so repeat the report while it stays down. A repeated report is cheap.
+        """
+        check_id(peer)
+        now = self._clock(now)
+        if peer not in self._replicas.down:
+            self._replicas.down[peer] = None
+            for group in self._groups.values():
+                for server in group.peers_on(peer):
+                    self._replicas.touch(group).unreachable(server, now)
+
+    def reachable(self, peer: str, now: float) -> None:
+        """Report that the host `peer` is up again, so that quiescent leaders update it."""
+        now = self._clock(now)
+        if peer in self._replicas.down:
+            del self._replicas.down[peer]
+            for group in self._groups.values():
+                for server in group.peers_on(peer):
+                    self._replicas.touch(group).reachable(server, now)

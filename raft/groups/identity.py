@@ -1,0 +1,208 @@
+"""Replica IDs, and the durable records that keep a removed replica from returning.
+
+A replica's number is the log index of the configuration entry that added it, or 1 for a founding
+member. Numbers therefore never repeat within a generation, and any committed configuration at that
+index or later that lacks the replica proves its removal.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import Final
+
+import msgpack
+from attrs import evolve, frozen
+
+from raft.entries import INDEX_MAX
+from raft.errors import StoredInvalid
+from raft.membership.changes import check_id
+from raft.membership.configuration import Configuration
+from raft.raft import Raft
+
+HOST_BYTES_MAX: Final = 200
+#: The `View.index` of a dropped generation.
+DROPPED: Final = INDEX_MAX
+
+_NUMBERED: Final = re.compile(r"(.+)#g(0|[1-9][0-9]{0,17})r([1-9][0-9]{0,18})", re.DOTALL)
+_RECORD_VERSION: Final = 1
+
+
+@frozen
+class Replica:
+    """The parts of a replica's server ID.
+
+    Attributes:
+        host: The host, to which the replica's frames are sent.
+        generation: The group's generation; 0 for a group that was started with `Groups.add`.
+        number: Distinguishes the replicas that one host has had. It is 0 if the server ID is just
+            the host's name.
+
+    >>> Replica.parse("10.0.0.3:7000#g2r57")
+    Replica(host='10.0.0.3:7000', generation=2, number=57)
+    """
+
+    host: str
+    generation: int = 0
+    number: int = 0
+
+    @property
+    def id(self) -> str:
+        """The server ID, as it appears in `Raft.leader` and in a `Configuration`."""
+        return f"{self.host}#g{self.generation}r{self.number}" if self.number else self.host
+
+    @staticmethod
+    def parse(server: str) -> Replica:
+        """Split a server ID into its parts."""
+        return _parse(server)
+
+
+@lru_cache(maxsize=4096)
+def _parse(server: str) -> Replica:
+    found = _NUMBERED.fullmatch(server)
+    return Replica(server) if found is None else Replica(found[1], int(found[2]), int(found[3]))
+
+
+def host_of(server: str) -> str:
+    """Return the host of a server ID."""
+    return _parse(server).host if "#" in server else server
+
+
+def rank(server: str) -> tuple[int, int]:
+    """Return a key that orders one host's replicas of a group from oldest to newest."""
+    replica = _parse(server)
+    return replica.generation, replica.number
+
+
+def check_host(host: str) -> str:
+    """Return `host` if it is a valid host name."""
+    if len(check_id(host).encode()) > HOST_BYTES_MAX:
+        raise ValueError(f"a host name must have at most {HOST_BYTES_MAX} bytes")
+    if host_of(host) != host:
+        raise ValueError(f"{host!r} is a replica's ID: pass its host, {host_of(host)!r}")
+    return host
+
+
+@frozen
+class View:
+    """A committed configuration of a group, as one replica knew it.
+
+    Attributes:
+        generation: The group's generation.
+        index: The index of the configuration's entry, or `DROPPED`.
+        configuration: The members and the cluster ID.
+        commit: The replica's commit index.
+        commit_term: The term of the entry at `commit`.
+    """
+
+    generation: int
+    index: int
+    configuration: Configuration
+    commit: int = 0
+    commit_term: int = 0
+
+    @classmethod
+    def of(cls, raft: Raft, cluster_id: str) -> View:
+        """Return the view of a running replica."""
+        current, commit = raft.configuration, raft.commit_index
+        unnumbered = [server for server in current.removed if host_of(server) == server]
+        members = evolve(
+            current, addresses={}, metadata={}, removed=unnumbered, cluster_id=cluster_id
+        )
+        index, term = raft.configuration_index, raft.term_at(commit) or 0
+        return cls(_parse(raft.id).generation, index, members, commit, term)
+
+    def excludes(self, server: str, cluster_id: str) -> bool:
+        """Return whether this view proves that `server` was removed or its group was dropped."""
+        replica, configuration = _parse(server), self.configuration
+        if replica.generation != self.generation:
+            # The user did not choose generation 0, so a higher one does not imply its end.
+            return 0 < replica.generation < self.generation
+        is_same = bool(cluster_id) and cluster_id == configuration.cluster_id
+        if self.index == DROPPED:
+            return is_same or self.generation > 0
+        if not replica.number:
+            return is_same and server in configuration.removed
+        return is_same and replica.number <= self.index and server not in configuration.members
+
+    def encode(self) -> bytes:
+        """Return the view as bytes."""
+        numbers = (self.generation, self.index, self.commit, self.commit_term)
+        return bytes(msgpack.packb((self.configuration.encode(), *numbers)))
+
+    @classmethod
+    def decode(cls, data: bytes) -> View:
+        """Decode untrusted bytes, or raise `ValueError` or `TypeError`."""
+        configuration, *numbers = msgpack.unpackb(data, max_array_len=16, max_map_len=0)
+        generation, index, commit, term = numbers[:4]
+        if not all(type(number) is int and 0 <= number <= INDEX_MAX for number in numbers[:4]):
+            raise ValueError("a view has an invalid number")
+        return cls(generation, index, Configuration.decode(configuration), commit, term)
+
+
+@frozen
+class Tombstone:
+    """A replica that was removed from this host, and its last view of the group."""
+
+    replica: str
+    view: View
+
+    def covers(self, server: str, cluster_id: str) -> bool:
+        """Return whether `server` is this replica, or another one that must not be created here."""
+        if host_of(server) != server:
+            return rank(server) <= rank(self.replica) or self.view.excludes(server, cluster_id)
+        # Unnumbered IDs repeat if a group is bootstrapped again with another cluster ID.
+        own = self.view.configuration.cluster_id
+        return server == self.replica and (cluster_id == own or not (cluster_id and own))
+
+
+@frozen
+class Record:
+    """What a host stores about a group besides its log. The record outlives the log.
+
+    Attributes:
+        replica: The ID of the running replica, if `Groups` created it.
+        cluster_id: That replica's cluster ID, which an empty log does not hold.
+        inviter: The server that invited that replica: its only contact until it has a log.
+        tombstones: The removed unnumbered replicas, and the newest removed numbered replica.
+    """
+
+    replica: str = ""
+    cluster_id: str = ""
+    inviter: str = ""
+    tombstones: tuple[Tombstone, ...] = ()
+
+    def tombstone(self, server: str, cluster_id: str) -> Tombstone | None:
+        """Return the tombstone that covers `server`, or None."""
+        return next((each for each in self.tombstones if each.covers(server, cluster_id)), None)
+
+    def with_tombstone(self, new: Tombstone) -> Record:
+        """Return the record of a host without a running replica, including the tombstone `new`."""
+        cluster_id = new.view.configuration.cluster_id
+        kept = [
+            old
+            for old in self.tombstones
+            if not new.covers(old.replica, old.view.configuration.cluster_id)
+            or (host_of(old.replica) == old.replica and not cluster_id)
+        ]
+        return Record(tombstones=(new, *kept))
+
+    def encode(self) -> bytes:
+        """Return the record as bytes. A later release may append fields."""
+        tombstones = [(each.replica, each.view.encode()) for each in self.tombstones]
+        fields = (_RECORD_VERSION, self.replica, self.cluster_id, self.inviter, tombstones)
+        return bytes(msgpack.packb(fields))
+
+    @classmethod
+    def decode(cls, data: bytes) -> Record:
+        """Decode a stored record; `b""` is the empty record."""
+        if not data:
+            return cls()
+        try:
+            version, replica, cluster_id, inviter, pairs, *_ = msgpack.unpackb(data)
+            tombstones = tuple(Tombstone(server, View.decode(view)) for server, view in pairs)
+        except (ValueError, TypeError):
+            version = None
+        if version != _RECORD_VERSION:
+            raise StoredInvalid("a group's record is damaged, or was written by a later release")
+        return cls(replica, cluster_id, inviter, tombstones)

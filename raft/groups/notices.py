@@ -1,0 +1,145 @@
+"""The messages about replicas that hosts exchange outside of Raft, and their encoding.
+
+A frame of notices is an empty batch of `raft.codec` followed by two extra elements, so a release
+without notices ignores it. Each notice is the msgpack array `[kind, fields...]`. Unknown kinds and
+extra fields are ignored. Notices may be lost, duplicated and delayed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any, Final, TypeAlias, get_args
+
+import msgpack
+from attrs import astuple, fields, frozen
+
+from raft.codec import DecodeError, encode_batch
+from raft.entries import INDEX_MAX
+from raft.groups.identity import View, check_host
+from raft.membership.changes import check_id
+from raft.membership.details import check_cluster_id
+from raft.packing import pack_strings, unpack_strings
+
+
+@frozen
+class _Notice:
+    group: str
+    to: str
+    source: str
+    cluster_id: str
+
+
+@frozen
+class Invite(_Notice):
+    """Create the replica `to`: the configuration lists it as new."""
+
+
+@frozen
+class Probe(_Notice):
+    """`source` hears no leader, and asks for a view whose index is above `index`."""
+
+    index: int
+
+
+@frozen
+class Members(_Notice):
+    """A view that proves the removal of `to`, or that names newer members to ask."""
+
+    view: View
+
+
+@frozen
+class Gone(_Notice):
+    """Acknowledges a `Members` notice that removed `source`."""
+
+
+@frozen
+class MoveRequest(_Notice):
+    """Asks the leader to replace the replica on `old_host` with one on `new_host`.
+
+    Attributes:
+        index: The sender's configuration index. The leader ignores any other index than its own, so
+            a delayed copy cannot start the move again.
+        nonce: The leader's next configuration entry carries it as an acknowledgement. A request
+            without a nonce only updates the deadline of a move in progress.
+        old_host: "" to add a replica.
+        new_host: "" to remove a replica.
+        milliseconds: The time left until the move is rolled back.
+    """
+
+    index: int
+    nonce: bytes
+    old_host: str
+    new_host: str
+    milliseconds: int
+
+
+@frozen
+class MoveRefused(_Notice):
+    """The configuration at `index` does not allow the `MoveRequest` with this `nonce`."""
+
+    index: int
+    nonce: bytes
+    reason: str
+
+
+Notice: TypeAlias = Invite | Probe | Members | Gone | MoveRequest | MoveRefused
+
+_KINDS: Final = get_args(Notice)
+_EMPTY_BATCH: Final = tuple(msgpack.unpackb(encode_batch([])))
+_FRAME_OVERHEAD, _NOTICE_OVERHEAD = 32, 4
+_TYPES: Final = {"str": str, "int": int, "bytes": bytes, "View": bytes}
+
+
+def encode_notices(notices: Iterable[Notice], size_max: int) -> list[bytes]:
+    """Encode notices as frames of at most `size_max` bytes, or with one notice each."""
+    frames: list[list[bytes]] = []
+    room = 0
+    for notice in notices:
+        values = astuple(notice, recurse=False)
+        flat = [value.encode() if type(value) is View else value for value in values]
+        data = msgpack.packb((_KINDS.index(type(notice)), *flat))
+        if len(data) + _NOTICE_OVERHEAD > room:
+            frames.append([])
+            room = size_max - _FRAME_OVERHEAD
+        frames[-1].append(data)
+        room -= len(data) + _NOTICE_OVERHEAD
+    return [msgpack.packb((*_EMPTY_BATCH, *pack_strings(frame))) for frame in frames]
+
+
+def decode_notices(data: bytes) -> list[Notice]:
+    """Decode a frame that `raft.codec.decode_batch` has found to be an empty batch.
+
+    Raises:
+        DecodeError: A notice is malformed.
+    """
+    try:
+        columns = msgpack.unpackb(data)[len(_EMPTY_BATCH) :]
+        decoded = map(_decode, unpack_strings(*columns[:2])) if columns else ()
+        return [notice for notice in decoded if notice is not None]
+    except (ValueError, TypeError):
+        raise DecodeError("malformed", "a notice is invalid") from None
+
+
+def _decode(data: bytes) -> Notice | None:
+    kind, *values = msgpack.unpackb(data, max_array_len=32, max_map_len=0)
+    if type(kind) is not int or not 0 <= kind < len(_KINDS):
+        return None
+    names = [field.type for field in fields(_KINDS[kind])]
+    notice: Notice = _KINDS[kind](*map(_field, names, values))
+    for name in (notice.group, notice.to, notice.source):
+        check_id(name)
+    check_cluster_id(notice.cluster_id)
+    if type(notice) is MoveRequest:
+        for host in filter(None, (notice.old_host, notice.new_host)):
+            check_host(host)
+        if notice.old_host == notice.new_host or len(notice.nonce) > 64:
+            raise ValueError("invalid move")
+    return notice
+
+
+def _field(kind: str, value: Any) -> Any:
+    is_typed = type(value) is _TYPES[kind]
+    if not is_typed or (kind == "int" and not 0 <= value <= INDEX_MAX):
+        raise ValueError("invalid field")
+    return View.decode(value) if kind == "View" else value

@@ -1,0 +1,96 @@
+"""The outputs of `Groups`."""
+
+from __future__ import annotations
+
+from typing import Any, TypeAlias
+
+from attrs import field, frozen
+
+from raft.outputs import PersistGroups
+
+
+@frozen
+class SendFrame:
+    """A request to send a batch of messages (a frame) to the host `to`.
+
+    The receiving driver passes `data` to `Groups.receive`. Delivery does not have to be reliable.
+    """
+
+    to: str
+    data: bytes
+
+
+@frozen
+class GroupOutput:
+    """An output of one group, other than `SendMessage` and `Persist`, which are batched.
+
+    Attributes:
+        group: The group's name.
+        output: The output of the group's state machine, the outcome of a request such as
+            `Groups.move`, or `CompactionNeeded`.
+        machine: The state machine of the replica. Before you report a task that ran on another
+            thread, check that the group still exists and has this state machine.
+    """
+
+    group: str
+    output: Any
+    machine: Any = field(default=None, kw_only=True, eq=False, repr=False)
+
+
+@frozen
+class CompactionNeeded:
+    """The host's logs exceed `log_bytes_max`: call `Raft.compact` on this group.
+
+    Only a group without a `take_snapshot` method gets this event.
+    """
+
+
+@frozen
+class ReplicaCreated:
+    """This host has a new replica of `group`, whose server ID is `replica`."""
+
+    group: str
+    replica: str
+
+
+@frozen
+class ReplicaRemoved:
+    """This host's replica of `group`, whose server ID is `replica`, was removed.
+
+    If `Groups` has a `make` function, the replica's log is deleted and its tombstone is durable, so
+    the application can delete its own data. Otherwise the replica has only stopped campaigning:
+    call `Groups.remove`.
+    """
+
+    group: str
+    replica: str
+
+
+@frozen
+class UnknownGroup:
+    """A message from the server `source` was dropped, because this host has no replica of `group`.
+
+    Without a `make` function, call `Groups.add` if this host is joining the group. A leader
+    retransmits its messages.
+    """
+
+    group: str
+    source: str
+
+
+@frozen
+class FrameRejected:
+    """A frame could not be decoded and was dropped. `reason` is `DecodeError.reason`."""
+
+    reason: str
+
+
+Output: TypeAlias = (
+    SendFrame
+    | PersistGroups
+    | GroupOutput
+    | ReplicaCreated
+    | ReplicaRemoved
+    | UnknownGroup
+    | FrameRejected
+)

@@ -1,0 +1,95 @@
+"""The pending `create` and `move` calls of a host, and how their outcomes are determined."""
+
+from __future__ import annotations
+
+from typing import Any, TypeAlias
+
+from attrs import define
+
+from raft.groups.identity import DROPPED, View, host_of
+from raft.groups.mover import LEAVING, PATIENCE, marked, member_on
+from raft.membership.configuration import Configuration
+from raft.raft import Raft
+from raft.statemachine.outputs import RequestCompleted, RequestFailed
+
+Outcome: TypeAlias = RequestCompleted | RequestFailed
+
+
+@define
+class Request:
+    """A pending `Groups.create`, and the base of `Move`."""
+
+    number: int
+    context: Any
+    deadline: float
+
+    def completed(self) -> Outcome:
+        """Return the successful outcome."""
+        return RequestCompleted(self.number, None, self.context)
+
+    def failed(self, reason: str, *, indeterminate: bool) -> Outcome:
+        """Return a failure."""
+        return RequestFailed(self.number, reason, indeterminate, self.context)
+
+    def outcome(self, raft: Raft, now: float) -> Outcome | None:
+        """Return the outcome, or None while the request is pending."""
+        # A group begins in term 1. A later committed entry means that a quorum has the state.
+        if (raft.term_at(raft.applied_index) or 0) > 1:
+            return self.completed()
+        if now >= self.deadline:
+            return self.failed("the group has not elected a leader", indeterminate=True)
+        return None
+
+    def on_removed(self, server: str, view: View) -> Outcome:
+        """Return the outcome when this host's replica `server` is removed."""
+        if view.index == DROPPED:
+            return self.failed("this generation of the group was dropped", indeterminate=False)
+        if view.excludes(server, view.configuration.cluster_id) and self._is_shown_by(server, view):
+            return self.completed()
+        return self.failed("this host's replica was removed", indeterminate=True)
+
+    def _is_shown_by(self, server: str, view: View) -> bool:  # noqa: ARG002
+        return True  # Only a running group removes a member.
+
+
+@define
+class Move(Request):
+    """A pending `Groups.move`, `add_replica` or `remove_replica`.
+
+    Attributes:
+        replicas: The old and the new replica in the configuration entry that carried `nonce`; None
+            before that entry. Until then, this host's configuration may be older than the call.
+    """
+
+    old_host: str
+    new_host: str
+    nonce: bytes
+    replicas: tuple[str, str] | None = None
+
+    def acknowledged(self, configuration: Configuration) -> None:
+        """Record the configuration entry that carries `nonce`."""
+        old, new = (member_on(configuration, host) for host in (self.old_host, self.new_host))
+        self.replicas = old, new
+
+    def outcome(self, raft: Raft, now: float) -> Outcome | None:
+        """Return the outcome, or None while the request is pending."""
+        configuration = raft.configuration
+        if self.replicas is not None and not configuration.is_joint:
+            (old, new), members = self.replicas, configuration.members
+            if old not in members and (not new or new in configuration.voters):
+                return self.completed()
+            if new and new not in members:
+                reason = (
+                    f"rolled back: {self.new_host} did not catch up, or too few voters are live"
+                )
+                return self.failed(reason, indeterminate=bool(old) and old not in members)
+            if not new and old not in marked(configuration, LEAVING):
+                return self.failed("no live majority would remain", indeterminate=False)
+        # The leader rolls back at the deadline; wait to see that happen.
+        if now >= self.deadline + PATIENCE * raft.config.election_timeout:
+            return self.failed("the membership change timed out", indeterminate=True)
+        return None
+
+    def _is_shown_by(self, server: str, view: View) -> bool:
+        has_arrived = member_on(view.configuration, self.new_host) in view.configuration.voters
+        return host_of(server) == self.old_host and (has_arrived or not self.new_host)

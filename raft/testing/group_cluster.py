@@ -1,0 +1,300 @@
+"""Simulated hosts that run `raft.groups.Groups`, with safety checks across replicas."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from random import Random
+from typing import Any, Final
+
+from attrs import define, field
+
+from raft.config import Config
+from raft.groups import GroupOutput, Groups, Replica, ReplicaRemoved, SendFrame
+from raft.outputs import EntriesCommitted, PersistGroups, Role, RoleChanged
+from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed, Settings
+from raft.stored import Stored
+from raft.testing.invariants import InvariantBroken
+from raft.testing.network import Network
+from raft.testing.simulated_disk import DiskStopped, SimulatedDisk
+from raft.wal import GroupStorage, WalStorage
+
+_CONFIG: Final = Config(quiescence=True)
+_SETTINGS: Final = Settings()
+_DETECTOR_INTERVAL: Final = 0.5
+
+
+class Ledger:
+    """The default application: a list of commands. A command's result is the list's new length."""
+
+    def __init__(self) -> None:
+        self.commands: list[bytes] = []
+
+    def apply(self, _index: int, command: bytes, /) -> bytes:
+        """Append a command, which must not be empty or contain whitespace."""
+        self.commands.append(command)
+        return b"%d" % len(self.commands)
+
+    def query(self, _query: bytes, /) -> list[bytes]:
+        """Return the commands."""
+        return list(self.commands)
+
+    def snapshot(self) -> bytes:
+        """Return the commands, separated by spaces."""
+        return b" ".join(self.commands)
+
+    def restore(self, data: bytes, /) -> None:
+        """Replace the commands."""
+        self.commands = data.split()
+
+
+@define
+class Call:
+    """A request of a simulated client.
+
+    Attributes:
+        outcome: The `RequestCompleted` or `RequestFailed`; None while the request is pending.
+        is_lost: Whether the host crashed before the request had an outcome.
+    """
+
+    host: str
+    group: str
+    method: str
+    outcome: Any = None
+    is_lost: bool = False
+
+    @property
+    def succeeded(self) -> bool:
+        """Whether the outcome is a `RequestCompleted`."""
+        return isinstance(self.outcome, RequestCompleted)
+
+
+@define
+class _History:
+    """What the replicas of one generation of a group have reported."""
+
+    leaders: dict[int, str] = field(factory=dict)
+    # The term and payload of each committed index, and the term in which it was first reported.
+    entries: dict[int, tuple[int, bytes, int]] = field(factory=dict)
+
+
+class GroupCluster(Network):
+    """Hosts that each run `Groups` on a simulated disk, network and clock.
+
+    `InvariantBroken` is raised if a group has two leaders, replicas commit different entries, a
+    removed replica is created again, or a request has two outcomes. `Network` has the methods that
+    inject network faults and advance time.
+
+    Args:
+        seed: The same seed reproduces the same run.
+        hosts: The names of the hosts to start.
+        application: Returns a new `raft.statemachine` application for each replica.
+        config: Each replica's `Config`.
+        settings: Each replica's `Settings`.
+        streaming: Whether snapshots are streamed to files.
+        detector: Whether crashed and cut-off hosts are reported with `Groups.unreachable`.
+        options: Passed to `Groups`, such as `log_bytes_max`.
+
+    Attributes:
+        events: The `(host, output)` pairs of all outputs except frames, writes and `GroupOutput`.
+        frames: Every frame that was sent, as `(source, to, data)`; see `replay`.
+        calls: Every request that was made with `request`.
+        sync: The minimum and maximum duration of a disk write, in seconds.
+
+    >>> cluster = GroupCluster(seed=1, hosts="abcd")
+    >>> cluster.wait(cluster.request("a", "create", "g", ["a", "b", "c"])).succeeded
+    True
+    >>> cluster.wait(cluster.request("b", "move", "g", "c", "d")).succeeded
+    True
+    >>> cluster.wait(cluster.request("d", "submit", "g", b"x")).outcome.result
+    b'1'
+    """
+
+    def __init__(
+        self,
+        seed: int,
+        hosts: Iterable[str] = "abcde",
+        *,
+        application: Callable[[], Any] = Ledger,
+        config: Config = _CONFIG,
+        settings: Settings = _SETTINGS,
+        streaming: bool = False,
+        detector: bool = True,
+        **options: Any,
+    ) -> None:
+        super().__init__(seed, latency=(0.001, 0.005), buffer=1024)
+        self.watched = False
+        self.events: list[tuple[str, Any]] = []
+        self.frames: list[tuple[str, str, bytes]] = []
+        self.calls: list[Call] = []
+        self.sync = (0.001, 0.01)
+        self._application, self._config, self._settings = application, config, settings
+        self._streaming, self._options = streaming, options
+        self._disks: dict[str, list[SimulatedDisk]] = {}
+        self._storages: dict[str, GroupStorage] = {}
+        self._unwritten: dict[str, list[PersistGroups]] = {}
+        self._histories: dict[tuple[str, int], _History] = {}
+        self._removed: set[tuple[str, str]] = set()
+        for host in hosts:
+            self.restart(host)
+        if detector:
+            self.at(0.0, self._detect, "")
+
+    # --- hosts
+
+    def restart(self, host: str) -> None:
+        """Start a host from its disk, after crashing it if it runs. A new name adds a host."""
+        if host in self.machines:
+            self.crash(host)
+        if host not in self._disks:
+            self._disks[host] = [SimulatedDisk(Random(self.rng.random())) for _ in range(2)]
+        log, files = self._disks[host]
+        storage = self._storages[host] = GroupStorage(
+            WalStorage(log, log_id=bytes(16)), files if self._streaming else None
+        )
+
+        def make(group: str, server: str, stored: Stored, now: float) -> InlineStateMachine:
+            self._check_not_removed(group, server)
+            return InlineStateMachine(
+                self._application(),
+                server,
+                self._config,
+                rng=self.rng,
+                now=now,
+                stored=stored,
+                settings=self._settings,
+                snapshots=storage.snapshots(group) if self._streaming else None,
+            )
+
+        self._unwritten[host] = []
+        options = {"storage": storage, "make": make, "now": self.now, **self._options}
+        self.enter(host, Groups(host=host, **options))
+
+    def crash(self, host: str) -> None:
+        """Cut a host's power. A write in progress stops at a random point."""
+        self.expect(host, running=True)
+        self.remove(host)
+        log = self._disks[host][0]
+        if writes := self._unwritten.pop(host):
+            log.stop_at = log.operations + self.rng.randrange(4)
+            with suppress(DiskStopped):
+                self._storages[host].write(writes)
+        for disk in self._disks[host]:
+            disk.crash()
+        for call in self.calls:
+            call.is_lost |= call.host == host and call.outcome is None
+
+    def replicas(self, group: str) -> dict[str, InlineStateMachine]:
+        """Return the running replicas of a group by host, for inspection."""
+        return {host: groups[group] for host, groups in self.machines.items() if group in groups}
+
+    def replay(self, frame: tuple[str, str, bytes]) -> None:
+        """Deliver an item of `frames` again, as a network that has delayed a copy would."""
+        self.give(frame[1], "receive", (frame[2],))
+
+    def _detect(self, *_: object) -> None:
+        for host in list(self.machines):
+            for peer in self._disks:
+                is_up = peer in self.machines and self.reaches(peer, host)
+                if peer != host and not self.is_paused(host):
+                    self.give(host, "reachable" if is_up else "unreachable", (peer,))
+        self.at(self.now + _DETECTOR_INTERVAL, self._detect, "")
+
+    # --- requests
+
+    def request(self, host: str, method: str, group: str, *arguments: Any, **options: Any) -> Call:
+        """Make a request of `Groups`, such as `move`, or of a group's machine, such as `submit`.
+
+        Pass the arguments without `now` and `context`.
+        """
+        self.expect(host, running=True)
+        groups, call = self.machines[host], Call(host, group, method)
+        if hasattr(groups, method):
+            getattr(groups, method)(group, *arguments, self.now, context=call, **options)
+        else:
+            getattr(groups[group], method)(*arguments, self.now, context=call, **options)
+        self.calls.append(call)
+        self.pump(host)
+        return call
+
+    def wait(self, call: Call, within: float = 60.0) -> Call:
+        """Run until `call` has an outcome or is lost, and return it.
+
+        Raises:
+            InvariantBroken: The request is still pending after `within` seconds.
+        """
+        if not self.run_until(lambda: call.outcome is not None or call.is_lost, within, every=0.02):
+            raise InvariantBroken("liveness", f"{call} has no outcome after {within} s")
+        return call
+
+    # --- outputs
+
+    def route(self, name: str, output: Any) -> None:
+        """Handle one output of the host `name`."""
+        if type(output) is SendFrame:
+            self.frames.append((name, output.to, output.data))
+            self.send(name, output.to, "receive", (output.data,))
+        elif type(output) is PersistGroups:
+            writes = self._unwritten[name]
+            writes.append(output)
+            if len(writes) == 1:
+                self.at(self.now + self.rng.uniform(*self.sync), self._write, name, writes)
+        elif type(output) is GroupOutput:
+            self._on_group_output(output.group, output.machine, output.output)
+        else:
+            self.events.append((name, output))
+            if type(output) is ReplicaRemoved:
+                self._removed.add((output.group, output.replica))
+
+    def _write(self, host: str, writes: list[PersistGroups], _: None) -> None:
+        if self._unwritten.get(host) is writes and not self.held(
+            host, self._write, host, writes, None, lossy=False
+        ):
+            self._unwritten[host] = []
+            self.give(host, "persisted", (self._storages[host].write(writes),))
+
+    # --- invariants
+
+    def _check_not_removed(self, group: str, server: str) -> None:
+        if (group, server) in self._removed:
+            raise InvariantBroken(
+                "tombstone", f"the removed replica {server} of {group} was created again"
+            )
+
+    def _on_group_output(self, group: str, machine: Any, output: Any) -> None:
+        if isinstance(output, (RequestCompleted, RequestFailed)):
+            if isinstance(call := output.context, Call):
+                if call.outcome is not None:
+                    raise InvariantBroken("outcomes", f"{call} has a second outcome, {output}")
+                call.outcome = output
+        elif type(output) is EntriesCommitted:
+            entries = self._history(group, machine).entries
+            for entry in output.entries:
+                first = entries.setdefault(
+                    entry.index, (entry.term, entry.payload, machine.raft.term)
+                )
+                if first[:2] != (entry.term, entry.payload):
+                    raise InvariantBroken(
+                        "state-machine-safety", f"replicas of {group} differ at index {entry.index}"
+                    )
+        elif type(output) is RoleChanged and output.role is Role.LEADER:
+            self._check_leader(group, machine, output.term)
+
+    def _history(self, group: str, machine: Any) -> _History:
+        key = (group, Replica.parse(machine.raft.id).generation)
+        return self._histories.setdefault(key, _History())
+
+    def _check_leader(self, group: str, machine: Any, term: int) -> None:
+        raft, history = machine.raft, self._history(group, machine)
+        if (other := history.leaders.get(term)) is not None:
+            raise InvariantBroken(
+                "election-safety", f"{group} has two leaders in term {term}: {other} and {raft.id}"
+            )
+        history.leaders[term] = raft.id
+        for index, (entry_term, _, reported) in history.entries.items():
+            if reported < term and index >= raft.first_index and raft.term_at(index) != entry_term:
+                raise InvariantBroken(
+                    "leader-completeness",
+                    f"{group} has two leaders: {raft.id} leads term {term} without the entry "
+                    f"{index} that another leader has committed",
+                )
