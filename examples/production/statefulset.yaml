@@ -1,5 +1,6 @@
 # Three servers of a replicated store. With an emptyDir, as here, a pod that moves copies the store
 # from the others; a volumeClaimTemplate keeps it if all three are gone at once.
+# Before you scale down, run `shoal store remove` for each pod; see docs/operations/deploy.md.
 apiVersion: v1
 kind: Service
 metadata:
@@ -51,7 +52,7 @@ spec:
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
             - {name: store, containerPort: 8300}
             - {name: metrics, containerPort: 9102}
-          readinessProbe: # the next pod is replaced only when this one has a vote
+          readinessProbe: # the next pod is replaced only when this one votes and has caught up
             httpGet: {path: /ready, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 4
@@ -62,7 +63,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           resources:
-            requests: {cpu: 100m, memory: 128Mi}
+            requests: {cpu: 100m, memory: 256Mi}
           volumeMounts:
             - {name: data, mountPath: /data}
       volumes:

@@ -288,8 +288,8 @@ def status(node: NodeCore, expect: int) -> str:
     raft = machine.store.raft
     names = {id_: known.name for id_, known in machine.servers.items()}
     here = {id_ for id_, known in machine.servers.items() if known.is_alive}
-    if machine.is_removed:
-        return REMOVED
+    if problem := (REMOVED if machine.is_removed else machine.store.machine.problem):
+        return problem
     if not machine.cluster:
         own = machine.servers.get(raft.id)  # without --expect the node decides
         return describe_bootstrap_wait(

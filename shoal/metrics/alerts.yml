@@ -33,6 +33,15 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the cluster will lose its quorum if one more server fails"
 
+      - alert: VoterDown
+        expr: >
+          max by (job) (shoal_store_voters_down) > 0
+          or min by (job) (consul_autopilot_healthy) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: a voter is down, so fewer failures are tolerated; restart, replace or remove it"
+
       - alert: MembersFail
         expr: >
           max by (job) (increase(shoal_members_failed_total[10m])) > 0

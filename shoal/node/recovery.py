@@ -1,4 +1,4 @@
-"""Recovers a store from one data directory after a majority of the servers is permanently lost.
+"""Starts a new cluster from one data directory or a backup, after a majority is permanently lost.
 
 The server of that directory becomes the only voter, and its whole log is treated as committed. The
 cluster gets a new ID. If a lost server comes back, it still has the old cluster ID, and therefore
@@ -9,6 +9,7 @@ cluster; see `shoal.node.server.skipping`.
 from __future__ import annotations
 
 import os
+import shutil
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -18,9 +19,11 @@ from typing import Final
 from attrs import evolve, frozen
 
 from raft import Config, Configuration, HardState, Persist, Raft, RaftError, Snapshot, Stored
+from raft.entries import NO_ENTRIES
 from raft.wal import Files, SnapshotMissing, WalDamaged, read_log, salvage
 from raft.wal.names import snapshot_names
 from shoal.errors import CannotStart, describe_os_error
+from shoal.node.admin.backup_file import Header
 from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.node.cluster.server_tag import name_in
 from shoal.node.objects.replica import without_objects
@@ -34,10 +37,13 @@ from shoal.node.server.store_directory import (
 )
 from shoal.node.state.replica import CannotRestore, Replica
 from shoal.storage.directory_lock import DirectoryInUse
-from shoal.storage.log_directory import Directory, LogDirectory
+from shoal.storage.log_directory import Directory, LogDirectory, sync_path
 
 #: The size in bytes of the length field at the start of an etcd or ZooKeeper server's snapshot.
 _LENGTH_BYTES: Final = 8
+
+#: A server ID, which is the name and 13 more bytes, has at most 255 bytes.
+_NAME_BYTES_MAX: Final = 242
 
 
 @frozen
@@ -113,6 +119,39 @@ def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:
                 bootstrap.write(BootstrapState(summary.id, cluster=cluster))
                 _make_only_voter(log, summary.id, log.stored)
     return evolve(inspect(directory), damage=summary.damage)
+
+
+def restore(directory: Path, name: str, header: Header, data: bytearray) -> None:
+    """Create the data directory of the only voter of a new cluster, from a verified backup.
+
+    Raises:
+        CannotStart: The directory already has a store, or cannot be written.
+    """
+    # Not `store.new`, which a server would adopt even if the restore was interrupted.
+    path, staged = directory / "store", directory / "store.restoring"
+    if not 0 < len(name.encode()) <= _NAME_BYTES_MAX:
+        raise CannotStart(f"a server's name must have 1 to {_NAME_BYTES_MAX} bytes")
+    try:
+        finish_replacement(path)
+        if path.exists() and any(path.iterdir()):
+            raise CannotStart(f"{directory} already has a store: restore into an empty directory")
+        if staged.exists():
+            with closing(Directory(staged)):  # fails while another restore is running
+                shutil.rmtree(staged)
+        with closing(LogDirectory(staged)) as log:
+            bootstrap = BootstrapFile(log.files, name, log.log_id)
+            bootstrap.write(evolve(bootstrap.memory, cluster=os.urandom(8).hex()))
+            alone, index = Configuration(voters=[bootstrap.memory.id]), header.index
+            snapshot = Snapshot(index, header.term, alone, index, memoryview(data).toreadonly())
+            log.write([Persist(1, HardState(header.term, None, index), NO_ENTRIES, snapshot)])
+            request_skip(log)
+        staged.rename(path)
+        sync_path(directory)
+        sync_path(directory.resolve().parent)
+    except (OSError, DirectoryInUse, RaftError) as error:
+        if not isinstance(error, DirectoryInUse):
+            shutil.rmtree(staged, ignore_errors=True)
+        raise CannotStart(f"cannot use {directory}: {describe_os_error(error)}") from error
 
 
 @contextmanager

@@ -14,6 +14,9 @@ _COMMANDS = {
     "status": ("cluster", "list the servers, and say how many more may fail"),
     "remove": ("cluster", "remove a server from the cluster"),
     "transfer": ("cluster", "make another server the leader"),
+    "snapshot": ("cluster", "make servers take a snapshot and compact their logs"),
+    "backup": ("backups", "write a running cluster's whole state to a file"),
+    "restore": ("backups", "create the data directory of a new cluster from a backup"),
     "show": ("directory", "verify a stopped server's data directory, and print its last log index"),
     "recover": ("directory", "recover from one data directory, after a majority is lost"),
 }

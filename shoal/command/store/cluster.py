@@ -57,6 +57,21 @@ def transfer(parser: Parser, arguments: Sequence[str]) -> int:
     return 0
 
 
+def snapshot(parser: Parser, arguments: Sequence[str]) -> int:
+    """Run `shoal store snapshot`."""
+    parser.description = (
+        "Make servers write a snapshot to their data directories, one at a time, so that a restart "
+        "does not replay the log. For a copy that outlives the servers, use `shoal store backup`."
+    )
+    about = "the server (default: all servers)"
+    parser.add_argument("name", type=utf8, nargs="?", metavar="NAME", help=about)
+    options = _parse(parser, arguments)
+    indexes = operate(parser, options, lambda admin: admin.take_snapshot(options.name))
+    for name, index in indexes.items():
+        print(f"{printable(name)} has a snapshot at index {index}")
+    return 0
+
+
 def _parse(parser: Parser, arguments: Sequence[str]) -> argparse.Namespace:
     add_cluster(parser)
     return parser.parse_args(arguments)

@@ -2,22 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Callable
 from contextlib import suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, BinaryIO, Final, TypeVar
+from uuid import uuid4
 
 import msgspec
 
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
-from shoal.errors import Refused
+from shoal.errors import Refused, ShoalError
+from shoal.node.admin.backup_file import BackupWriter, Header
 from shoal.node.admin.errors import TryAgain, Unsupported
 from shoal.node.admin.messages import (
     ANY,
     LEADER,
     PREFIX,
+    BeginBackup,
     Command,
+    EndBackup,
     GetStatus,
     Overview,
+    ReadBackup,
     Remove,
+    TakeSnapshots,
     Transfer,
     encode_request,
 )
@@ -30,6 +38,9 @@ if TYPE_CHECKING:
     from shoal.node.client.client import StoreClient
 
 _T = TypeVar("_T")
+
+#: Seconds for which a client tries to release the snapshot of a backup.
+END_TIMEOUT: Final = 2.0
 
 
 class AdminClient:
@@ -86,6 +97,38 @@ class AdminClient:
     async def transfer_leadership(self, name: str | None) -> str:
         """Transfer leadership; see `Node.transfer_leadership`."""
         return await self._change(Transfer(None if name is None else _checked(name)))
+
+    async def take_snapshot(self, name: str | None) -> dict[str, int]:
+        """Request snapshots; see `Node.take_snapshot`."""
+        command = TakeSnapshots(None if name is None else _checked(name))
+        return await self.call(ANY, command, dict[str, int])
+
+    async def backup(self, file: BinaryIO, progress: Callable[[int, int], None]) -> Header:
+        """Write a backup to `file`, calling `progress` with the bytes done and their total."""
+        backup = uuid4().hex
+        server, header = await self.call(ANY, BeginBackup(backup), tuple[str, Header])
+        try:
+            writer, done, is_direct = BackupWriter(file, header), 0, True
+            while done < header.size:
+                send = self.ask if is_direct else self.call
+                try:
+                    async with asyncio.timeout(self._client.timeout if is_direct else None):
+                        part = await send(server, ReadBackup(backup, done), bytes)
+                except (TryAgain, TimeoutError):
+                    if not is_direct:
+                        raise
+                    is_direct = False  # retry, through any server
+                    continue
+                if not 0 < len(part) <= header.size - done:
+                    raise Refused("the server sent a snapshot of the wrong size")
+                await asyncio.to_thread(writer.write, part)  # a full pipe must not block the loop
+                progress(done := done + len(part), header.size)
+            writer.finish()
+        finally:
+            with suppress(ShoalError, TimeoutError):  # the server also abandons an idle backup
+                async with asyncio.timeout(END_TIMEOUT):
+                    await self.call(server, EndBackup(backup), object)
+        return header
 
     async def _change(self, command: Command) -> str:
         try:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Collection
+from contextlib import suppress
 from typing import Final
 
 from raft import RaftError, Role
+from serfevents import SerfEventsError
+from serfevents.status import Status
 from shoal.errors import Refused
 from shoal.node.admin.errors import TryAgain
 from shoal.node.admin.overview import followers
@@ -52,7 +55,7 @@ class LeaderCommands:
             self._check_leader()
             others = {id_ for id_, known in self._machine.servers.items() if known.name == name}
             recorded = removed_servers(self._store.replica.store, self._machine.cluster)
-            server = self._find(name, self._raft.configuration.members, others, recorded[-1::-1])
+            server = self.find(name, self._raft.configuration.members, others, recorded[-1::-1])
             await self._check_quorum(server)
             if server == self._raft.id:  # saves the election timeout after its removal
                 self._store.step_down(self._time())
@@ -63,10 +66,15 @@ class LeaderCommands:
                 self._schedule_flush()
             if not await self._wait(lambda: self.is_removed(server)):
                 raise TryAgain(f"the removal of {name} is not committed yet")
-        if (known := self._machine.servers.get(server)) is not None and not known.is_alive:
-            self._machine.force_leave(known.name, self._time())
-            self._schedule_flush()
         return server
+
+    def forget_removed(self) -> None:
+        """Mark the failed members that were removed as left, so that nothing waits for them."""
+        for id_, known in list(self._machine.servers.items()):
+            if known.status is Status.FAILED and self.is_removed(id_):
+                with suppress(SerfEventsError):  # this member is leaving, or its queue is full
+                    self._machine.force_leave(known.name, self._time())
+                self._schedule_flush()
 
     async def transfer(self, name: str | None) -> str:
         """Transfer leadership to a voter, by default the most current one; return its name."""
@@ -75,9 +83,9 @@ class LeaderCommands:
         voters = set(raft.configuration.voters)
         wanted = voters - {raft.id}
         if name is not None:
-            wanted = {self._find(name, raft.configuration.members)}
+            wanted = {self.find(name, raft.configuration.members)}
             if wanted == {raft.id}:
-                return self._name(raft.id)
+                return self.name(raft.id)
             if not wanted <= voters:
                 raise Refused(f"{name} is a learner, and only a voter can lead")
         found = wanted & await self._probe(lambda reachable: bool(reachable & wanted))
@@ -91,8 +99,8 @@ class LeaderCommands:
         self._schedule_flush()
         await self._wait(lambda: raft.leader not in (None, raft.id))
         if raft.leader in (None, raft.id) or (name is not None and raft.leader != target):
-            raise TryAgain(f"{self._name(target)} has not become the leader")
-        return self._name(raft.leader)
+            raise TryAgain(f"{self.name(target)} has not become the leader")
+        return self.name(raft.leader)
 
     def _is_recorded(self, server: str) -> bool:
         return is_removed(self._store.replica.store, self._machine.cluster, server)
@@ -101,18 +109,18 @@ class LeaderCommands:
         if self._raft.role is not Role.LEADER:
             raise TryAgain("the leader has changed")
 
-    def _name(self, server: str) -> str:
+    def name(self, server: str) -> str:
         known = self._machine.servers.get(server)
         return name_in(server) if known is None else known.name
 
-    def _find(self, name: str, members: Collection[str], *former: Collection[str]) -> str:
+    def find(self, name: str, members: Collection[str], *former: Collection[str]) -> str:
         """Return the ID of the member with this name or ID, or else of a former member."""
-        found = sorted(id_ for id_ in members if name in (id_, self._name(id_)))
+        found = sorted(id_ for id_ in members if name in (id_, self.name(id_)))
         if len(found) > 1:
             raise Refused(f"several servers are named {name}: pass one of {', '.join(found)}")
-        found += (id_ for ids in former for id_ in ids if name in (id_, self._name(id_)))
+        found += (id_ for ids in former for id_ in ids if name in (id_, self.name(id_)))
         if not found:
-            names = ", ".join(sorted(map(self._name, members)))
+            names = ", ".join(sorted(map(self.name, members)))
             raise Refused(f"no server is named {name!r}; the servers are {names}")
         return found[0]
 
@@ -124,13 +132,13 @@ class LeaderCommands:
         if server not in voters():
             return
         if voters() == {server}:
-            raise Refused(f"{self._name(server)} is the only voter")
+            raise Refused(f"{self.name(server)} is the only voter")
         reachable = await self._probe(lambda found: keeps_quorum(voters(), found, without=server))
         if not keeps_quorum(voters(), reachable, without=server):
             remaining = voters() - {server}
-            silent = ", ".join(sorted(map(self._name, remaining - reachable)))
+            silent = ", ".join(sorted(map(self.name, remaining - reachable)))
             raise Refused(
-                f"removing {self._name(server)} would lose the quorum: of the {len(remaining)}"
+                f"removing {self.name(server)} would lose the quorum: of the {len(remaining)}"
                 f" remaining voters, no response came from {silent}. Start or remove those first"
             )
 

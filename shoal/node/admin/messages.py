@@ -10,10 +10,10 @@ its target, so a client needs to reach only one server. Clients retry, so comman
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import Annotated, Final, TypeAlias
 
 import msgspec
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 PREFIX: Final = b"\xc1shoal admin"
 
@@ -54,7 +54,41 @@ class Transfer(Command, frozen=True):
     server: str | None
 
 
-AnyCommand: TypeAlias = GetStatus | GetReport | IsRemoved | Remove | Transfer
+class TakeSnapshots(Command, frozen=True):
+    """Make the named server, or every member, take a snapshot; return the indexes by name."""
+
+    server: str | None
+
+
+class TakeSnapshot(Command, frozen=True):
+    """Make the target take a snapshot, and return its index."""
+
+
+class BeginBackup(Command, frozen=True):
+    """Hold a snapshot with all acknowledged writes; return the target's ID and `Header`."""
+
+    backup: Annotated[str, Meta(max_length=64)]
+
+
+class ReadBackup(Command, frozen=True):
+    """Return a part of the held snapshot."""
+
+    backup: str
+    offset: Annotated[int, Meta(ge=0)]
+
+
+class EndBackup(Command, frozen=True):
+    """Release the held snapshot."""
+
+    backup: str
+
+
+_BackupCommand: TypeAlias = TakeSnapshots | TakeSnapshot | BeginBackup | ReadBackup | EndBackup
+AnyCommand: TypeAlias = _BackupCommand | GetStatus | GetReport | IsRemoved | Remove | Transfer
+
+
+#: The lowest and highest version of replicated behaviour that a server supports, by name.
+Ranges: TypeAlias = dict[str, tuple[int, int]]
 
 
 class Follower(Struct, frozen=True):
@@ -77,6 +111,8 @@ class Report(Struct, frozen=True, kw_only=True):
     learners: tuple[str, ...]
     problem: str
     followers: dict[str, Follower] = {}
+    active_versions: dict[str, int] = {}
+    supported_versions: dict[str, Ranges] = {}
 
 
 class ServerStatus(Struct, frozen=True, kw_only=True):
@@ -94,6 +130,7 @@ class ServerStatus(Struct, frozen=True, kw_only=True):
     address: str | None
     role: str
     release: str | None
+    supported_versions: Ranges
     lag: int | None
     last_contact: float | None
     problem: str
@@ -110,6 +147,7 @@ class Overview(Struct, frozen=True, kw_only=True):
     leader: str | None
     has_quorum: bool
     failure_tolerance: int
+    active_versions: dict[str, int]
     servers: tuple[ServerStatus, ...]
 
 

@@ -49,6 +49,7 @@ def combine(
         leader=next((each.name for each in servers if each.id == leader), None),
         has_quorum=has_quorum,
         failure_tolerance=spare if has_quorum else 0,
+        active_versions=view.active_versions,
         servers=tuple(each for each in servers if each.role != "none" or _is_running(each, known)),
     )
 
@@ -82,6 +83,7 @@ def _server(
         address=None if known is None else format_address(known.address),
         role=role,
         release=release,
+        supported_versions=view.supported_versions.get(id_, {}),
         lag=lag,
         last_contact=last_contact,
         problem=problem,

@@ -6,13 +6,15 @@ import asyncio
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from typing import TYPE_CHECKING, Final, assert_never
+from typing import TYPE_CHECKING, Final, assert_never, cast
 
-from raft import Role
+from raft import Role, Snapshot
 from shoal.engine.release import release
 from shoal.errors import Refused
 from shoal.metrics import Family, gauge
 from shoal.node.admin import messages
+from shoal.node.admin.backup_file import Header
+from shoal.node.admin.backups import Backups
 from shoal.node.admin.client import AdminClient
 from shoal.node.admin.errors import TryAgain, Unsupported
 from shoal.node.admin.membership import LeaderCommands
@@ -56,12 +58,14 @@ class AdminService:
         self._peers = AdminClient(client)
         self._leader = LeaderCommands(machine, server.schedule_member)
         self._loop = asyncio.get_running_loop()
+        self._backups = Backups()
         self.is_caught_up = False
         self._monitor = self._loop.create_task(self._monitor_forever())
 
     def close(self) -> None:
         """Stop the background work."""
         self._monitor.cancel()
+        self._backups.close()
 
     def metrics(self) -> Iterator[Family]:
         """Yield the leader's view of the voters; nothing on another server."""
@@ -98,7 +102,7 @@ class AdminService:
             return await self._peers.ask(server, command, object)
         return await self._run(command)
 
-    async def _run(self, command: AnyCommand) -> object:
+    async def _run(self, command: AnyCommand) -> object:  # noqa: C901, PLR0911 - a dispatch
         match command:
             case messages.GetStatus():
                 return await self._overview()
@@ -110,6 +114,17 @@ class AdminService:
                 return await self._leader.remove(name)
             case messages.Transfer(to):
                 return await self._leader.transfer(to)
+            case messages.TakeSnapshots(which):
+                return await self._take_snapshots(which)
+            case messages.TakeSnapshot():
+                return (await self._take_snapshot()).index
+            case messages.BeginBackup(backup):
+                return self._raft.id, await self._begin_backup(backup)
+            case messages.ReadBackup(backup, offset):
+                return self._backups.read(backup, offset)
+            case messages.EndBackup(backup):
+                self._backups.end(backup)
+                return None
             case _:
                 assert_never(command)
 
@@ -130,10 +145,44 @@ class AdminService:
         """Wait until this server has applied every write that was acknowledged before the call."""
         await self._perform(lambda now: self._store.query(b"", now))
 
+    # --- snapshots
+
+    async def _take_snapshot(self) -> Snapshot:
+        await self._perform(self._store.take_snapshot)
+        if self._raft.snapshot is None:
+            raise TryAgain(f"{self._machine.name} has no data yet")
+        return self._raft.snapshot
+
+    async def _take_snapshots(self, name: str | None) -> dict[str, int]:
+        """Take one snapshot at a time, so that a quorum is never slowed down together."""
+        members = self._raft.configuration.members
+        if not members:
+            raise TryAgain(f"{self._machine.name} does not belong to a cluster yet")
+        indexes, failures = {}, []
+        for server in sorted(members) if name is None else [self._leader.find(name, members)]:
+            try:
+                index = await self._run_on(server, messages.TakeSnapshot())
+                indexes[self._leader.name(server)] = cast("int", index)
+            except (TryAgain, Refused) as error:
+                failures.append(f"no snapshot of {self._leader.name(server)}: {error}")
+        if failures:
+            raise Refused("; ".join(failures))
+        return indexes
+
+    async def _begin_backup(self, backup: str) -> Header:
+        if self._machine.has_roster:
+            raise Refused("back up an etcd or ZooKeeper server with that system's own commands")
+        await self._catch_up()
+        snapshot = await self._take_snapshot()
+        for name, servers in self._store.machine.control.diverged.items():
+            if self._raft.id in servers:
+                raise TryAgain(f"{self._machine.name}'s copy of {name} has diverged")
+        return self._backups.begin(backup, self._machine.cluster, snapshot)
+
     # --- status
 
     def _report(self) -> Report:
-        status = self._raft.status()
+        status, control = self._raft.status(), self._store.machine.control
         problem = "" if self.is_caught_up else "is catching up"
         if status.leader is None:
             problem = "has no leader"
@@ -145,7 +194,9 @@ class AdminService:
             applied_index=status.applied_index,
             voters=tuple(status.configuration.all_voters),
             learners=tuple(status.configuration.learners),
-            problem=problem,
+            problem=self._store.machine.problem or problem,
+            active_versions=dict(control.active),
+            supported_versions={id_: dict(ranges) for id_, ranges in control.ranges.items()},
             followers=followers(status, self._raft.config.election_timeout),
         )
 
@@ -187,6 +238,8 @@ class AdminService:
             is_recent = now - raft.leader_heard_at < 2 * raft.config.election_timeout
             if raft.role is Role.LEADER or (raft.leader is not None and is_recent):
                 ask_at = now + REMOVAL_INTERVAL
+                if raft.role is Role.LEADER:
+                    self._leader.forget_removed()
                 if not self.is_caught_up and self._machine.takes_part:
                     with suppress(TryAgain, Refused):
                         await self._catch_up()

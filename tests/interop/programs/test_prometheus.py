@@ -137,6 +137,10 @@ SERIES = {
         'consul_autopilot_failure_tolerance{instance="1"}': "0x20",
         'consul_raft_peers{instance="1"}': "3x20",
     },
+    "VoterDown": {
+        'shoal_store_voters_down{instance="1"}': "0 1x20",
+        'consul_autopilot_healthy{instance="1"}': "1 0x20",
+    },
     "MembersFail": {
         'shoal_members_failed_total{instance="1"}': "0 0 1x20",
         'consul_serf_member_failed{instance="1"}': "0 0 1x20",
@@ -180,4 +184,4 @@ def test_alerts_fire_for_nodes_and_agents_without_false_positives(
 
     assert told(SERIES[alert]) == {"shoal", "consul"}
     healthy = {name: "2x20" for series in SERIES.values() for name in series if "le=" not in name}
-    assert told(healthy) == set()
+    assert told(healthy | {'shoal_store_voters_down{instance="1"}': "0x20"}) == set()

@@ -1,0 +1,103 @@
+"""`shoal store backup` and `shoal store restore`."""
+
+from __future__ import annotations
+
+import os
+import socket
+import sys
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+from typing import BinaryIO
+
+from shoal.command.store.connection import add_cluster, operate
+from shoal.node import recovery
+from shoal.node.admin.backup_file import Header, read_backup
+from shoal.parsing.text import printable
+from shoal.process.arguments import Parser, text
+from shoal.process.terminal import Progress
+from shoal.storage.log_directory import sync_path
+
+
+def backup(parser: Parser, arguments: Sequence[str]) -> int:
+    """Run `shoal store backup`."""
+    parser.description = (
+        "Write a consistent backup of a running cluster, with every write that was acknowledged "
+        "before the command started, including replicated objects. An existing FILE is replaced "
+        "only by a complete backup. The file is not encrypted."
+    )
+    parser.add_argument("file", type=text, metavar="FILE", help="the backup; - for standard output")
+    add_cluster(parser)
+    options = parser.parse_args(arguments)
+    if options.file == "-" and sys.stdout.isatty():
+        parser.error("a backup is binary: redirect standard output, or pass a file name")
+    progress = Progress("backup")
+
+    def report(done: int, size: int) -> None:
+        progress.tell(f"{_megabytes(done)} of {_megabytes(size)}")
+
+    try:
+        with _output(options.file) as file:
+            header = operate(parser, options, lambda admin: admin.backup(file, report))
+    finally:
+        progress.end()
+    print(f"backed up {_describe(header)}", file=sys.stderr)
+    return 0
+
+
+def restore(parser: Parser, arguments: Sequence[str]) -> int:
+    """Run `shoal store restore`."""
+    parser.description = (
+        "Create the data directory of a new cluster's first server from a backup. Start that "
+        "server, and then the others with empty directories and --join. Revisions and fencing "
+        "tokens continue above those of the old cluster. A damaged file changes nothing."
+    )
+    add = parser.add_argument
+    add("file", type=text, metavar="FILE", help="the backup; - for standard input")
+    add("directory", type=text, metavar="DIRECTORY", help="the new server's --directory")
+    about = "the new server's name (default: the host name)"
+    add("--name", type=text, default=socket.gethostname(), help=about)
+    options = parser.parse_args(arguments)
+    is_piped = options.file == "-"
+    with nullcontext(sys.stdin.buffer) if is_piped else Path(options.file).open("rb") as file:
+        header, data = read_backup(file, "standard input" if is_piped else options.file)
+    recovery.restore(Path(options.directory), options.name, header, data)
+    print(f"restored {_describe(header)}")
+    print("Start this server. Then start the others with empty directories and --join.")
+    return 0
+
+
+@contextmanager
+def _output(name: str) -> Iterator[BinaryIO]:
+    """Open a file that gets its name, durably, only if the block succeeds."""
+    if name == "-":
+        yield sys.stdout.buffer
+        return
+    if Path(name).exists() and not Path(name).is_file():  # a pipe or device must not be replaced
+        with Path(name).open("wb") as file:
+            yield file
+        return
+    path = Path(name).resolve()
+    try:
+        number, partial = tempfile.mkstemp(".partial", f"{path.name}.", path.parent)
+    except OSError as error:
+        error.filename = name
+        raise
+    try:
+        with os.fdopen(number, "wb") as file:
+            yield file
+            os.fsync(number)
+        Path(partial).replace(path)
+        sync_path(path.parent)
+    finally:
+        Path(partial).unlink(missing_ok=True)
+
+
+def _megabytes(size: int) -> str:
+    return f"{size / 1e6:.1f} MB"
+
+
+def _describe(header: Header) -> str:
+    state = f"cluster {header.cluster} at index {header.index}"
+    return printable(f"{state}, as of {header.created} ({_megabytes(header.size)})")
