@@ -188,6 +188,15 @@ class Node(Member, Coordinator):
         """
         return await self._backend.administer(lambda admin: admin.transfer_leadership(to))
 
+    async def take_snapshot(self, server: str | None = None) -> dict[str, int]:
+        """Make the named server, or all servers, write a snapshot; return its log index by name.
+
+        Raises:
+            Refused: A server did not respond or could not take a snapshot. The others have one.
+            NoAnswer: The snapshots were not complete within the node's `timeout`.
+        """
+        return await self._backend.administer(lambda admin: admin.take_snapshot(server))
+
     def replicated(self, name: str, cls: type[_T]) -> Replicated[_T]:
         """Return a handle for calling methods of the replicated object `name` on the servers.
 

@@ -136,6 +136,10 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
         """Make another voter the leader; see `shoal.Node.transfer_leadership`."""
         return self._run(self._original.transfer_leadership(to))
 
+    def take_snapshot(self, server: str | None = None) -> dict[str, int]:
+        """Make servers write a snapshot; see `shoal.Node.take_snapshot`."""
+        return self._run(self._original.take_snapshot(server))
+
     def status(self, *, timeout: float = 3.0) -> ClusterStatus:
         """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.
 

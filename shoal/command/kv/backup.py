@@ -1,7 +1,7 @@
 """`shoal kv export` and `shoal kv import`: keys as JSON, in the format of `consul kv export`.
 
-A key that expires has the additional field `ttl`, in seconds. The TTL restarts on import. Sessions
-are not exported, and neither are the keys that they own.
+A key that expires has the additional field `ttl`, in seconds. The TTL restarts on import. Sessions,
+the keys that they own, and replicated objects are not exported.
 
 An import into a Shoal store advances the store's revision to the Unix time in microseconds, so that
 new fencing tokens are greater than all tokens that the source cluster issued. The import also
@@ -37,6 +37,7 @@ from kvstore.entry import Entry
 from kvstore.refusals import Refusal
 from kvstore.results import PutOk, TxnOk
 from shoal.errors import Refused
+from shoal.node.objects.manifests import IN_USE
 from shoal.parsing.durations import milliseconds
 from shoal.parsing.text import decode_text, printable
 from shoal.process.run import report_if_slow
@@ -71,6 +72,9 @@ async def export(store: Client, options: argparse.Namespace) -> int:
     rows: list[dict[str, object]] = []
     if _is_etcd(store):
         entries = await _with_ttls(store, entries)
+    elif store.url.startswith("shoal:"):
+        objects = [entry.key.removeprefix(IN_USE) for entry in await store.list(IN_USE)]
+        _warn("replicated objects were not exported (use `shoal store backup`)", objects)
     _warn(
         "keys that a session owns were not exported",
         [entry.key for entry in entries if entry.owner],
