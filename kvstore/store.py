@@ -187,20 +187,18 @@ class Store:
         if answer_max is not None:
             result = within(result, answer_max)
         changed = history.sequence - sequence
-        if not changed:
-            applied = Applied(index, False, result, ())
-        else:
+        changes: tuple[Any, ...] = ()
+        if changed:
             # The history has not freed any of this command's changes yet.
             made: list[Any] = history.changes
             changes = (made[-1],) if changed == 1 else tuple(made[-changed:])
-            applied = Applied(index, True, result, changes)
             limit = state.config.history_bytes
             if limit is not None and history.size > limit:
                 history.shrink_to(limit - limit // 8)  # The margin makes trimming rare.
         if history.sequence >= history.trim_at:
             first = history.freed
             self._digest.add(state.trim_history(), first)
-        return applied
+        return Applied(index, changed > 0, result, changes)
 
     def upgrade(self, config: Config) -> None:
         """Replace the configuration without a command, so without ACLs and without a log index.

@@ -333,9 +333,7 @@ class Replication:
             return self._append_message(peer)
         if core.snapshot is not None:
             return self._begin_snapshot(peer)
-        # Before that commit, an application with durable state can be ahead of the applied index.
-        if core.log.term_at(core.applied) == core.term:
-            core.emit(SnapshotNeeded(peer.id))
+        core.emit(SnapshotNeeded(peer.id))
         return None
 
     def _next_batch(self, peer: Progress) -> Entries:

@@ -11,12 +11,11 @@ A complete checkpoint has one increment without requests, which Shoal 0.3 neithe
 
 from __future__ import annotations
 
-from io import BytesIO
 from typing import Any, Final
 from zlib import crc32
 
 import msgpack
-from attrs import astuple, evolve, frozen
+from attrs import astuple, frozen
 
 from raft.entries import Entries
 from raft.errors import StoredInvalid
@@ -89,7 +88,8 @@ class Checkpoints:
         state.adopt(read_control(checkpoint))
         self._position = Position(index=state.index)
         data = checkpoint[offset:]
-        increments, end = msgpack.Unpacker(BytesIO(data), max_buffer_size=len(data)), 0
+        increments, end = msgpack.Unpacker(max_buffer_size=len(data)), 0
+        increments.feed(data)
         try:
             for increment in increments:
                 self._replay(*increment)
@@ -166,4 +166,6 @@ def _without_command(entry: bytes) -> bytes:
         request = decode_request(entry[REQUEST_OFFSET:] if entry[:1] == REQUEST else b"")
     except ValueError:
         return b""
-    return encode_request(evolve(request, payload=b"") if isinstance(request, Command) else request)
+    if isinstance(request, Command):
+        request = Command(request.session, request.serial, request.acknowledged, b"")
+    return encode_request(request)

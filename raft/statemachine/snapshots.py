@@ -36,6 +36,7 @@ class Snapshots:
         self.requests: deque[tuple[int, int, Any]] = deque()
         # The index and the size of the latest snapshot, cached because `Snapshot.size` is slow.
         self._index = self._size = 0
+        self._stored_index = raft.last_index
         self._durable = 0 if raft.snapshot is None else raft.snapshot.index
         # The sequence number and snapshot index of each `Persist` that is not durable yet.
         self.writes: deque[tuple[int, int]] = deque()
@@ -75,8 +76,10 @@ class Snapshots:
         else:
             if self.wanted <= index:
                 self.fail("the application did not take the snapshot")
-            # New servers must not wait for a snapshot that may never come.
-            self._raft.may_replay |= 0 < self.needed <= index
+            # New servers must not wait for a snapshot that may never come. While the stored log is
+            # replayed, however, a durable application skips snapshots because it is ahead.
+            is_replayed = not 1 < index < self._stored_index
+            self._raft.may_replay |= is_replayed and 0 < self.needed <= index
         self.task, self.needed = None, self.needed if index < self.needed else 0
 
     def fail(self, reason: str) -> None:
