@@ -57,6 +57,7 @@ from shoal.node.objects.definition import define_all
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.objects.service import ObjectService
 from shoal.node.server.bootstrap_file import BootstrapFile
+from shoal.node.server.gateway import GatewayDriver
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.metrics import store_metrics
 from shoal.node.server.server import StoreServer
@@ -120,6 +121,7 @@ class NodeCore(CoordinationAPI, MemberCore):
             cluster.
     """
 
+    driver_class = GatewayDriver
     replica: type[Replica] = ObjectReplica
     object_service: type[ObjectService] = ObjectService
     service: type[StoreServer] = StoreServer
@@ -207,6 +209,8 @@ class NodeCore(CoordinationAPI, MemberCore):
             assert self._service is not None
             await self._service.listen(self._listener)
             local = self._memory.memory.id, self._service
+            if isinstance(self._driver, GatewayDriver):
+                self._driver.serve_tunnels(local[0], self._listener.getsockname()[:2])
         self._client = self.make_client(local)
         if self._service is not None:
             self._local_client = LocalClient(self._client, self.machine)

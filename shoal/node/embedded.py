@@ -82,7 +82,8 @@ class EmbeddedMember(MemberCore):
         return self.gossip_options()
 
     async def _drive(self, make: Callable[[Address, float], Any], at: Address) -> None:
-        self._driver = await self.driver_class.start(make, self._on_output, *at)
+        await super()._drive(make, at)
+        assert self._driver is not None
         self.on_listening(self._driver)
 
     def _handle(self, output: object) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from random import Random, SystemRandom
 
 from memberlist.node import Address
@@ -16,15 +17,17 @@ from shoal.errors import Unreachable
 from shoal.member.list_remote import list_remote_members
 from shoal.member.remote_member import decode_member
 from shoal.net.addresses import format_address
+from shoal.net.race import AllFailed, addresses_of, race
 from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
-from shoal.node.cluster.server_tag import ServerInfo, known_servers
+from shoal.node.cluster.server_tag import ServerInfo, Stage, known_servers
 from shoal.node.revisions import above_lost_numbers
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Done
 from shoal.node.wire.skip import SKIP, encode_skip
 from shoal.node.wire.tls import TlsStream
 from shoal.remote.base import CLOSED, RemoteStore, Tls
+from shoal.remote.gateways import Gateways
 from shoal.remote.url import Url
 
 #: `START` is the maximum time in seconds to retry a cluster member that refuses connections, and
@@ -34,9 +37,6 @@ START, AGAIN = 10.0, 0.1
 #: Seconds between updates of the server list. The first updates come sooner, because newly started
 #: servers may not have discovered each other yet.
 REFRESH = 5.0
-
-#: The time in seconds to wait for a member's response before also querying the next address.
-STAGGER = 0.25
 
 #: The maximum number of live members that one update of the server list queries, in addition to the
 #: addresses in the URL.
@@ -54,6 +54,9 @@ class ShoalServers(ShoalBackend, RemoteStore):
         self._encrypt = _encrypting(key, tls)
         self._servers: dict[str, ServerInfo] = {}
         self._members: list[Address] = []
+        self._gateways = Gateways(url.addresses, self._verify)
+        # Whether a URL address has led to a member that advertises another address.
+        self._is_translated = False
         self._connection: StoreClient | None = None
         self._rng = Random(SystemRandom().getrandbits(64))
 
@@ -70,7 +73,11 @@ class ShoalServers(ShoalBackend, RemoteStore):
             rng=self._rng,
             timeout=self._timeout,
             encrypt=self._encrypt,
+            dial=self._gateways.dial,
         )
+
+    async def _resolve(self, address: Address) -> list[Address]:
+        return await addresses_of(address)
 
     async def _fetch(self, address: Address) -> tuple[dict[str, ServerInfo], list[Address]]:
         """Fetch the member list from the member at `address`.
@@ -90,7 +97,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
         self._connection = self._make_client()
         now = asyncio.get_running_loop().time
         until = now() + min(START, self._timeout)
-        while errors := await self._discover(self._url.addresses):
+        while (errors := await self._discover()) and not self._servers:
             is_starting = any(isinstance(each.__cause__, ConnectionRefusedError) for each in errors)
             if now() > until or not is_starting:
                 raise Unreachable("; ".join(map(str, errors))) from errors[0].__cause__
@@ -126,7 +133,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
         """
         client = self._running_client()
         await client.read(SKIP)  # waits for a leader
-        await self._discover(self._url.addresses)  # servers may have joined during the wait
+        await self._discover()  # servers may have joined during the wait
         servers = {id_: it for id_, it in self._servers.items() if it.status is not Status.LEFT}
         for id_ in tuple(servers):
             with suppress(ConnectionError):
@@ -136,47 +143,60 @@ class ShoalServers(ShoalBackend, RemoteStore):
             await client.write(encode_skip(above_lost_numbers(0)))
         return sorted(each.name for each in servers.values())
 
-    async def _discover(self, addresses: Sequence[Address]) -> list[Unreachable]:
-        """Ask the members at `addresses` for the cluster's servers.
+    async def _discover(self, members: Sequence[Address] = ()) -> list[Exception]:
+        """Update the server list from `members`, or else from the addresses in the URL.
 
-        The first non-empty response updates this client's server list. Return an empty list on
-        success, and otherwise the error for each address.
+        Return an empty list once a member knows a quorum, and otherwise an error for each address.
         """
-        waiting, errors = list(addresses), []
-        tasks: list[asyncio.Task[Unreachable | None]] = []
+        attempts = [partial(self._query, each, is_in_url=False) for each in members]
+        attempts += [partial(self._query_name, each) for each in self._url.addresses]
         try:
-            while waiting or tasks:
-                if waiting:
-                    tasks.append(asyncio.create_task(self._query(waiting.pop(0))))
-                pause = STAGGER if waiting else None
-                await asyncio.wait(tasks, timeout=pause, return_when=asyncio.FIRST_COMPLETED)
-                for task in [each for each in tasks if each.done()]:
-                    tasks.remove(task)
-                    if (error := task.result()) is None:
-                        return []
-                    errors.append(error)
-            return errors
-        finally:
-            for task in tasks:
-                task.cancel()
+            await race(attempts, Unreachable)
+        except AllFailed as failed:
+            return failed.errors
+        return []
 
-    async def _query(self, address: Address) -> Unreachable | None:
+    async def _query_name(self, name: Address) -> None:
+        addresses = await self._resolve(name)
         try:
-            found, members = await self._fetch(address)
-        except Unreachable as error:
-            return error
+            await race([partial(self._query, each) for each in addresses], Unreachable)
+        except AllFailed as failed:
+            if addresses != [name]:
+                for error in failed.errors:
+                    error.args = (f"{format_address(name)}: {error}",)
+            raise
+
+    async def _query(self, address: Address, *, is_in_url: bool = True) -> None:
+        found, members = await self._fetch(address)
         if not found:
-            return Unreachable(
+            raise Unreachable(
                 f"the member at {format_address(address)} knows no store server: start a server "
                 "with `shoal serve`, or with a `shoal.Node` that has a directory"
             )
+        if is_in_url:
+            self._gateways.latest = address
+            self._is_translated |= address not in members
+        elif found.keys().isdisjoint(self._servers):
+            raise Unreachable(f"the member at {format_address(address)} is in another cluster")
         # A partitioned member may have forgotten other servers, and one of them may be the leader
         # by now.
         names = {known.name for known in found.values()}
         lost = {id_: known for id_, known in self._servers.items() if known.name not in names}
         self._servers = found | {id_: it._replace(status=Status.FAILED) for id_, it in lost.items()}
         self._members = members
-        return None
+        ready = [it for it in found.values() if it.is_alive and it.server.stage is not Stage.NEW]
+        if 2 * len(ready) <= max(it.server.expect for it in found.values()):
+            raise Unreachable(f"the member at {format_address(address)} knows too few servers")
+
+    async def _verify(self, known: ServerInfo) -> None:
+        """Behind address translation, another cluster may use the same addresses on this side."""
+        if not self._is_translated:
+            return
+        for address in [each for each in self._members if each[0] == known.host]:
+            with suppress(Unreachable):
+                if known.server.id in (await self._fetch(address))[0]:
+                    return
+        raise ConnectionError("neither that address nor a tunnel from the URL leads to the server")
 
     async def _refresh(self) -> None:
         """Refresh the server list regularly, because servers may be replaced over time."""
@@ -185,7 +205,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
             await asyncio.sleep(pause)
             pause = min(2 * pause, REFRESH)
             some = self._rng.sample(self._members, min(len(self._members), CANDIDATES_MAX))
-            await self._discover(tuple(dict.fromkeys((*some, *self._url.addresses))))
+            await self._discover([each for each in some if each not in self._url.addresses])
 
 
 def _encrypting(key: bytes | None, tls: Tls) -> Callable[[], TlsStream | None]:

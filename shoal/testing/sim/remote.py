@@ -171,6 +171,9 @@ class SimulatedServers(ShoalServers):
             self._host.name, lambda: self._servers, None, rng=self._rng, timeout=self._timeout
         )
 
+    async def _resolve(self, address: Address) -> list[Address]:
+        return [address]
+
     def _host_at(self, address: Address) -> Host:
         own, world = self._host, self._host.world
         hosts: list[Host] = list(world.hosts.values())

@@ -1,0 +1,108 @@
+"""Relays store connections that arrive at the gossip port; see `shoal.node.wire.tunnel`.
+
+A client behind a published or forwarded port cannot reach the addresses that the servers advertise.
+The gateway connects only to the store ports of known servers, which authenticate the client.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final
+
+from memberlist import Address
+from shoal.drivers.asyncio_driver import Driver
+from shoal.drivers.shared import CHUNK
+from shoal.net.limiter import files_max
+from shoal.node.cluster.server_tag import ServerInfo
+from shoal.node.wire.connection import CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT
+from shoal.node.wire.tunnel import ACCEPTED, PREFIX
+
+#: Maximum number of tunnels. A further tunnel evicts the oldest, whose client reconnects.
+TUNNELS_MAX: Final = 1000
+
+_LOOPBACK: Final = {"0.0.0.0": "127.0.0.1", "::": "::1"}  # noqa: S104 - nothing is bound
+
+
+class GatewayDriver(Driver[Any]):
+    """A gossip driver that also serves tunnels."""
+
+    def __init__(self, machine: Any, address: Address, on_event: Callable[[Any], None]) -> None:
+        super().__init__(machine, address, on_event)
+        self._own: tuple[str, Address] | None = None
+        self._tunnels: dict[int, asyncio.StreamWriter] = {}
+
+    def serve_tunnels(self, server: str, listener: Address) -> None:
+        """Accept tunnels from now on, given the local server's ID and the address of its store."""
+        host, port = listener
+        self._own = server, (_LOOPBACK.get(host, host), port)
+
+    def _find_store(self, server: str) -> Address | None:
+        if self._own is None:
+            return None
+        if server == self._own[0]:  # the advertised address may be unreachable from here too
+            return self._own[1]
+        known: ServerInfo | None = self.machine.servers.get(server)
+        return None if known is None else known.address
+
+    async def _serve(
+        self, stream: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        is_gossip = False
+        try:
+            first = await self._read(reader, writer)
+            is_gossip = not first.startswith(PREFIX[:1]) or stream % 2 == 0  # even: outbound
+            if not is_gossip:
+                with suppress(OSError, EOFError):
+                    await self._tunnel(stream, first, reader, writer)
+        finally:
+            if not is_gossip:
+                self._tunnels.pop(stream, None)
+                del self._writers[stream]
+                writer.transport.abort()
+        if is_gossip:
+            if first:
+                self.received(stream, first)
+            await super()._serve(stream, reader, writer)
+
+    def _finish(self, stream: int) -> None:
+        if stream not in self._tunnels:  # gossip has given up a tunnel's stream
+            super()._finish(stream)
+
+    async def _tunnel(
+        self, stream: int, data: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
+    ) -> None:
+        self._tunnels[stream] = writer
+        self.call(self.machine.stream_closed, stream)
+        if len(self._tunnels) > min(TUNNELS_MAX, files_max() // 8):
+            self._tunnels.pop(next(iter(self._tunnels))).transport.abort()
+        head = len(PREFIX) + 1
+        async with asyncio.timeout(HANDSHAKE_TIMEOUT):
+            data += await reader.readexactly(max(0, head - len(data)))
+            if not data.startswith(PREFIX):
+                return
+            data += await reader.readexactly(max(0, head + data[head - 1] - len(data)))
+        address = self._find_store(data[head:].decode(errors="replace"))
+        if address is None:
+            return
+        async with asyncio.timeout(CONNECT_TIMEOUT):
+            from_store, to_store = await asyncio.open_connection(*address)
+        writer.write(ACCEPTED)
+        copies = [
+            asyncio.create_task(_copy(reader, to_store)),
+            asyncio.create_task(_copy(from_store, writer)),
+        ]
+        try:
+            await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            for copy in copies:
+                copy.cancel()
+            to_store.transport.abort()
+
+
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    with suppress(OSError):
+        while data := await reader.read(CHUNK):
+            writer.write(data)
+            await writer.drain()

@@ -1,0 +1,165 @@
+"""A `shoal://` client reaches the cluster through names, forwarded ports and dead addresses."""
+
+import asyncio
+import socket
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
+
+import pytest
+
+import shoal
+from shoal.node.server import gateway
+from shoal.node.wire.tunnel import ACCEPTED, PREFIX, encode_tunnel_request
+from shoal.remote import gateways
+
+pytestmark = pytest.mark.slow
+
+KEY = b"k" * 16
+
+
+def run(story):
+    asyncio.run(asyncio.wait_for(story(), 120))
+
+
+def server(name, folder, **options):
+    return shoal.Node(name, directory=folder / name, **{"bind": "127.0.0.1:0", **options})
+
+
+@asynccontextmanager
+async def forwarded(to, port=0, make_socket=socket.socket):
+    """Forward a TCP port of 127.0.0.1 to the address `to`, and yield it as HOST:PORT."""
+
+    async def copy(reader, writer):
+        with suppress(OSError):
+            while data := await reader.read(1 << 16):
+                writer.write(data)
+                await writer.drain()
+        writer.close()
+
+    async def serve(reader, writer):
+        with make_socket() as out, suppress(OSError, asyncio.CancelledError):
+            tasks.add(asyncio.current_task())
+            out.setblocking(False)
+            await asyncio.get_running_loop().sock_connect(out, to)
+            back, forth = await asyncio.open_connection(sock=out.dup())
+            try:
+                await asyncio.gather(copy(reader, forth), copy(back, writer))
+            finally:
+                forth.close()
+        writer.close()
+
+    tasks = set()
+    async with await asyncio.start_server(serve, "127.0.0.1", port) as listener:
+        try:
+            yield f"127.0.0.1:{listener.sockets[0].getsockname()[1]}"
+        finally:
+            for task in tasks:
+                task.cancel()
+            await asyncio.gather(*tasks)
+
+
+@pytest.mark.parametrize("first", ["hung", "refusing", "starting"])
+def test_a_name_works_while_its_first_address_does_not(tmp_path, monkeypatch, first):
+    resolve = socket.getaddrinfo
+
+    def getaddrinfo(host, *more, **named):
+        hosts = ("127.0.0.2", "127.0.0.1") if host == "shoal.test" else (host,)
+        return [found for each in hosts for found in resolve(each, *more, **named)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+
+    async def story():
+        async with AsyncExitStack() as stack:
+            node = await stack.enter_async_context(server("n1", tmp_path))
+            entry, port = await node.put("key", b"value"), node.address[1]
+            if first == "hung":
+                stack.enter_context(socket.create_server(("127.0.0.2", port)))
+            elif first == "starting":
+                alone = server("n2", tmp_path, bind=f"127.0.0.2:{port}", expect=3)
+                await stack.enter_async_context(alone)
+            async with shoal.connect(f"shoal://shoal.test:{port}") as store:
+                assert await store.get("key") == entry
+
+    run(story)
+
+
+@pytest.mark.parametrize("key", [None, KEY])
+def test_one_forwarded_port_of_a_follower_is_enough(tmp_path, monkeypatch, key):
+    async def unreachable(*_):
+        raise ConnectionRefusedError
+
+    monkeypatch.setattr(gateways.Gateways, "_reach", unreachable)
+
+    async def story():
+        async with (
+            server("n1", tmp_path, key=key) as leader,
+            server("n2", tmp_path, key=key, join=[leader.address]) as follower,
+            forwarded(follower.address) as place,
+            shoal.connect(f"shoal://{place}", key=key) as store,
+        ):
+            entry = await store.put("key", b"." * 400_000)
+            assert await store.get("key") == await leader.get("key") == entry
+
+    run(story)
+
+
+def test_another_cluster_at_the_advertised_address_gets_no_request(tmp_path):
+    async def story():
+        async with server("near", tmp_path, bind="127.0.0.2:0") as near:
+            await near.put("ready", b"")
+            (known,) = near.machine.servers.values()
+            same = {"advertise": "{}:{}".format(*near.address)}
+            async with (
+                server("far", tmp_path, advertise_store_port=known.server.port, **same) as far,
+                shoal.connect("shoal://{}:{}".format(*far.core._driver.address)) as store,
+            ):
+                await store._backend.run(store._backend._discover([near.address]))
+                entry = await store.put("key", b"value")
+                assert (await far.get("key"), await near.get("key")) == (entry, None)
+
+    run(story)
+
+
+def test_a_gateway_refuses_bad_requests_and_evicts_its_oldest_tunnel(tmp_path, monkeypatch):
+    monkeypatch.setattr(gateway, "TUNNELS_MAX", 1)
+    monkeypatch.setattr("shoal.node.server.inbound.HANDSHAKE_TIMEOUT", 600)
+
+    async def story():
+        async with server("n1", tmp_path) as node, AsyncExitStack() as stack:
+
+            async def send(data):
+                reader, writer = await asyncio.open_connection(*node.address)
+                stack.callback(writer.close)
+                writer.write(data)
+                return reader
+
+            async def rest(reader):
+                with suppress(ConnectionResetError):
+                    return await reader.read()
+                return b""
+
+            for bad in (encode_tunnel_request("127.0.0.1:1"), b"S" * 40, PREFIX + b"\x01\xff"):
+                assert await rest(await send(bad)) == b""
+            request = encode_tunnel_request(*node.machine.servers)
+            old = await send(request)
+            assert await old.read(1) == ACCEPTED
+            assert await (await send(request)).read(1) == ACCEPTED
+            assert await rest(old) == b""
+
+    run(story)
+
+
+def test_a_write_that_no_server_accepted_is_known_to_be_unsent(tmp_path):
+    async def story():
+        async with (
+            server("n1", tmp_path) as node,
+            shoal.connect("shoal://{}:{}".format(*node.address)) as store,
+        ):
+            await store.put("key", b"1")
+            await node.close()
+            store._backend._connection.timeout = 0.3
+            with pytest.raises(shoal.NoAnswer):  # by now, the client has seen the connection close
+                await store.get("key")
+            with pytest.raises(shoal.NoAnswer, match="can't be reached"):
+                await store.put("key", b"2")
+
+    run(story)
