@@ -188,6 +188,12 @@ class Config:
         push_pull_nodes_max: Maximum number of member records in one received push/pull.
         user_state_size_max: Maximum size of the application state in one push/pull.
         user_message_size_max: Maximum size of one reliable message.
+        state_size_max: Maximum size of one member's map in a `MemberState`. A key counts its name,
+            its value and 64 bytes. A map is also limited to about half of `user_message_size_max`,
+            `frame_size_max` and `stream_decompressed_max`. All records of deleted keys together
+            have the same limit as one map.
+        states_size_max: Maximum size of all maps in a `MemberState`, including the member's own.
+        state_sync_interval: How often a `MemberState` compares its copies with one peer's.
     """
 
     probe_interval: float = field(default=1.0, validator=_seconds())
@@ -241,6 +247,9 @@ class Config:
     push_pull_nodes_max: int = field(default=1 << 20, validator=_count(1, 1 << 20))
     user_state_size_max: int = field(default=20 << 20, validator=_count(0, 1 << 30))
     user_message_size_max: int = field(default=20 << 20, validator=_count(0, 1 << 30))
+    state_size_max: int = field(default=1 << 20, validator=_count(0, 1 << 30))
+    states_size_max: int = field(default=64 << 20, validator=_count(0, 1 << 40))
+    state_sync_interval: float = field(default=1.0, validator=_seconds())
 
     def __attrs_post_init__(self) -> None:
         if 2 * self.probe_timeout > self.probe_interval and not self.slow_helpers:
@@ -342,6 +351,7 @@ class Config:
             "push_pull_interval": 60.0,
             "stream_timeout": 30.0,
             "heal_interval": 120.0,
+            "state_sync_interval": 5.0,
         }
         return cls(**(preset | changes))
 

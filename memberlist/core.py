@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from random import Random
+from typing import Protocol
 
 from memberlist.arguments import TIME_MAX, check_time
 from memberlist.awareness import Awareness
@@ -16,6 +17,17 @@ from memberlist.node import Address
 from memberlist.outputs import HealthChanged, Output, PacketRejected
 from memberlist.stats import Stats
 from memberlist.timers import Timers
+
+
+class StateHooks(Protocol):
+    """What a `Memberlist` tells its optional `MemberState`."""
+
+    def start(self) -> None: ...
+    def stop(self) -> None: ...
+    def joined(self, name: str) -> None: ...
+    def forgotten(self, name: str) -> None: ...
+    def receive(self, data: bytes, source: Address) -> None: ...
+    def check_invariants(self) -> None: ...
 
 
 class Core:
@@ -44,6 +56,7 @@ class Core:
         "now",
         "outputs",
         "rng",
+        "state",
         "stats",
         "timers",
     )
@@ -58,6 +71,7 @@ class Core:
         self.stats = Stats()
         self.awareness = Awareness(config.awareness_max)
         self.leaving = False
+        self.state: StateHooks | None = None
 
     def advance(self, now: float) -> None:
         """Advance the clock to the caller's time; an earlier time is ignored."""

@@ -53,6 +53,22 @@ class PayloadTooLarge(MemberlistError):
         self.limit = limit
 
 
+class StateTooLarge(MemberlistError):
+    """A change would take the members' state beyond a limit.
+
+    Attributes:
+        setting: The field of `Config` that sets the limit.
+        size: The size that the change would lead to, in bytes.
+        limit: The maximum size in bytes.
+    """
+
+    def __init__(self, setting: str, size: int, limit: int) -> None:
+        super().__init__(f"the state would have {size} bytes, but {setting} allows {limit}")
+        self.setting = setting
+        self.size = size
+        self.limit = limit
+
+
 class QueueFull(MemberlistError):
     """Too many broadcasts, pings or streams are pending; retry when some of them have finished.
 

@@ -33,7 +33,15 @@ from memberlist.outputs import (
 from memberlist.timers import Timer
 from memberlist.transports import Messages, Sockets
 from memberlist.wire.codec import encode_ack, encode_error, encode_ping
-from memberlist.wire.messages import Ack, ErrorReply, Ping, PushPull, StreamMessage, UserMessage
+from memberlist.wire.messages import (
+    STATE_PREFIX,
+    Ack,
+    ErrorReply,
+    Ping,
+    PushPull,
+    StreamMessage,
+    UserMessage,
+)
 from memberlist.wire.security import Keyring
 from memberlist.wire.streams import (
     StreamDecoder,
@@ -49,6 +57,8 @@ JOIN_CONCURRENCY = 8
 #: The idle time in seconds after which an inbound stream may be evicted if there are too many
 #: streams.
 SILENCE_MAX = 1.0
+#: The maximum number of concurrent outbound streams that carry member state.
+STATE_STREAMS_MAX = 16
 #: Above this number of members, the interval between push/pulls grows logarithmically with the
 #: cluster size.
 PUSH_PULL_SCALE_THRESHOLD = 32
@@ -72,9 +82,10 @@ class _Purpose(Enum):
     PUSH_PULL = "push-pull"
     USER = "user"
     PING = "ping"
+    STATE = "state"
 
 
-SERVE, PUSH_PULL, USER, PING = _Purpose
+SERVE, PUSH_PULL, USER, PING, STATE = _Purpose
 
 
 @define(eq=False)
@@ -223,6 +234,7 @@ class Exchanges:
             PUSH_PULL: self._push_pull_answered,
             PING: self._ping_answered,
             USER: self._user_answered,
+            STATE: self._user_answered,
         }
 
     # --- life --------------------------------------------------------------------------------
@@ -316,6 +328,13 @@ class Exchanges:
         self._connect(stream)
         return stream.number
 
+    def send_state(self, node: Node, payload: bytes) -> None:
+        """Send member state on a new stream, if there is room. No output reports the result."""
+        if sum(stream.purpose is STATE for stream in self._streams.values()) < STATE_STREAMS_MAX:
+            stream = self._open(node.address, STATE)
+            stream.payload = payload
+            self._connect(stream)
+
     def stream_ping(self, probe: Probe) -> None:
         """Ping the probed member on a stream, which times out at the probe's deadline."""
         timeout = max(probe.deadline - self._core.now, 0.001)
@@ -373,7 +392,8 @@ class Exchanges:
         message, stream.within_limits = compress_within_limits(
             message,
             self._limits,
-            compression=config.compression,
+            # LZW on megabytes of state would stall the member.
+            compression=config.compression and stream.purpose is not STATE,
             encryption_version=config.encryption_version if encrypted else None,
         )
         data = seal_stream(
@@ -413,7 +433,7 @@ class Exchanges:
             self._stream_ping_ended(stream.probe, False)
         elif stream.purpose is USER:
             self._core.emit(MessageFailed(stream.number, stream.name, reason))
-        else:
+        elif stream.purpose is not STATE:
             self._core.stats.reject(reason)
             self._core.emit(StreamRejected(stream.number, stream.peer, reason, detail))
             self._joined(stream, detail or reason)
@@ -453,7 +473,7 @@ class Exchanges:
         stream.opened = True
         if stream.purpose is PUSH_PULL:
             self._send(stream, self._local_state(join=stream.join is not None))
-        elif stream.purpose is USER:
+        elif stream.purpose in (USER, STATE):
             self._send(stream, encode_user_message(stream.payload), eof=True)
         else:
             assert stream.probe is not None
@@ -536,7 +556,10 @@ class Exchanges:
                     self._fail(stream, "wrong-node", message.node)
             case UserMessage():
                 self._close(stream)
-                self._core.emit(MessageReceived(stream.peer, message.payload, reliable=True))
+                if self._core.state is not None and message.payload.startswith(STATE_PREFIX):
+                    self._core.state.receive(message.payload, stream.peer)
+                else:
+                    self._core.emit(MessageReceived(stream.peer, message.payload, reliable=True))
             case _:
                 self._fail(stream, "unexpected-message", type(message).__name__)
 

@@ -23,7 +23,7 @@ from memberlist.wire.codec import (
     decode_indirect_ping,
     decode_nack,
 )
-from memberlist.wire.messages import Dead, MessageType, Suspect
+from memberlist.wire.messages import STATE_PREFIX, Dead, MessageType, Suspect
 from memberlist.wire.packet import PacketCodec
 
 #: The maximum number of direct and indirect pings served per packet. Each ping makes this member
@@ -95,7 +95,10 @@ class Inbox:
                     return
 
     def _on_nack(self, message: bytes, source: Address) -> None:
-        self._detector.nacked(decode_nack(message), source)
+        if not message.startswith(STATE_PREFIX):
+            self._detector.nacked(decode_nack(message), source)
+        elif self._core.state is not None:
+            self._core.state.receive(message, source)
 
     def _on_indirect_ping(self, message: bytes, source: Address) -> None:
         self._detector.relay(decode_indirect_ping(message), source)

@@ -326,6 +326,8 @@ class Memberlist:
         self._exchanges.check_invariants()
         if self._messages is not None:
             self._messages.check_invariants()
+        if self._core.state is not None:
+            self._core.state.check_invariants()
         assert not self._over or self.next_timeout() is None
 
     # --- outputs and time --------------------------------------------------------------------
@@ -757,6 +759,8 @@ class Memberlist:
         self._exchanges.start()
         self._healer.wake()
         self._news.wake()
+        if self._core.state is not None:
+            self._core.state.start()
 
     # Callbacks for components that are created before the component that they call.
 
@@ -792,6 +796,8 @@ class Memberlist:
         self._news.stop()
         self._membership.stop()
         self._healer.stop()
+        if self._core.state is not None:
+            self._core.state.stop()
         self._core.timers.clear()
         self._core.emit(MemberlistLeft(told))
 

@@ -183,6 +183,7 @@ class Membership:
         self._news.announce_alive(node)
         if known.state >= DEAD:
             self._core.emit(MemberJoined(node))
+            self._introduce([node])
             return
         if since is not None:
             self._core.emit(MemberRefuted(node, self._core.now - since))
@@ -203,6 +204,12 @@ class Membership:
         if accepted:  # New members have no timers, so `_store` would have nothing to cancel.
             self._table.add(accepted)
             self._news.announce_newcomers(accepted)
+            self._introduce(accepted)
+
+    def _introduce(self, nodes: list[Node]) -> None:
+        if self._core.state is not None:
+            for node in nodes:
+                self._core.state.joined(node.name)
 
     def _refuse(self, node: Node, reason: str) -> None:
         self._core.stats.reject(reason)
@@ -544,6 +551,8 @@ class Membership:
         self._news.withdraw(name)
         self._disputed.pop(name, None)
         del self._reaping[name]
+        if self._core.state is not None:
+            self._core.state.forgotten(name)
         self._core.emit(MemberForgotten(node))
         return node
 

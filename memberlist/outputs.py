@@ -548,6 +548,46 @@ class PingFailed:
     node: str
 
 
+# --- events: member state --------------------------------------------------------------------
+
+
+@frozen
+class KeyChanged:
+    """A key changed in a member's map, which may be the local member's; see `MemberState`.
+
+    `value` is None if the key was deleted, or if its owner restarted without it or was forgotten.
+    A value that was overwritten before it arrived is not reported.
+    """
+
+    member: str
+    key: str
+    value: bytes | None
+
+
+@frozen
+class MemberRestarted:
+    """A new process has replaced a member's map. `KeyChanged` follows for each key that differs."""
+
+    member: str
+
+
+@frozen
+class StateRefused:
+    """A member's state exceeds a local limit, so its copy is not updated until the state fits.
+
+    Attributes:
+        member: The name of the state's owner.
+        setting: The field of `Config` that sets the limit.
+        size: The size that the update would lead to, in bytes.
+        limit: The maximum size in bytes.
+    """
+
+    member: str
+    setting: str
+    size: int
+    limit: int
+
+
 # --- events: rejected input ------------------------------------------------------------------
 
 
@@ -631,6 +671,9 @@ Event: TypeAlias = (
     | UserStateReceived
     | PingCompleted
     | PingFailed
+    | KeyChanged
+    | MemberRestarted
+    | StateRefused
     | PacketRejected
     | StreamRejected
     | MergeRefused

@@ -15,6 +15,7 @@ from typing import Any, Final
 
 from memberlist.node import DEAD, LEFT, Node, NodeState
 from memberlist.outputs import (
+    KeyChanged,
     MemberFailed,
     MemberForgotten,
     MemberJoined,
@@ -122,7 +123,7 @@ class Invariants:
         Raises:
             InvariantBroken: The output breaks a rule.
         """
-        self._outputs += 1
+        self._outputs += type(output) is not KeyChanged  # those are bounded by the state's size
         if type(output) is SendDatagram:
             if len(output.data) > self._datagram_size:
                 raise InvariantBroken(

@@ -12,9 +12,13 @@ Source: memberlist `net.go`.
 from __future__ import annotations
 
 from enum import IntEnum
-from typing import ClassVar
+from typing import ClassVar, Final
 
 from memberlist.node import Address, Node
+
+#: The start of each message of `MemberState`: a nack for sequence number 0, and a marker. Other
+#: implementations ignore an unexpected nack, and the bytes after it.
+STATE_PREFIX: Final = b"\x0b\x81\xa5SeqNo\x00\xc1st"
 
 
 class MessageType(IntEnum):

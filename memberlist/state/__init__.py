@@ -1,0 +1,1 @@
+"""Each member's key-value state, replicated by gossip; see `memberlist.MemberState`."""
