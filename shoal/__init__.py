@@ -87,6 +87,7 @@ if TYPE_CHECKING:
     )
     from shoal.member.member import Member
     from shoal.member.ring import Ring
+    from shoal.member.states import States
     from shoal.member.streams import Event, EventsLost
     from shoal.node.node import Node
     from shoal.node.objects.context import command_random, command_time
@@ -139,6 +140,7 @@ _HOMES = {
     "Registration": "shoal.coordination.registration",
     "View": "shoal.coordination.view",
     "Ring": "shoal.member.ring",
+    "States": "shoal.member.states",
     "ClusterStatus": "shoal.node.wire.status",
     "Hold": "shoal.coordination.lock",
     "Semaphore": "shoal.coordination.lock",
@@ -193,6 +195,7 @@ __all__ = [
     "Semaphore",
     "SerfAgent",
     "ShoalError",
+    "States",
     "Status",
     "StoreRefused",
     "Unreachable",

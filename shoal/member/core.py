@@ -22,7 +22,7 @@ from weakref import WeakKeyDictionary, WeakSet, WeakValueDictionary
 import memberlist
 import serfevents
 import vivaldi
-from memberlist import Address, MemberlistError
+from memberlist import Address, KeyChanged, MemberlistError, MemberRestarted
 from serfevents import Member as Peer
 from serfevents import (
     MembersChanged,
@@ -56,6 +56,7 @@ from shoal.member.options import (
     read_key,
 )
 from shoal.member.seeds import Seeds, parse_seeds, resolve
+from shoal.member.states import StateFeed
 from shoal.member.streams import Events, QueryResponses
 from shoal.metrics import render
 from shoal.net.addresses import format_address
@@ -118,6 +119,7 @@ class MemberCore(Running):
         # events.
         self._readers: WeakSet[Events] = WeakSet()
         self._answers: WeakValueDictionary[int, QueryResponses] = WeakValueDictionary()
+        self.state_feed = StateFeed()
         #: Called with the reason when the member stops unexpectedly.
         self.when_ended: Callable[[NotRunning], object] = lambda _: None
 
@@ -268,12 +270,20 @@ class MemberCore(Running):
             if self._is_start_aborted:
                 raise NotRunning("the member was closed while it was starting")  # noqa: TRY301
             self._ended = None
+            self._resume_state()
             self._handle_outputs()
             await self._discovery.start()
             self._running()  # raises if the member has stopped in the meantime
         except BaseException:
             await self.close()
             raise
+
+    def _resume_state(self) -> None:
+        """Publish the state that this object had when it last stopped."""
+        own = self.state_feed.of(self.name)
+        self.state_feed.begin(self.machine.member_state)
+        for key, value in own.items():
+            self._call(self.machine.set_state, key, value)
 
     async def _listen(self) -> None:
         try:
@@ -361,6 +371,7 @@ class MemberCore(Running):
         self._is_start_aborted = wanted
         if self._ended is None:
             self._ended = reason
+            self.state_feed.end(reason)
             streams: list[Events | QueryResponses] = [*self._readers, *self._answers.values()]
             self._readers.clear()
             self._answers.clear()
@@ -413,6 +424,12 @@ class MemberCore(Running):
         self._call(self.machine.set_tags, check_tags(tags))
         self._tags = dict(tags)  # for a restart
 
+    async def set_state(self, key: str, value: bytes) -> None:
+        self._call(self.machine.set_state, key, value)
+
+    async def delete_state(self, key: str) -> None:
+        self._call(self.machine.delete_state, key)
+
     async def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
         """Broadcast a user event to all members, including this member.
 
@@ -447,7 +464,7 @@ class MemberCore(Running):
             else:
                 return
 
-    def events(self, *, limit: int = EVENTS_MAX) -> Events:
+    def events(self, *, limit: int = EVENTS_MAX, states: bool = False) -> Events:
         """Return a stream of all future events, for `async for`; see `Events`.
 
         The stream ends when this member leaves or is closed. The stream raises `NameTaken` if
@@ -456,9 +473,10 @@ class MemberCore(Running):
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
                 dropped, and the reader receives `EventsLost`.
+            states: Whether to include `KeyChanged` and `MemberRestarted`.
         """
         self._running()
-        events = Events(check_count("limit", limit, 1))
+        events = Events(check_count("limit", limit, 1), has_states=states)
         self._readers.add(events)
         return events
 
@@ -513,6 +531,11 @@ class MemberCore(Running):
         match output:
             case MembersChanged() | UserEventReceived() | QueryReceived():
                 self._notify_readers(output)
+            case KeyChanged() | MemberRestarted():
+                self.state_feed.advance()
+                for reader in tuple(self._readers):
+                    if reader.has_states:
+                        reader.put(output)
             case QueryAnswered(query) if query in self._answers:
                 self._answers[query].put(output)
             case QueryFinished(query) if query in self._answers:

@@ -18,6 +18,7 @@ from memberlist import (
     MergeRefused,
     NodeRefused,
     PacketRejected,
+    StateRefused,
     StreamRejected,
 )
 from serfevents import (
@@ -144,6 +145,9 @@ class MemberLogger(Journal):
             case MergeRefused(source, reason):
                 text = f"rejected the member list of {format_address(source)}: {reason}"
                 self.complain(source[0], reason, text)
+            case StateRefused(name, setting, size, limit):
+                text = f"{size} bytes exceed the limit of {limit} that {setting} sets"
+                self.complain(name, setting, f"the state of {name} is not updated: {text}")
             case WrongPool(reason):
                 self.complain("", reason, f"did not join the cluster: {reason}")
             case PayloadRejected(source, reason, detail):

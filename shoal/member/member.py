@@ -26,6 +26,7 @@ from shoal.member.core import EVENTS_MAX, MemberCore
 from shoal.member.options import Profile, check_tags
 from shoal.member.ring import Ring
 from shoal.member.seeds import Seeds
+from shoal.member.states import States
 from shoal.member.streams import REFUSAL_PAUSE, Events, QueryResponses
 from shoal.serf.agent import SerfAgent
 
@@ -304,6 +305,32 @@ class Member(PublicObject):
         """
         await self._run(self._core.set_tags(tags))
 
+    @property
+    def states(self) -> States:
+        """The state that each member has published with `set_state`, by the member's name.
+
+        The mapping is eventually consistent. A failed member's state stays until gossip forgets
+        the member, which takes 30 seconds with the `lan` profile.
+        """
+        return States(self._core.state_feed, self.inspect)
+
+    async def set_state(self, key: str, value: bytes) -> None:
+        """Publish a key in this member's state, which every member can read in `states`.
+
+        The call does not wait for other members. The state lasts until the process ends, also if
+        you stop this object and start it again.
+
+        Raises:
+            ValueError: `key` does not have 1 to 512 bytes of UTF-8.
+            Refused: This member's state would exceed 1 MiB, or all states together 64 MiB. To
+                change the limits, pass a `memberlist.Config` as `profile`.
+        """
+        await self._run(self._core.set_state(key, value))
+
+    async def delete_state(self, key: str) -> None:
+        """Delete a key from this member's state, if it exists."""
+        await self._run(self._core.delete_state(key))
+
     async def update_address(self, advertise: str | None = None) -> None:
         """Announce a new address for this member, without leaving the cluster.
 
@@ -349,7 +376,7 @@ class Member(PublicObject):
         """
         await self._run(self._core.respond(query, payload))
 
-    def events(self, *, limit: int = EVENTS_MAX) -> Events:
+    def events(self, *, limit: int = EVENTS_MAX, states: bool = False) -> Events:
         """Return a stream of future membership changes, user events and queries, for `async for`.
 
         The stream ends when this member leaves or is closed. The stream raises `NameTaken` if this
@@ -358,8 +385,11 @@ class Member(PublicObject):
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
                 dropped, and the reader receives `EventsLost`.
+            states: Whether to include `memberlist.KeyChanged` and `memberlist.MemberRestarted`.
         """
-        return self._open_stream(lambda: self._core.events(limit=limit), lambda: Events(1))
+        return self._open_stream(
+            lambda: self._core.events(limit=limit, states=states), lambda: Events(1)
+        )
 
     def query(
         self,

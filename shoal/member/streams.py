@@ -13,6 +13,7 @@ from typing import Generic, TypeAlias, TypeVar
 
 from attrs import frozen
 
+from memberlist import KeyChanged, MemberRestarted
 from serfevents import (
     MembersChanged,
     QueryAnswered,
@@ -35,7 +36,9 @@ class EventsLost:
     count: int
 
 
-Event: TypeAlias = MembersChanged | UserEventReceived | QueryReceived | EventsLost
+Event: TypeAlias = (
+    MembersChanged | UserEventReceived | QueryReceived | KeyChanged | MemberRestarted | EventsLost
+)
 
 #: The delay in seconds before a call reports that the member has stopped. Without a delay, a
 #: program that retries after each error would starve its event loop.
@@ -131,10 +134,12 @@ class Events(Stream[Event]):
     Args:
         limit: The maximum number of buffered events. Beyond this limit, the oldest events are
             dropped, and the reader receives `EventsLost`.
+        has_states: Whether the stream includes `KeyChanged` and `MemberRestarted`.
     """
 
-    def __init__(self, limit: int) -> None:
+    def __init__(self, limit: int, *, has_states: bool = False) -> None:
         super().__init__()
+        self.has_states = has_states
         self._limit = limit
         self._lost = 0
 

@@ -20,7 +20,7 @@ from typing import Any
 import memberlist
 import serfevents
 import vivaldi
-from memberlist import Address, Keyring, MemberJoined, Memberlist, Node
+from memberlist import Address, Keyring, MemberJoined, Memberlist, MemberState, Node
 from serfevents import (
     KeyChange,
     Member,
@@ -83,6 +83,7 @@ class SerfAgent(Routing):
             the agent's methods.
         events: The `SerfEvents` state machine. Callers may read its state, but must make all
             changes through the agent's methods.
+        member_state: The members' key-value state. Change it with `set_state` and `delete_state`.
     """
 
     def __init__(
@@ -145,6 +146,7 @@ class SerfAgent(Routing):
             accept_merge=lambda others: self._fits(others) and accept_merge(others),
             known=known,
         )
+        self.member_state = MemberState(self.membership)
         # Include the name in the seed, so that members with equal seeds get different random
         # coordinate updates.
         chance = Random(f"{rng.getrandbits(64):x} {name}")
@@ -354,6 +356,14 @@ class SerfAgent(Routing):
         """Replace this member's tags; see `SerfEvents.set_tags`."""
         self._command(self.events.set_tags, tags, now)
 
+    def set_state(self, key: str, value: bytes, now: float) -> None:
+        """Set a key of this member's state; see `MemberState.set`."""
+        self._command(self.member_state.set, key, value, now)
+
+    def delete_state(self, key: str, now: float) -> None:
+        """Delete a key of this member's state; see `MemberState.delete`."""
+        self._command(self.member_state.delete, key, now)
+
     def update_address(self, address: Address, now: float) -> None:
         """Announce a new address; see `Memberlist.update_address`."""
         self._require()
@@ -402,7 +412,7 @@ class SerfAgent(Routing):
         self._command(self.events.keyring_changed, number, now, error=error)
 
     def _command(self, method: Callable[..., Any], *args: Any, **options: Any) -> Any:
-        """Call a `SerfEvents` method, and then dispatch the outputs that the call produced.
+        """Call a method of an inner state machine, and dispatch the outputs that the call produced.
 
         The last item of `args` must be the current time.
         """

@@ -17,6 +17,7 @@ from memberlist import (
     NodeRefused,
     PacketRejected,
     ProbeFailed,
+    StateRefused,
     StreamRejected,
 )
 from serfevents import (
@@ -70,6 +71,8 @@ def narrate(event: object, journal: Journal) -> None:  # noqa: C901, PLR0912 - a
             journal.error("memberlist", f"{reason}: {detail} from={source[0]}:{source[1]}")
         case MergeRefused(source, reason):
             journal.error("memberlist", f"merge refused: {reason} from={source[0]}:{source[1]}")
+        case StateRefused(name, setting, size, limit):
+            journal.warn("memberlist", f"state of {name} refused: {size} > {setting}={limit}")
         case WrongPool(reason):
             journal.error("agent", f"join aborted: {reason}")
         case NameConflictSeen(name, address, other, _):

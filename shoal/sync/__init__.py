@@ -21,6 +21,7 @@ from shoal.sync.member import Member
 from shoal.sync.node import Node
 from shoal.sync.objects import Replicated
 from shoal.sync.recipes import Barrier, Election, Job, Queue, Registration, View
+from shoal.sync.states import States
 from shoal.sync.store import Coordinator
 
 __all__ = [
@@ -37,6 +38,7 @@ __all__ = [
     "Registration",
     "Replicated",
     "Semaphore",
+    "States",
     "View",
     "connect",
     "timeout",

@@ -21,6 +21,7 @@ from shoal.member.seeds import Seeds
 from shoal.member.streams import Event, QueryResponses
 from shoal.serf.agent import SerfAgent
 from shoal.sync.blocking import BlockingWrapper, Items, forwarded
+from shoal.sync.states import States
 
 _T = TypeVar("_T")
 _Original = TypeVar("_Original", bound=member.Member)
@@ -149,6 +150,32 @@ class MemberMethods(BlockingWrapper[_Original]):
         """
         self._run(self._original.set_tags(tags))
 
+    @property
+    def states(self) -> States:
+        """The state that each member has published with `set_state`, by the member's name.
+
+        The mapping is eventually consistent. A failed member's state stays until gossip forgets
+        the member, which takes 30 seconds with the `lan` profile.
+        """
+        return States(self, self._original.states)
+
+    def set_state(self, key: str, value: bytes) -> None:
+        """Publish a key in this member's state, which every member can read in `states`.
+
+        The call does not wait for other members. The state lasts until the process ends, also if
+        you stop this object and start it again.
+
+        Raises:
+            ValueError: `key` does not have 1 to 512 bytes of UTF-8.
+            Refused: This member's state would exceed 1 MiB, or all states together 64 MiB. To
+                change the limits, pass a `memberlist.Config` as `profile`.
+        """
+        self._run(self._original.set_state(key, value))
+
+    def delete_state(self, key: str) -> None:
+        """Delete a key from this member's state, if it exists."""
+        self._run(self._original.delete_state(key))
+
     def update_address(self, advertise: str | None = None) -> None:
         """Announce a new address for this member, without leaving the cluster.
 
@@ -194,7 +221,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         """
         self._run(self._original.respond(query, payload))
 
-    def events(self, *, limit: int = EVENTS_MAX) -> Items[Event]:
+    def events(self, *, limit: int = EVENTS_MAX, states: bool = False) -> Items[Event]:
         """Return an iterator over the events from now on; see `shoal.member.streams.Events`.
 
         If this member leaves or is closed while a thread is waiting for the next event, the
@@ -205,8 +232,9 @@ class MemberMethods(BlockingWrapper[_Original]):
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
                 dropped, and the reader receives `EventsLost`.
+            states: Whether to include `memberlist.KeyChanged` and `memberlist.MemberRestarted`.
         """
-        return Items(self, self._call(lambda: self._original.events(limit=limit)))
+        return Items(self, self._call(lambda: self._original.events(limit=limit, states=states)))
 
     def query(
         self,

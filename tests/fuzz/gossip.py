@@ -83,6 +83,8 @@ def recorded(key: bytes | None = None) -> tuple[tuple[bytes, ...], tuple[bytes, 
     cluster.call("n1", "fire", "deploy", b"v1")
     cluster.call("n2", "query", "uptime", b"", ack=True, relay_factor=1)
     cluster.call("n3", "set_tags", {"role": "db", "zone": "a"})
+    cluster.call("n2", "set_state", "small", b"1")
+    cluster.call("n3", "set_state", "large", bytes(2000))
     cluster.run(2.0)
     cluster.call("n4", "leave")
     cluster.crash("n3")

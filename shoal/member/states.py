@@ -1,0 +1,158 @@
+"""`States`: a live mapping of the state that the members publish."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
+from types import MappingProxyType
+from typing import Any, TypeAlias, TypeVar
+
+from memberlist import MemberState
+from shoal.engine.latch import Latch
+from shoal.engine.public import PublicObject
+from shoal.errors import NotRunning, again
+from shoal.member.options import check_count, check_timeout
+from shoal.member.streams import REFUSAL_PAUSE
+
+_T = TypeVar("_T")
+
+Snapshot: TypeAlias = Mapping[str, Mapping[str, bytes]]
+
+
+class StateFeed:
+    """Counts the changes of a member's `MemberState`, across restarts of the `Member` object."""
+
+    def __init__(self) -> None:
+        self.revision = 0
+        self.ended: NotRunning | None = NotRunning("the member was not started: use `async with`")
+        self._state: MemberState | None = None
+        self._changed: Latch | None = None
+        self._snapshot: Snapshot | None = None
+
+    def begin(self, state: MemberState) -> None:
+        self._state, self.ended = state, None
+        self.advance()
+
+    def end(self, reason: NotRunning) -> None:
+        self.ended = reason
+        self._wake()
+
+    def advance(self) -> None:
+        self.revision += 1
+        self._snapshot = None
+        self._wake()
+
+    def _wake(self) -> None:
+        changed, self._changed = self._changed, None
+        if changed is not None:
+            changed.set()
+
+    def of(self, name: str) -> Mapping[str, bytes]:
+        return {} if self._state is None or not isinstance(name, str) else self._state.of(name)
+
+    def read(self) -> tuple[Snapshot, int]:
+        if self._snapshot is None:
+            owners = () if self._state is None else self._state.owners
+            self._snapshot = MappingProxyType({name: self.of(name) for name in owners})
+        return self._snapshot, self.revision
+
+    def next_change(self, after: int) -> Latch | None:
+        """Return a latch that the next change sets, or None if `revision` exceeds `after`."""
+        if self.revision > after:
+            return None
+        if self.ended is not None:
+            raise again(self.ended)
+        self._changed = self._changed or Latch()
+        return self._changed
+
+
+class StateMapping(Mapping[str, Mapping[str, bytes]]):
+    """The part of `States` that its blocking version shares."""
+
+    def __init__(self, feed: StateFeed, inspect: Callable[[Callable[[Any], Any]], Any]) -> None:
+        self._feed = feed
+        self._inspect = inspect
+
+    def _look(self, function: Callable[[StateFeed], _T]) -> _T:
+        result: _T = self._inspect(lambda _: function(self._feed))
+        return result
+
+    def snapshot(self) -> Snapshot:
+        """Return an immutable copy of the contents, in order of the members' names."""
+        return self._look(StateFeed.read)[0]
+
+    @property
+    def revision(self) -> int:
+        """A local number that increases with each change.
+
+        To miss no change, read `revision` before the data, and pass it to `changed`.
+        """
+        return self._feed.revision
+
+    def __getitem__(self, name: str) -> Mapping[str, bytes]:
+        if state := self._look(lambda feed: feed.of(name)):
+            return state
+        raise KeyError(name)
+
+    def __len__(self) -> int:
+        return len(self.snapshot())
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.snapshot())
+
+    def keys(self) -> KeysView[str]:
+        """Return the names in a snapshot."""
+        return self.snapshot().keys()
+
+    def values(self) -> ValuesView[Mapping[str, bytes]]:
+        """Return the states in a snapshot."""
+        return self.snapshot().values()
+
+    def items(self) -> ItemsView[str, Mapping[str, bytes]]:
+        """Return the names and states in a snapshot."""
+        return self.snapshot().items()
+
+    def __repr__(self) -> str:
+        return f"<States of {len(self)} members>"
+
+
+class States(StateMapping, PublicObject):
+    """Maps the name of each member that has published a key to its state; see `Member.states`.
+
+    A state is an immutable mapping from keys to bytes. Any thread may read this object, which keeps
+    its last contents after the member has stopped.
+    """
+
+    async def changed(self, *, after: int, timeout: float | None = None) -> int:
+        """Wait until `revision` is greater than `after`, and return the new revision.
+
+        Raises:
+            TimeoutError: Nothing changed within `timeout` seconds.
+            NotRunning: The member is not running.
+        """
+        check_count("after", after, 0)
+        check_timeout(timeout)
+        try:
+            async with asyncio.timeout(timeout):
+                while (changed := self._look(lambda feed: feed.next_change(after))) is not None:
+                    await changed.wait()
+        except NotRunning:
+            await asyncio.sleep(REFUSAL_PAUSE)
+            raise
+        return self.revision
+
+    async def wait_for(
+        self, predicate: Callable[[Snapshot], object], *, timeout: float | None = None
+    ) -> Snapshot:
+        """Wait until `predicate(snapshot)` is true, and return that snapshot.
+
+        Raises the same exceptions as `changed`.
+        """
+        check_timeout(timeout)
+        async with asyncio.timeout(timeout):
+            while True:
+                snapshot, revision = self._look(StateFeed.read)
+                if predicate(snapshot):
+                    return snapshot
+                await asyncio.sleep(0)  # lets the timeout end a stream of changes
+                await self.changed(after=revision)

@@ -1,0 +1,89 @@
+"""Member state in a pool with a real Serf agent, and with a member of the previous release."""
+
+import os
+import subprocess
+import sys
+import tarfile
+from contextlib import ExitStack
+
+import pytest
+
+import shoal
+from tests.conftest import ROOT
+from tests.interop.agents import text, until
+
+pytestmark = pytest.mark.interop
+
+LOCAL = {"bind": "127.0.0.1:0", "profile": "local"}
+RELEASE = ROOT.parent / "shared" / "released" / "last.tar.xz"
+
+OLD_MEMBER = """
+import logging, sys, shoal
+logging.basicConfig(level=logging.WARNING)
+with shoal.sync.Member("them", bind="127.0.0.1:0", profile="local", join=[sys.argv[1]]) as member:
+    sys.stdin.read()
+    print(*member.machine.membership.stats.rejected, *member.machine.events.stats.rejected)
+"""
+
+
+def exchange_state(a, b):
+    """Spread small and large values, until state messages have also gone to `them`."""
+    sent = []
+
+    def spy(core):
+        gossip = core.machine.member_state._gossip
+        send = gossip._send
+        gossip._send = lambda to, *args, **options: (sent.append(to), send(to, *args, **options))
+
+    a.inspect(spy)
+    for member in (a, b):
+        member.wait_for(3)
+    while sent.count("them") < 10:
+        for value in (os.urandom(10), os.urandom(50_000)):
+            a.set_state("k", value)
+            b.states.wait_for(lambda all_, v=value: all_.get("a") == {"k": v}, timeout=60)
+
+
+@pytest.mark.essential
+@pytest.mark.parametrize("key", [None, bytes(range(32))], ids=["plain", "encrypted"])
+def test_a_serf_agent_ignores_member_state(agent, key):
+    them = agent("them", key=key)
+    with ExitStack() as stack:
+        a, b = (
+            stack.enter_context(shoal.sync.Member(name, key=key, join=[them.address], **LOCAL))
+            for name in "ab"
+        )
+        exchange_state(a, b)
+        until(lambda: them.status("a") == them.status("b") == "alive")
+        lines = them.written().splitlines()
+
+    complaints = [line for line in lines if "[ERR" in line or "[WARN" in line]
+    # A busy machine can delay a probe.
+    assert [line for line in complaints if "ping" not in line and "Refuting" not in line] == []
+
+
+@pytest.mark.slow
+def test_the_previous_release_ignores_member_state(tmp_path):
+    if not RELEASE.exists():
+        pytest.skip("the previous release is not in ../shared/released")
+    with tarfile.open(RELEASE) as archive:
+        archive.extractall(tmp_path, filter="data")
+    with (
+        shoal.sync.Member("a", **LOCAL) as a,
+        shoal.sync.Member("b", join=[a.address], **LOCAL) as b,
+        subprocess.Popen(
+            [sys.executable, "-c", OLD_MEMBER, text(a.address)],
+            cwd=tmp_path,
+            env=os.environ | {"PYTHONPATH": str(tmp_path)},
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+        ) as old,
+    ):
+        exchange_state(a, b)
+        rejected, log = old.communicate()
+
+    assert old.returncode == 0, log
+    assert set(rejected.split()) <= {"timeout", "closed"}  # push/pulls on a busy machine
+    assert "dropped" not in log
