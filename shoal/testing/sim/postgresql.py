@@ -208,7 +208,7 @@ class SimulatedPostgresql(RemoteStore):
                     world.injected["answer"] += 1
                     await asyncio.sleep(self._timeout + 1)  # the retries fail too
                 elif is_write:
-                    world.on_applied(self._host.name)
+                    world.on_applied(self._host)
                 await self._travel(is_request=False)
                 return result
         except TimeoutError:

@@ -17,6 +17,7 @@ from shoal.engine.backend import CHOSEN
 from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
 from shoal.remote.etcd.dialer import Dialer
+from shoal.remote.postgresql.factory import BackendFactory
 from shoal.remote.shoal import ShoalServers
 from shoal.testing.sim.dialer import SimulatedDialer
 from shoal.testing.sim.disk import Disk
@@ -25,6 +26,7 @@ from shoal.testing.sim.host import Host
 from shoal.testing.sim.loop import Loop
 from shoal.testing.sim.network import Network
 from shoal.testing.sim.nodes import Member, SimulatedMember, SimulatedNode
+from shoal.testing.sim.postgresql import SimulatedFactory
 from shoal.testing.sim.process import HERE, Part, detached, outside
 from shoal.testing.sim.remote import ExternalStore, SimulatedServers
 from shoal.testing.sim.sockets import Sockets
@@ -78,6 +80,7 @@ class World:
         NodeCore: SimulatedNode,
         ShoalServers: SimulatedServers,
         Dialer: SimulatedDialer,
+        BackendFactory: SimulatedFactory,
     }
 
     def __init__(self, seed: int, names: tuple[str, ...]) -> None:
@@ -198,12 +201,12 @@ class World:
     def copies(self) -> dict[str, tuple[int, int]]:
         """Return the applied index and the digest of each server's replica, by server name.
 
-        If the simulation has an etcd cluster and no Shoal servers, return the placeholder `{"etcd":
-        (0, 0)}`. The simulated etcd members share one state, so there are no replicas to compare.
+        Without Shoal servers, return a placeholder for etcd or PostgreSQL, whose simulated servers
+        share one state.
         """
         stores = {name: self.network.machines[name].store for name in self.members}
-        if "etcd" in self.stores and not any(stores.values()):  # its members share one state
-            return {"etcd": (0, 0)}
+        if (shared := self.stores.keys() - {"shoal"}) and not any(stores.values()):
+            return dict.fromkeys(sorted(shared), (0, 0))
         return {
             name: (store.replica.index, store.replica.digest)
             for name, store in stores.items()
@@ -211,10 +214,10 @@ class World:
         }
 
     def keys(self) -> list[str]:
-        """Return the store's keys, or [] if there is no etcd cluster and no running Shoal server.
+        """Return the store's keys, or [] if there is no external store and no running server.
 
-        The keys come from a simulated etcd cluster if there is one, and otherwise from the replica
-        of the first running Shoal server.
+        The keys come from a simulated etcd or PostgreSQL if there is one, and otherwise from the
+        replica of the first running Shoal server.
         """
         for external in self.stores.values():
             if (keys := external.keys()) is not None:

@@ -15,7 +15,7 @@ from tests.shoal.testing.support import simulate, story
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
-URLS = ["etcd://a,b,c", "shoal://a,b,c"]
+URLS = ["etcd://a,b,c", "shoal://a,b,c", "postgresql://a,b,c/app"]
 
 
 class Rig:
@@ -78,6 +78,23 @@ class Rig:
             yield
 
 
+class PostgresqlRig(Rig):
+    """Its outages are too short for a failover, which would end holds and watches."""
+
+    async def compact(self, _store, revision):
+        self.servers.schemas["app", "shoal"].compacted = revision
+
+    async def leader(self, _store):
+        return self.servers.primary
+
+    endpoint = leader
+
+    @asynccontextmanager
+    async def struck(self, effect, name):
+        self.servers.strike(effect, name, 2)
+        yield
+
+
 @pytest.mark.parametrize("url", URLS)
 @pytest.mark.parametrize("scenario", SCENARIOS)
 def test_conformance(url, scenario):
@@ -86,7 +103,8 @@ def test_conformance(url, scenario):
 
     async def run(cluster):
         async with asyncio.timeout(600):
-            await scenario(Rig(url, cluster._world), "test/")
+            rig = PostgresqlRig if url.startswith("postgresql") else Rig
+            await scenario(rig(url, cluster._world), "test/")
 
     simulate(idle, seconds=0, then=run)
 
@@ -124,7 +142,9 @@ def test_a_correct_program_passes_and_runs_are_repeatable(url):
 
     assert stories[0] == stories[2]
     lines = [line for each in stories for line in each]
-    assert any(line.startswith(("etcd", "store")) and " for " in line for line in lines)
+    assert any(
+        line.startswith(("etcd", "store", "postgresql")) and " for " in line for line in lines
+    )
 
 
 async def repeats_blindly(name, url):
@@ -142,12 +162,13 @@ async def repeats_blindly(name, url):
             await asyncio.sleep(1)
 
 
-def test_a_lost_response_exposes_a_blind_retry():
+@pytest.mark.parametrize("url", [URLS[0], URLS[2]])
+def test_a_lost_response_exposes_a_blind_retry(url):
     def run(*faults):
         simulate(
             repeats_blindly,
             *faults,
-            arguments=lambda host: (host.name, URLS[0]),
+            arguments=lambda host: (host.name, url),
             then=lambda cluster: cluster.check_once(r"does (\S+)"),
         )
 
@@ -173,6 +194,27 @@ def test_a_blocking_program_loses_its_watch_to_a_compaction():
     cluster = simulate(blocking_watcher, Fault(0.2, "watch", "n1", 3.0), seconds=5)
 
     assert cluster.printed == ["lost"]
+
+
+def test_a_postgresql_failover_ends_holds_and_watches():
+    async def idle():
+        await asyncio.Event().wait()
+
+    async def run(cluster):
+        async with shoal.connect(URLS[2]) as store, shoal.connect(f"{URLS[2]}?schema=b") as other:
+            entry, lock = await store.put("a", b""), store.lock("lock", ttl=600)
+            await lock.acquire()
+            servers = cluster._world.stores["postgresql"]
+            servers.strike("kill", servers.primary, 60)
+
+            with pytest.raises(shoal.WatchLost):
+                await anext(store.watch("a", after=entry.mod_revision))
+            assert await lock.wait_lost(timeout=5)
+            async with store.lock("lock", timeout=5) as hold:
+                assert hold.fencing > 10**7
+            assert (await store.get("a"), await other.get("a")) == (entry, None)
+
+    simulate(idle, seconds=0, then=run)
 
 
 async def server_or_client(name):
