@@ -388,6 +388,12 @@ class ReplicatedStateMachine:
             self._snapshots.fail(monitor.problem)
         monitor.step(self._applied, now)
 
+    def set_digest_interval(self, seconds: float, now: float) -> None:
+        """Change `Settings.digest_interval` without a restart."""
+        self.settings = evolve(self.settings, digest_interval=seconds)
+        self._monitor.interval = seconds
+        self._monitor.step(self._applied, self._clock(now))
+
     def report_digest(
         self, name: str, index: int, digest: bytes, now: float, *, label: str = ""
     ) -> None:

@@ -57,13 +57,14 @@ class Monitor:
         problem: Why this server does not serve, or "".
         is_early: Whether the version in force is below the application's range, as in a new
             cluster before its first activation.
+        interval: See `Settings.digest_interval`.
         due: When `step` must be called next.
     """
 
     def __init__(self, raft: Raft, emit: Callable[[Output], None], interval: float) -> None:
         self._raft = raft
         self._emit = emit
-        self._interval = interval
+        self.interval = interval
         self._outbox = Outbox(raft)
         self.status = ReplicaStatus()
         self.problem = ""
@@ -221,9 +222,9 @@ class Monitor:
         activity = applied - self._control_entries
         for name in self.status.digested:
             last = self._schedules.setdefault(name, _Schedule(now, -1))
-            pause = self._interval * (_IDLE_FACTOR if activity == last.activity else 1)
+            pause = self.interval * (_IDLE_FACTOR if activity == last.activity else 1)
             if last.cost is None:  # the digest is still being computed, or was abandoned
-                pause = self._interval * _COST_FACTOR
+                pause = self.interval * _COST_FACTOR
             else:
                 pause = max(pause, last.cost * _COST_FACTOR)
             if now >= last.started + pause:
@@ -231,7 +232,7 @@ class Monitor:
                 last = self._schedules[name] = _Schedule(now, activity, None)
             # A command does not call `step`, so look again after one interval at the latest.
             rest = last.started + pause - now
-            self.due = min(self.due, now + min(rest, self._interval))
+            self.due = min(self.due, now + min(rest, self.interval))
 
     def _hand_over(self, now: float) -> None:
         raft, control, name = self._raft, self.status.control, self.status.name

@@ -28,7 +28,7 @@ from shoal.etcd.services.cluster import (
     is_upgraded,
 )
 from shoal.etcd.services.compaction import compact_always
-from shoal.etcd.services.corruption import publish_checksums, verify_checksums
+from shoal.etcd.services.corruption import raise_alarms
 from shoal.etcd.services.keys import Keys
 from shoal.etcd.services.leadership import LeaderGuard
 from shoal.etcd.services.maintenance import Maintenance
@@ -130,6 +130,7 @@ class Server(FrontendServer):
         await serve(pages_only, {}, {})
         # Clients are served once this server has everything that other servers have acknowledged.
         await backend.until_ready()
+        await self.node.wait_for_activation()
         await restore(backend, settings.data_dir, self._report)
         cluster = Cluster(backend)
         await cluster.enter([url.text for url in settings.initial_advertise_peer_urls])
@@ -160,8 +161,7 @@ class Server(FrontendServer):
         self._begin(cluster.reconcile())
         self._begin(guard.monitor())
         self._begin(backend.monitor_quota())
-        self._begin(publish_checksums(backend))
-        self._begin(verify_checksums(backend))
+        self._begin(raise_alarms(backend))
         self._begin(compact_always(backend, self.settings.retention))
         self._begin(watching.pass_time(min(max(self.settings.progress_interval / 2, 0.01), 1)))
         methods = [

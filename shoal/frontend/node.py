@@ -9,6 +9,7 @@ from typing import Final, TypeVar, cast
 
 from memberlist import PingCompleted, PingFailed
 from raft import Raft, Role
+from raft.statemachine import ReplicatedStateMachine
 from shoal.errors import NotRunning, Refused
 from shoal.frontend.replica import FrontendReplica
 from shoal.node.client.local import Pending
@@ -84,6 +85,15 @@ class FrontendNode(EmbeddedNode):
     def raft(self) -> Raft:
         """This server's Raft instance. Callers may only read its state."""
         return self._store.raft
+
+    @property
+    def state_machine(self) -> ReplicatedStateMachine:
+        """This server's state machine, which has the record of versions and digests."""
+        return self._store.machine
+
+    @property
+    def problem(self) -> str:
+        return self._store.machine.problem
 
     @property
     def leads(self) -> bool:

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
-from typing import Any, TypeVar
+from contextlib import suppress
+from typing import Any, Final, TypeVar
 
 from memberlist import Address, Keyring
 from raft import Role
@@ -26,6 +27,8 @@ from shoal.node.wire.responses import Answer
 __all__ = ["EmbeddedMember", "EmbeddedNode"]
 
 _T = TypeVar("_T")
+
+ACTIVATION_TIMEOUT: Final = 5.0
 
 
 class EmbeddedMember(MemberCore):
@@ -142,6 +145,30 @@ class EmbeddedNode(EmbeddedMember, NodeCore):
     def timings(self) -> Timings | None:
         """The latencies of disk syncs, writes and elections; None unless a server is running."""
         return None if self._service is None else self._service.timings
+
+    @property
+    def problem(self) -> str:
+        """Why this server must not serve from its replica: it has halted or diverged. Else ""."""
+        store = self.machine.store
+        return "" if store is None else store.machine.problem
+
+    @property
+    def is_activating(self) -> bool:
+        """Whether the first store version is about to be activated, as in a new cluster."""
+        store, servers = self.machine.store, self.machine.servers
+        if store is None or store.replica.version > 1 or store.machine.control.is_held:
+            return False
+        return not store.machine.problem and all(
+            id_ in servers and servers[id_].is_alive and servers[id_].server.has_versions
+            for id_ in store.raft.configuration.members
+        )
+
+    async def wait_for_activation(self) -> None:
+        """Wait while `is_activating`, for `ACTIVATION_TIMEOUT` seconds at most."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(ACTIVATION_TIMEOUT):
+                while self.is_activating:  # noqa: ASYNC110 - the wait ends within milliseconds
+                    await asyncio.sleep(0.005)
 
     def defer(self, callback: Callable[[], None]) -> bool:
         """Run `callback` after the committed entries are applied, and before responses are sent.

@@ -1,4 +1,4 @@
-"""The Raft node of a ZooKeeper-compatible server: its addresses, role and supported formats."""
+"""The Raft node of a ZooKeeper-compatible server: its addresses and its role."""
 
 from __future__ import annotations
 
@@ -18,15 +18,14 @@ from shoal.net.addresses import format_address
 from shoal.node.cluster.roster import Assignment
 from shoal.node.cluster.server_tag import Stage
 from shoal.zookeeper.settings import EVERYWHERE, Member, Settings
-from shoal.zookeeper.state.replica import VERSION, ZookeeperReplica, encode_request
+from shoal.zookeeper.state.replica import FORMAT, ZookeeperReplica, encode_request
 from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT
 
 #: Seconds after which a request to the ensemble fails. The client's connection is then closed, and
 #: the client tries another server.
 REQUEST_TIMEOUT: Final = 7.0
 
-#: The gossip tag in which a server advertises the latest format version of the replicated state
-#: that the server supports.
+#: The gossip tag from which a leader of Shoal 0.3 learns that this server supports `FORMAT`.
 VERSION_TAG: Final = "zookeeper"
 
 #: A log entry must fit one maximum-size request plus the smaller requests batched before it.
@@ -53,17 +52,6 @@ class ZookeeperNode(FrontendNode):
         await self.until(lambda: self.copy.store.applied_index >= zxid)
         return zxid, result
 
-    @property
-    def common_version(self) -> int:
-        """The newest state format version that all servers are known to support."""
-        servers, configuration = self.machine.servers, self.raft.configuration
-        alive = (id_ for id_, known in servers.items() if known.is_alive)
-        versions = (
-            self._version_of(servers[id_].name) if id_ in servers else 1
-            for id_ in (*configuration.voters, *configuration.learners, *alive)
-        )
-        return min((VERSION, *versions))
-
     def is_outnumbered(self, participants: Collection[str]) -> bool:
         """Return whether a majority of `participants` are alive but in a different Raft cluster.
 
@@ -83,27 +71,14 @@ class ZookeeperNode(FrontendNode):
         """Keep the Raft configuration consistent with `zoo.cfg` whenever this node is the leader.
 
         `members` holds the `server.N` lines of `zoo.cfg`. The participants in `members` become
-        voters, and all remaining servers become observers. A live server is removed if its Shoal
-        release is too old for the format of the replicated state.
+        voters, and all remaining servers become observers.
         """
 
-        def assign(raft_id: str, name: str) -> Assignment:
-            known = self.machine.servers.get(raft_id)
-            if known and known.is_alive and self._version_of(name) < self.tree.format:
-                return Assignment.REMOVED  # the server would skip entries of newer formats
+        def assign(_: str, name: str) -> Assignment:
             votes = name in members and members[name].votes
             return Assignment.VOTER if votes else Assignment.OBSERVER
 
         self.roster = assign
-
-    def _version_of(self, name: str) -> int:
-        """Return the highest replicated-state format version that the server `name` supports.
-
-        The server advertises that version in a gossip tag. The result is 1 if there is no such tag.
-        """
-        member = self.machine.events.member(name)
-        tag = "" if member is None else member.tags.get(VERSION_TAG, "")
-        return int(tag) if tag.isdecimal() else 1
 
 
 def make_node(settings: Settings, profile: memberlist.Config | str) -> ZookeeperNode:
@@ -135,7 +110,7 @@ def make_node(settings: Settings, profile: memberlist.Config | str) -> Zookeeper
             ],
             expect=voters if bootstraps else 0,
             key=private_key() if own is None else None,
-            tags={VERSION_TAG: str(VERSION)},
+            tags={VERSION_TAG: str(FORMAT)},
             timeout=REQUEST_TIMEOUT,
             consensus=_CONSENSUS,
             tls=None if settings.quorum_tls is None else settings.quorum_tls.credentials(),

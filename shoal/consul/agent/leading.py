@@ -15,7 +15,7 @@ from attrs import evolve
 
 from kvstore.commands import Configure
 from shoal.consul.agent.gossip import CatalogKeeper
-from shoal.consul.agent.node import COVERS_RECORDS, ConsulNode, server_id
+from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.settings import Settings
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.errors import ConsulError
@@ -87,7 +87,7 @@ class Leadership:
                     assert replica is not None
                     if store is not replica.store:  # an operator restored a snapshot
                         store, is_established = replica.store, False
-                    is_newer = not replica.covers_records and self._all_cover_records()
+                    is_newer = not replica.covers_records and replica.version > 1
                     if not is_established or is_newer or repeat_at <= loop.time():
                         await self._establish()
                         replica.gate.has_caught_up = True
@@ -127,18 +127,6 @@ class Leadership:
         if is_blocked and not self._was_blocked:
             LOGGER.warning("%s: %s", self._settings.node_name, NOT_IN_EFFECT)
         self._was_blocked = is_blocked
-
-    def _all_cover_records(self) -> bool:
-        """Return whether all servers support the per-record ACL check.
-
-        For example, when a catalog record is replaced, that check requires permission for both the
-        old record and the new record. A server announces its support with the gossip tag
-        `COVERS_RECORDS`. Every server must apply a log entry identically, so no server enables the
-        check until the last server is upgraded.
-        """
-        consensus = self._node.consensus_now()
-        able = {server_id(peer.tags) for peer in self._node.known if COVERS_RECORDS in peer.tags}
-        return able.issuperset((*consensus["Voters"], *consensus["Learners"]))
 
     async def _remove_servers(self) -> None:
         """Remove servers from the Raft configuration, as requested by an operator."""
@@ -182,7 +170,8 @@ class Leadership:
         """
         settings, replica = self._settings, self._node.replica_here
         assert replica is not None, "the leader must be a server, but this agent has no replica"
-        covers_records = replica.covers_records or self._all_cover_records()
+        await self._node.wait_for_activation()
+        covers_records = replica.covers_records or replica.version > 1
         access = {
             "Enabled": settings.acl_enabled,
             "DefaultPolicy": settings.acl_default_policy,

@@ -32,8 +32,7 @@ from shoal.node.wire.responses import Answer
 #: The version of Consul that agents announce.
 VERSION: Final = "1.10.0"
 
-#: The gossip tag with which a server announces that it supports checking ACL permissions per
-#: record. The leader enables the check once all servers have this tag.
+#: The gossip tag that a leader of Shoal 0.3 expects before it checks ACL permissions per record.
 COVERS_RECORDS: Final = "ft_cr"
 
 #: The gossip tags that Shoal uses and HashiCorp Consul does not.
@@ -81,6 +80,8 @@ class ConsulNode(KeyringMember, EmbeddedNode):
             replica.consensus = self.consensus_now
             replica.lease_index = self.lease_index
             replica.gate = self._gate
+            state_machine = machine.store.machine
+            replica.is_serving = lambda: not state_machine.problem
 
     def make_certificates(self, keyring: Keyring | None) -> Certificates | None:
         """Return certificates that trust the keys of both gossip pools."""
@@ -114,7 +115,7 @@ class ConsulNode(KeyringMember, EmbeddedNode):
         except NotRunning:
             return None
         store = machine.store
-        if store is None or not machine.takes_part:
+        if store is None or not machine.takes_part or store.machine.problem:
             return None
         raft = store.raft
         end = raft.lease_end

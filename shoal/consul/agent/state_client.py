@@ -113,7 +113,7 @@ class StateClient:
         assert not options, "a state function takes no keyword arguments"
         name, began = name_of(function), perf_counter()
         call = Call(name, args, token, time.time())
-        replica = self._node.replica_here
+        replica = self._replica
         try:
             # The leader's `establish` is the write that puts the settings into effect.
             if replica is not None and not replica.admits(call) and name != _ESTABLISH:
@@ -190,7 +190,7 @@ class StateClient:
                 The call waits up to `hold_timeout` seconds for those replicated settings to become
                 at least as strict as this server's configuration.
         """
-        replica = self._node.replica_here
+        replica = self._replica
         if replica is None:
             return None
         if not replica.enforces_acls():
@@ -198,6 +198,12 @@ class StateClient:
         return replica.access(token, time.time())
 
     # --- internals
+
+    @property
+    def _replica(self) -> ConsulReplica | None:
+        """The local replica. A server that has halted or diverged acts as a client agent."""
+        replica = self._node.replica_here
+        return replica if replica is not None and replica.is_serving() else None
 
     async def _hold(self, is_admitted: Callable[[], bool]) -> None:
         """Wait until the ACL settings in this server's configuration are in effect.
@@ -216,7 +222,7 @@ class StateClient:
             raise ConsulError(500, NOT_IN_EFFECT if has_leader else NO_LEADER) from None
 
     async def _read_once(self, call: Call, reading: Reading, lookup: Lookup | None) -> Reply:
-        replica, mode = self._node.replica_here, reading.consistency
+        replica, mode = self._replica, reading.consistency
         if replica is not None and not replica.admits(call):
             await self._hold(partial(replica.admits, call))
         if mode == "stale" and replica is not None and reading.max_stale is not None:

@@ -235,7 +235,7 @@ class Resolver:
         """
         replica = self._agent.node.replica_here
         here = datacenter in {"", self._agent.settings.datacenter}
-        if replica is None or not here or not self.config.allow_stale:
+        if replica is None or not (here and self.config.allow_stale and replica.is_serving()):
             return await self._read(datacenter, function, *args, **options)
         version = replica.store.applied_index
         if version != self._version or len(self._found) == _FOUND_MAX:

@@ -32,6 +32,7 @@ class Draft(Reader):
         apply: Applies a `kvstore` command to the store.
         keys_index: The store index of the last change to any key of the KV API.
         lookups: The store's secondary indexes; None to build new indexes.
+        version: The store version in force.
     """
 
     def __init__(
@@ -43,8 +44,10 @@ class Draft(Reader):
         apply: Callable[[Command], Result],
         keys_index: int = 0,
         lookups: Lookups | None = None,
+        version: int = 1,
     ) -> None:
         super().__init__(store, access, at, keys_index, lookups)
+        self.version = version
         self._next_index = next_index
         self.apply = apply
         #: A store that replaces the current one after the write, or None.
@@ -52,7 +55,7 @@ class Draft(Reader):
         self._written: dict[str, bytes | None] = {}
         # The written keys by directory. A key stays here even if `touch` replaces its write.
         self._below: dict[str, dict[str, None]] = {}
-        self._owners: dict[str, str] = {}
+        self._owners: dict[str, str | None] = {}
         self._changed: dict[str, None] = {}
         self._touched: dict[str, None] = {}
         self._ended: dict[str, None] = {}
@@ -66,7 +69,12 @@ class Draft(Reader):
     # --- writing
 
     def put(
-        self, record: Record, table: str, *names: str, owner: str = "", is_change: bool = False
+        self,
+        record: Record,
+        table: str,
+        *names: str,
+        owner: str | None = "",
+        is_change: bool = False,
     ) -> bool:
         """Write a record; return whether the record is new or differs from the stored version.
 
@@ -75,7 +83,7 @@ class Draft(Reader):
             table: The record's table.
             names: The components of the record's primary key, such as a node name and a service ID.
             owner: The ID of the session that owns the record. The record is deleted when that
-                session ends. "" keeps the current owner, if any.
+                session ends. "" keeps the current owner, and None removes it.
             is_change: Whether the record gets a new `ModifyIndex` even if its content is unchanged.
         """
         key, data = path(table, *names), encode(record)
@@ -83,7 +91,7 @@ class Draft(Reader):
         is_new = row is None or row[1] != data
         if is_new or is_change:
             self._write_row(key, data)
-            if owner:
+            if owner != "":
                 self._owners[key] = owner
             if is_change:
                 self._changed[key] = None

@@ -77,7 +77,8 @@ def _put(state: Draft, query: Record) -> None:
         if other["ID"] != query["ID"] and _clash(other, query):
             what = "ID" if name.lower() == other["ID"] else "name"
             _refuse(f"raft apply failed: name '{name}' aliases an existing query {what}")
-    state.put(query, "queries", query["ID"], owner=session, is_change=True)
+    owner = session if session or state.version == 1 else None
+    state.put(query, "queries", query["ID"], owner=owner, is_change=True)
     state.touch("queries")
 
 

@@ -66,7 +66,7 @@ _CALLED: Final = frozenset({RequestKind.READ, RequestKind.STALE})
 #: The store key of the ACL settings.
 SETTINGS: Final = path("settings", ACL)
 
-#: A key whose revision is the index at which the cluster was last recovered from one server.
+#: A key whose revision is the index at which the cluster was last recovered or restored.
 _RECOVERED: Final = path("recovery", "last")
 
 #: The store's configuration. The limits equal Consul's limits, except where internal records need
@@ -88,6 +88,7 @@ class ConsulReplica(Replica):
         consensus: A function that returns the server's own Raft status.
         gate: The `AclGate`, which compares this server's configured ACL settings with the
             replicated ACL settings.
+        is_serving: A function that returns False if this server has halted or diverged.
         lease_index: A function that returns the commit index if the server can serve a linearizable
             read locally, and otherwise None.
         lookups: The in-memory secondary indexes, which find records by a field's value.
@@ -103,6 +104,7 @@ class ConsulReplica(Replica):
         "_rights",
         "consensus",
         "gate",
+        "is_serving",
         "lease_index",
         "lookups",
     )
@@ -115,6 +117,7 @@ class ConsulReplica(Replica):
         self._rights = Rights()
         self.gate = AclGate()
         self.consensus: Callable[[], Record] = dict
+        self.is_serving: Callable[[], bool] = lambda: True
         self.lease_index: Callable[[], int | None] = lambda: None
         # Counts the changes of Consul's own records, which include all ACL records.
         self._records_version = 0
@@ -360,21 +363,40 @@ class ConsulReplica(Replica):
             apply,
             self._keys_index,
             self.lookups,
+            self.version,
         )
         value = WRITES[call.name](draft, *call.arguments)
         done = draft.commit()
         if isinstance(done, TxnFailed):
             raise ConsulError(500, f"raft apply failed: {done.errors[0].refusal}")
         if draft.replacement is not None:
-            settings = self.store.get(SETTINGS) if covers_records else None
-            self.store = draft.replacement
-            self._records_version += 1
-            self.lookups = Lookups(self.store)
-            self._apply(index, Noop(), now, largest)  # advance the index past all earlier indexes
-            if settings is not None:  # the snapshot's ACL settings must never apply
-                self._apply(index, Put(SETTINGS, settings.value), now, largest)
-            self._keys_index = self.store.applied_index
+            self._replace(draft.replacement, index, now, keeps_settings=covers_records)
         return value
+
+    def _replace(self, store: Store, index: int, now: int | None, *, keeps_settings: bool) -> None:
+        """Replace the store with a snapshot that an operator restores."""
+        settings = self.store.get(SETTINGS) if keeps_settings else None
+        if self.version > 1:
+            index = self._next(index)  # an earlier restore can have left the store ahead of the log
+        self.store = store
+        self._records_version += 1
+        self.lookups = Lookups(store)
+        self._apply(index, Noop(), now, ANSWER_BYTES_MAX)
+        if settings is not None:  # the snapshot's ACL settings must never apply
+            self._apply(index, Put(SETTINGS, settings.value), now, ANSWER_BYTES_MAX)
+        if self.version > 1:
+            self.upgrade_store()
+            self._apply(index, Put(_RECOVERED, b"\x80", force=True), now, ANSWER_BYTES_MAX)
+            self._recovered_at = store.applied_index
+        self._keys_index = store.applied_index
+
+    def upgrade_store(self) -> None:
+        """Also detach the prepared queries that version 1 left bound to a former session."""
+        super().upgrade_store()
+        for entry in self.store.range(path("queries", "")).entries:
+            if entry.owner and not msgpack.unpackb(entry.value, strict_map_key=False)["Session"]:
+                detach = Put(entry.key, keep_value=True, owner=None)
+                self._apply(self.index, detach, None, ANSWER_BYTES_MAX)
 
     def _next(self, index: int) -> int:
         """Return the index to assign to the store's next change.

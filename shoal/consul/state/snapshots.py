@@ -16,6 +16,7 @@ from shoal.consul.errors import ConsulError
 from shoal.consul.state.access import WRITE, need
 from shoal.consul.state.draft import Draft
 from shoal.consul.state.reader import Found, Reader
+from shoal.node.state.replica import VERSIONS
 
 #: The maximum number of bytes of one part.
 PART: Final = 400_000
@@ -61,6 +62,9 @@ def restore(state: Draft, id_: str) -> None:
     except (DecodeError, ImportRefused) as error:
         state.replacement = None
         raise ConsulError(500, f"failed to restore snapshot: {error}") from None
+    if state.replacement.config.feature_level > VERSIONS[state.version]:
+        state.replacement = None
+        raise ConsulError(500, "failed to restore snapshot: upgrade all servers first")
 
 
 def staged(state: Reader) -> Found:

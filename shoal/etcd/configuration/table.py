@@ -99,10 +99,8 @@ _WORKS: Final = {
         "the server does not start if `priv-key` is missing"
     ): "auth-token=simple",
     (
-        "the servers compare checksums of their keys every `corrupt-check-time`, or every "
-        "`compact-hash-check-time` if `compact-hash-check-enabled` is true; "
-        "if both checks are enabled, the shorter interval applies; a mismatch raises the CORRUPT "
-        "alarm"
+        "servers always compare digests; these settings give the interval (the shorter one, if "
+        "both are set), and make a mismatch raise the CORRUPT alarm"
     ): "corrupt-check-time=0s compact-hash-check-enabled?=false compact-hash-check-time=1m",
     (
         "a feature gate is treated like the equivalent flag, for example `CompactHashCheck` like "

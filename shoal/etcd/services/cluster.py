@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import re
 import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
@@ -40,13 +39,11 @@ _NOT_IN_SYNC = "can only promote a learner member which is in sync with leader"
 #: tag's value is a comma-separated list.
 CLIENT_TAG, PEER_TAG = "client", "peer"
 
-#: Feature levels, which are version numbers that servers announce. A feature is enabled only once
-#: all servers have reached its level. `LARGE_REQUESTS` allows requests that exceed etcd's default
-#: limits, and `WEB_TOKENS` allows JSON Web Tokens.
+#: The feature levels of releases up to 0.3, which store version 2 includes. `LARGE_REQUESTS` allows
+#: requests that exceed etcd's default limits, and `WEB_TOKENS` allows JSON Web Tokens.
 LARGE_REQUESTS, WEB_TOKENS = 1, 2
 
-#: The gossip tag that contains a server's feature level, and the level of this release. A server
-#: without the tag has level 0.
+#: The gossip tag in which servers of Shoal 0.3 expect the level, and its final value.
 LEVEL_TAG, LEVEL = "entries", WEB_TOKENS
 
 
@@ -61,8 +58,6 @@ class Server:
         client_urls: The URLs at which the server serves clients.
         peer_urls: The peer URLs that the member list shows for the server.
         is_learner: Whether the server was added as a learner and has not been promoted yet.
-        level: The server's feature level. Some features work only once all servers support them.
-            Each Shoal release that adds such a feature increases the level.
     """
 
     id: int
@@ -71,7 +66,6 @@ class Server:
     client_urls: Sequence[str]
     peer_urls: Sequence[str]
     is_learner: bool
-    level: int = LEVEL
 
     @property
     def message(self) -> Any:
@@ -86,23 +80,24 @@ class Server:
 
 
 def _gossiped(backend: Backend) -> dict[str, Attributes]:
-    """Return the name, URLs and feature level that each server gossips, by Raft ID."""
+    """Return the name and URLs that each server gossips, by Raft ID."""
     machine = backend.node.machine
     tags = {member.name: member.tags for member in machine.events.members}
     found = {}
     for raft_id, known in machine.servers.items():
         if PEER_TAG in (own := tags.get(known.name, {})):
-            level = int(text) if re.fullmatch("[0-9]{1,4}", text := own.get(LEVEL_TAG, "")) else 0
+            level = LEVEL if known.server.has_versions else 0  # older servers publish their own
             found[raft_id] = Attributes(known.name, own.get(CLIENT_TAG, ""), own[PEER_TAG], level)
     return found
 
 
 def is_upgraded(backend: Backend, level: int) -> bool:
-    """Return whether every server that has joined has a feature level of at least `level`.
-
-    A feature level is a version number that indicates which features a server supports.
-    """
-    return all(server.level >= level for server in servers(backend))
+    """Return whether every server supports the features of `level`."""
+    if backend.copy.version > 1:
+        return True
+    stored = backend.copy.state.attributes
+    joined = (server for server in servers(backend) if server.raft_id)
+    return all(stored.get(server.id, Attributes()).level >= level for server in joined)
 
 
 def servers(backend: Backend) -> list[Server]:
@@ -124,9 +119,7 @@ def servers(backend: Backend) -> list[Server]:
         )
         number = announced(state, raft_id, peer) or backend.number(raft_id)
         peer = state.peer_urls.get(number, peer)
-        found.append(
-            Server(number, raft_id, own.name, client, peer, number in state.learners, own.level)
-        )
+        found.append(Server(number, raft_id, own.name, client, peer, number in state.learners))
     found += [
         Server(number, "", "", (), state.peer_urls[number], number in state.learners)
         for number in state.awaited - {each.id for each in found}

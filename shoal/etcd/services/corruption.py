@@ -1,13 +1,8 @@
-"""Checksums of all keys, and the periodic comparison that raises the alarm CORRUPT.
-
-The leader writes the checksum of its keys at one revision to the Raft log. A server that computes a
-different checksum for that revision raises the alarm.
-"""
+"""Checksums of all keys for `Hash` and `HashKV`, and the alarm CORRUPT."""
 
 from __future__ import annotations
 
 import asyncio
-import logging
 from contextlib import suppress
 from typing import Final
 from zlib import crc32
@@ -15,14 +10,13 @@ from zlib import crc32
 from kvstore.dialects.etcd.answers import key_value
 from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
 from kvstore.entry import Record, make_entry
-from shoal.etcd.messages import pb
-from shoal.etcd.services.backend import Backend, encoded
+from shoal.etcd.services.backend import Backend
 from shoal.etcd.services.large_reads import pages, slices
+from shoal.etcd.state.state import CORRUPT
 from shoal.etcd.web.calls import Caller
+from shoal.node.state.replica import STORE
 
-LOGGER = logging.getLogger("shoal.etcd")
-
-#: Seconds between two checks of whether the leader has published a new checksum.
+#: Seconds between two looks at the result of the servers' last comparison.
 POLL_INTERVAL: Final = 1.0
 
 _SERVER: Final = Caller({}, is_server=True)
@@ -45,42 +39,31 @@ async def checksum(backend: Backend, revision: int) -> int:
     return total or 1  # tools interpret 0 as a missing checksum
 
 
-async def publish_checksums(backend: Backend) -> None:
-    """On the leader, periodically write a checksum of all keys to the Raft log.
+async def raise_alarms(backend: Backend) -> None:
+    """On the leader, raise the alarm CORRUPT for each server whose digest differs.
 
-    The interval is `settings.corrupt_check_time`. The coroutine runs until it is cancelled, or
-    returns immediately if the interval is 0.
+    Servers always compare digests. As in etcd, the alarm needs `corrupt-check-time`, because it
+    stops the whole cluster. Without a majority, the leader's digest counts as the right one.
     """
-    while interval := backend.settings.corrupt_check_time:
-        await asyncio.sleep(interval)
-        if backend.node.leads:
-            revision = backend.etcd.revision
-            with suppress(EtcdError):  # the next round tries again
-                total = await checksum(backend, revision)
-                request = pb.ChecksumRequest(revision=revision, hash=total)
-                await backend.change("Checksum", encoded(request), _SERVER)
-
-
-async def verify_checksums(backend: Backend) -> None:
-    """Compare the leader's latest checksum with the checksum of this server's keys.
-
-    The leader publishes the checksum of its keys at one revision through the Raft log. This
-    coroutine checks for a new checksum every `POLL_INTERVAL` seconds, until it is cancelled. A
-    mismatch activates the CORRUPT alarm.
-    """
-    verified = None
+    if not (interval := backend.settings.corrupt_check_time):
+        return
+    node = backend.node
+    node.state_machine.set_digest_interval(interval, asyncio.get_running_loop().time())
     while True:
-        await asyncio.sleep(POLL_INTERVAL)
-        published = backend.copy.state.checksum
-        if published is None or published is verified:
+        await asyncio.sleep(min(interval, POLL_INTERVAL))
+        if not node.leads or node.problem:
             continue
-        verified = published
-        with suppress(EtcdError):  # the revision is compacted, or there is no leader
-            if await checksum(backend, published[0]) != published[1]:
-                text = (
-                    "%s: the key-value checksum at revision %d differs from the leader's checksum; "
-                    "raising the CORRUPT alarm"
-                )
-                LOGGER.error(text, backend.node.name, published[0])
-                alarm = {"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": backend.member_id}
-                await backend.do("Alarm", _SERVER, **alarm)
+        for member in map(backend.number, _differing(backend)):
+            if (member, CORRUPT) not in backend.copy.state.alarms:
+                with suppress(EtcdError):  # the next round tries again
+                    alarm = {"action": "ACTIVATE", "alarm": "CORRUPT", "memberID": member}
+                    await backend.do("Alarm", _SERVER, **alarm)
+
+
+def _differing(backend: Backend) -> list[str]:
+    control, raft = backend.node.state_machine.control, backend.node.raft
+    found = set(control.diverged.get(STORE, ()))
+    if STORE in control.disputed:
+        digests = control.checks[STORE][-1].digests
+        found.update(id_ for id_, each in digests.items() if each != digests.get(raft.id, each))
+    return sorted(found.intersection(raft.configuration.members))

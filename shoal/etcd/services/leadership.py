@@ -2,7 +2,8 @@
 
 While there is no leader, a call with the metadata `hasleader` is rejected, so that the client
 neither blocks on this server nor watches a stale replica. A learner serves only `Status`,
-`Snapshot`, serializable `Range` requests, and gRPC's health check and reflection.
+`Snapshot`, serializable `Range` requests, and gRPC's health check and reflection. A server that has
+halted or diverged serves only `Status` and gRPC's own methods.
 
 Source: etcd server/etcdserver/api/v3rpc/interceptor.go.
 """
@@ -41,7 +42,8 @@ class LeaderGuard:
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
-        self._streams: set[asyncio.Timeout] = set()
+        # The open streams, and whether each requires a leader.
+        self._streams: dict[asyncio.Timeout, bool] = {}
 
     def guarded(self, method: Method) -> Method:
         """Wrap a gRPC method so that it rejects calls that this server should not serve.
@@ -52,8 +54,11 @@ class LeaderGuard:
         """
         respond, stream, backend = method.respond, method.stream, self._backend
         is_for_learners = method.path.startswith("/grpc.") or method.path.endswith(_FOR_LEARNERS)
+        needs_state = not (method.path.startswith("/grpc.") or method.path.endswith("/Status"))
 
-        def check_learner(message: bytes) -> None:
+        def check_role(message: bytes) -> None:
+            if needs_state and (problem := backend.node.problem):
+                raise refused(problem, Code.UNAVAILABLE)
             if backend.member_id in backend.copy.state.learners and not is_for_learners:
                 is_range = method.path.endswith("/Range")
                 if not (is_range and parsed(pb.RangeRequest, message).serializable):
@@ -61,25 +66,24 @@ class LeaderGuard:
 
         def guarded_respond(message: bytes, caller: Caller) -> Awaitable[bytes]:
             assert respond is not None
-            check_learner(message)
+            check_role(message)
             self._requires_leader(caller)
             return respond(message, caller)
 
         async def guarded_stream(call: Exchange) -> None:
             assert stream is not None
-            check_learner(b"")
+            check_role(b"")
             scope = asyncio.timeout(None)
             try:
                 async with scope:
-                    if self._requires_leader(call.caller):
-                        self._streams.add(scope)
+                    self._streams[scope] = self._requires_leader(call.caller)
                     await stream(call)
             except TimeoutError:
                 if scope.expired():
-                    raise refused("no leader", Code.UNAVAILABLE) from None
+                    raise refused(backend.node.problem or "no leader", Code.UNAVAILABLE) from None
                 raise
             finally:
-                self._streams.discard(scope)
+                self._streams.pop(scope, None)
 
         if respond is None:
             return Method(method.path, stream=guarded_stream)
@@ -89,14 +93,17 @@ class LeaderGuard:
         """Check once per election timeout whether a leader is known, until cancelled.
 
         After `LEADERLESS` election timeouts without a leader, close the streams that require a
-        leader.
+        leader. Close all streams if this server has halted or diverged.
         """
         missing = 0
         while True:
             await asyncio.sleep(self._backend.settings.election_timeout / 1000)
             missing = 0 if self._backend.node.raft.leader else missing + 1
-            while missing >= LEADERLESS and self._streams:
-                self._streams.pop().reschedule(0)
+            problem = self._backend.node.problem
+            if problem or missing >= LEADERLESS:
+                for scope in [each for each, needs in self._streams.items() if needs or problem]:
+                    del self._streams[scope]
+                    scope.reschedule(0)
 
     def _requires_leader(self, caller: Caller) -> bool:
         """Return whether the client set the gRPC metadata `hasleader` to require a leader.

@@ -67,7 +67,7 @@ class Maintenance:
             raftIndex=raft.commit_index,
             raftTerm=raft.term,
             raftAppliedIndex=copy.index,
-            errors=[*leaderless, *alarms],
+            errors=[*leaderless, *alarms, *filter(None, [self._backend.node.problem])],
             isLearner=self._backend.member_id in copy.state.learners,
         )
         return encoded(response)

@@ -67,7 +67,9 @@ class EtcdReplica(FrontendReplica):
     def run(self, request: bytes, now: int) -> bytes:
         """Apply an encoded write at the time `now`, in milliseconds; return the response."""
         answer = self._answer(CHANGES, request, now)
-        self.store = self.state.etcd.store  # restoring a snapshot replaces the store
+        if self.store is not self.state.etcd.store:  # the request restored a snapshot
+            self.store = self.state.etcd.store
+            self.upgrade_store()
         return answer
 
     def read(self, request: bytes) -> bytes:
@@ -89,6 +91,9 @@ class EtcdReplica(FrontendReplica):
         except Exception as error:  # noqa: BLE001 - all servers have the entry: it must stop none
             words = f"not a request of this version: {type(error).__name__}"
             return encode_error(EtcdError(Code.INTERNAL, words))
+
+    def digest_extra(self) -> object:
+        return self.state.users.export()
 
     def snapshot_pieces(self) -> Iterator[bytes]:
         """Return a snapshot of the current state in chunks.

@@ -25,8 +25,7 @@ class Attributes(NamedTuple):
         name: The server's name.
         client_urls: The server's client URLs, separated by commas.
         peer_urls: The server's peer URLs, separated by commas.
-        level: The server's feature level. Some features can be used only after all servers support
-            them. Each Shoal release that adds such a feature increases this number.
+        level: The server's feature level, which releases up to 0.3 use instead of store versions.
     """
 
     name: str = ""
@@ -54,8 +53,6 @@ class State:
             far.
         records: A cache of recently read keys, encoded for clients.
         usage: Tracks the database size in bytes, for the storage quota.
-        checksum: The pair (revision, checksum) that a leader last published, or None. The checksum
-            covers all keys at that revision. Snapshots do not contain this attribute.
     """
 
     def __init__(self) -> None:
@@ -72,10 +69,9 @@ class State:
         self.incoming = bytearray()
         self.records = Records()
         self.usage = Usage(self.etcd)
-        self.checksum: tuple[int, int] | None = None
 
     def export(self) -> bytes:
-        """Serialise the replicated state, without the key-value store and the `checksum` attribute.
+        """Serialise the replicated state, without the key-value store.
 
         Servers that have applied the same log entries produce the same bytes.
         """
@@ -96,8 +92,7 @@ class State:
     def restore(self, exported: bytes, store: Store) -> None:
         """Replace the state: keys and leases come from `store`, and the rest from `exported`.
 
-        `exported` is a result of `export`. The `checksum` attribute is not part of an export, and
-        keeps its value. Open watches continue on the new state.
+        `exported` is a result of `export`. Open watches continue on the new state.
         """
         parts = msgpack.unpackb(exported)
         self.users = Users.restore(parts["users"])

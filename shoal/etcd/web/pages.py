@@ -66,6 +66,8 @@ async def _trouble(backend: Backend, *, is_local: bool) -> str:
     """
     if is_local:
         return ""
+    if backend.node.problem:
+        return backend.node.problem
     if not backend.node.raft.leader:
         return "RAFT NO LEADER"
     try:

@@ -1,7 +1,8 @@
 """Computes the store's digest in steps, while the store continues to change.
 
 Every check hashes every key. An incremental digest would slow down each write, and would miss a
-value that was damaged in memory.
+value that was damaged in memory. Unlike `Store.digest`, this digest omits the configuration and the
+extent of the history, whose defaults differed between the releases that wrote today's snapshots.
 """
 
 from __future__ import annotations
@@ -11,23 +12,23 @@ from typing import Final
 
 from kvstore.entry import VALUE
 from kvstore.snapshots.export import View
-from kvstore.state.digest import header_hash, rows_hash, total
+from kvstore.state.digest import row_hash, rows_hash, total
 from shoal.node.state.pacing import Pace
 
 _STEP_BYTES: Final = 1 << 20
 
 
 class PendingDigest(Pace):
-    """The digest of `view`, for the check at the log index `index`. It equals `Store.digest()`."""
+    """The digest of `view` and `extra`, for the check at the log index `index`."""
 
     __slots__ = ("_parts", "_sum", "_view", "index")
 
-    def __init__(self, index: int, view: View) -> None:
+    def __init__(self, index: int, view: View, extra: object) -> None:
         super().__init__()
         self.index = index
         self._view = view
         self._parts = _parts(view)
-        self._sum = 0
+        self._sum = row_hash("extra", (view.applied_index, view.revision, extra))
 
     def step(self) -> bytes | None:
         """Hash one batch of rows; return the digest after the last batch."""
@@ -56,4 +57,3 @@ def _parts(view: View) -> Iterator[int]:
         yield rows_hash(section, rows[start:])
     for section, rows in view.small_batches():
         yield rows_hash(section, rows)
-    yield header_hash(view.header)

@@ -205,6 +205,11 @@ class Replica(SessionState):
 
     def upgrade(self, name: str, version: int) -> None:  # noqa: ARG002 - for subclasses
         if name == STORE:
+            self.upgrade_store()
+
+    def upgrade_store(self) -> None:
+        """Bring the store to the version in force; call this after an entry replaces the store."""
+        if self.version > 1:
             self.store.upgrade(self.upgraded_config(self.store.config))
 
     def upgraded_config(self, config: Config) -> Config:
@@ -219,7 +224,11 @@ class Replica(SessionState):
         # A slow server completes the digest that it has begun, and misses this check.
         if self.pending_digest is None or self.pending_digest.due is None:
             self.drop_digest()
-            self.pending_digest = PendingDigest(index, self.store.view())
+            self.pending_digest = PendingDigest(index, self.store.view(), self.digest_extra())
+        return None
+
+    def digest_extra(self) -> object:
+        """Return the replicated state outside the store, in a form that msgpack can encode."""
         return None
 
     def drop_digest(self) -> None:

@@ -59,7 +59,9 @@ JOINED_MAX: Final = 64
 #: The settings of `ReplicatedStateMachine`. Followers do not forward writes, because clients find
 #: the leader themselves. The queue limits are effectively disabled, because the store runs each
 #: task immediately.
-_SETTINGS: Final = Settings(forwarding=False, requests_max=1 << 40, unapplied_max=1 << 40)
+_SETTINGS: Final = Settings(
+    forwarding=False, requests_max=1 << 40, unapplied_max=1 << 40, starts_empty=True
+)
 
 #: A global is faster to read than a member of an enumeration.
 _LEADER: Final = Role.LEADER

@@ -28,9 +28,9 @@ from shoal.zookeeper.state.replica import (
     CONFIG_NODE,
     CONFIGURE,
     EXPIRE,
+    FORMAT,
     OPEN,
     RENEW,
-    VERSION,
     ZookeeperReplica,
 )
 
@@ -155,11 +155,13 @@ class Sessions:
     @property
     def is_serving(self) -> bool:
         """Whether the server serves clients; false after `LEADERLESS` seconds without a leader."""
+        if self.node.problem:
+            return False
         return self._has_leader or self._loop.time() - self._had_leader_at < LEADERLESS
 
     @property
     def _has_leader(self) -> bool:
-        return self.node.raft.leader is not None and not self._is_outnumbered
+        return self.node.raft.leader is not None and not (self._is_outnumbered or self.node.problem)
 
     @property
     def accepts_handshakes(self) -> bool:
@@ -168,7 +170,7 @@ class Sessions:
         A standalone server always accepts such handshakes. A server in an ensemble accepts them
         only while there is a leader.
         """
-        return self._has_leader or not self._settings.members
+        return self._has_leader or not (self._settings.members or self.node.problem)
 
     @property
     def request_size_max(self) -> int:
@@ -199,22 +201,18 @@ class Sessions:
         await self.node.until(lambda: self.zxid >= zxid)
 
     async def wait_for_upgrade(self) -> None:
-        """Wait for a pending upgrade of the replicated state's format version.
-
-        An upgrade is pending if all servers support a newer version than the current one.
-
-        The wait lasts at most `UPGRADE_TIMEOUT` seconds, because the upgrade may never happen. Only
-        the leader can start the upgrade, and the leader may have less information than this server.
-        For example, the leader may not know which version a failed server supports.
-        """
+        """Wait until the state of a new or upgraded ensemble has the last format."""
         with suppress(TimeoutError):
             async with asyncio.timeout(UPGRADE_TIMEOUT):
-                await self.node.until(lambda: not self._can_upgrade)
+                await self.node.until(lambda: not self._is_upgrading)
 
     @property
     def _can_upgrade(self) -> bool:
-        version = self.copy.format
-        return version < VERSION and version < self.node.common_version
+        return self.copy.format < FORMAT and self.copy.version > 1
+
+    @property
+    def _is_upgrading(self) -> bool:
+        return self._can_upgrade or (self.copy.format < FORMAT and self.node.is_activating)
 
     async def open(self, timeout: int) -> tuple[Grant, bytes]:
         """Open a session, and return a `Grant` and the session's password.
@@ -278,7 +276,7 @@ class Sessions:
     def _changed(self) -> None:
         self.writes.complete_applied()
         self._send_events()
-        if self.copy.format < VERSION and self.node.leads and self._can_upgrade:
+        if self._can_upgrade and self.node.leads:
             self._configure()
 
     def take_events(self, session: int, client: Client) -> Iterable[WatchedEvent]:
@@ -335,7 +333,8 @@ class Sessions:
         if self._has_leader:
             self._had_leader_at = now
         elif not self.is_serving and self.clients:
-            LOGGER.warning("%s: closing all client connections: no leader", self.node.name)
+            reason = self.node.problem or "no leader"
+            LOGGER.warning("%s: closing all client connections: %s", self.node.name, reason)
             self.end()
         elif not self.accepts_handshakes:
             self._end_handshakes()
@@ -394,7 +393,7 @@ class Sessions:
             return
         version, published = self.copy.format, self.copy.store.get(CONFIG_NODE)
         if self._can_upgrade:
-            version = self.node.common_version
+            version = FORMAT
         elif version == 1 or (published is not None and published.value == self._ensemble):
             return
         more = [version] if version > 2 else []

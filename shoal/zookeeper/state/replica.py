@@ -5,15 +5,13 @@ request is the prefix byte `REQUEST`, followed by a msgpack array that holds the
 entry's fields. A snapshot has three parts: the length of the header (8 bytes), the header in
 msgpack, and the snapshot of `FrontendReplica`.
 
-All servers must apply an entry identically, even during a rolling upgrade, and an old log must
-replay with the original results. The replicated state therefore has a format version. The version
-starts at 1, and the leader increases it with a `CONFIGURE` entry once every server supports a later
-version.
+The state has a format, which older logs need: it starts at 1, and the leader sets it to 3 with a
+`CONFIGURE` entry once store version 2 is active. Later changes use the store version alone.
 
-In version 1, client writes use the entry type `CHANGE`. Version 2 replaces `CHANGE` with `WRITE`.
+In format 1, client writes use the entry type `CHANGE`. Format 2 replaces `CHANGE` with `WRITE`.
 A `WRITE` entry fails if it comes from the old connection of a session that has reconnected. A
 `WRITE` entry cannot delete system znodes such as `/zookeeper`, but can write znodes larger than the
-default `jute.maxbuffer`. Version 3 adds `BATCH`, which combines the `WRITE` entries of several
+default `jute.maxbuffer`. Format 3 adds `BATCH`, which combines the `WRITE` entries of several
 connections in one log entry.
 """
 
@@ -71,8 +69,8 @@ from shoal.zookeeper.wire.requests import (
 
 OPEN, ATTACH, RENEW, CHANGE, CLOSE, EXPIRE, LOAD, CONFIGURE, WRITE, IMPORT, BATCH = range(11)
 
-#: The latest format version of the replicated state that this release supports.
-VERSION: Final = 3
+#: The last format of the replicated state.
+FORMAT: Final = 3
 
 #: The node that lists the servers of the ensemble.
 CONFIG_NODE: Final = "/zookeeper/config"
@@ -146,7 +144,7 @@ class ZookeeperReplica(FrontendReplica):
         zookeeper: The znode tree. Callers may read or watch the tree, but must not modify it.
         lists: The znodes' access control lists.
         responses: The cached responses to reads.
-        format: The format version of the replicated state, from 1 to `VERSION`.
+        format: The format version of the replicated state, from 1 to `FORMAT`.
         passwords: The password of each open session.
         attached: A callback that runs after a session has reconnected. The arguments are the
             session ID and the name of the server that now has the session's connection.
@@ -252,7 +250,7 @@ class ZookeeperReplica(FrontendReplica):
 
         `ensemble` is the list of the cluster's servers.
         """
-        if version not in range(2, VERSION + 1):
+        if version not in range(2, FORMAT + 1):
             raise ValueError(version)
         if self.format == 1:
             config = evolve(self.store.config, value_size_max=REQUEST_SIZE_LIMIT)
@@ -478,12 +476,16 @@ class ZookeeperReplica(FrontendReplica):
             return
         data, self._imported = b"".join(self._imported), []
         self.store, acls = decode_tree(data)
+        self.upgrade_store()
         self._begin()
         self.lists.restore(acls)
         self._configure(now, b"")
 
     def _load(self, _: int, rows: tuple[Row, ...]) -> int:
         return load(self.store, self.lists, rows)
+
+    def digest_extra(self) -> object:
+        return sorted(self.passwords.items()), self.lists.export()
 
     # --- snapshots
 
@@ -514,10 +516,10 @@ class ZookeeperReplica(FrontendReplica):
             raise CannotRestore(
                 f"the snapshot was not written by `shoal zookeeper`: {error}"
             ) from error
-        if self.format > VERSION:
+        if self.format > FORMAT:
             raise CannotRestore(
                 f"the snapshot has state version {self.format}, and this release supports "
-                f"versions up to {VERSION}: install a later release"
+                f"versions up to {FORMAT}: install a later release"
             )
         for session in before:
             self.ended(session)

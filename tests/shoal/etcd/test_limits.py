@@ -13,6 +13,7 @@ import shoal.etcd
 from kvstore.dialects.etcd import Etcd
 from shoal.etcd.messages import pb
 from shoal.etcd.services import cluster, large_reads
+from shoal.node.state import replica
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
 
@@ -54,7 +55,9 @@ def test_lowered_limits_count_nested_operations():
 
 
 def test_default_limits_hold_while_a_server_runs_an_earlier_release(monkeypatch):
-    monkeypatch.setattr(cluster, "LEVEL_TAG", "absent")
+    monkeypatch.setattr(cluster, "LEVEL", 0)
+    monkeypatch.delitem(replica.VERSIONS, 2)
+    monkeypatch.setattr("shoal.node.embedded.ACTIVATION_TIMEOUT", 0)
     with shoal.etcd.server(max_txn_ops=1000) as etcd:
         client = Client(etcd)
         with pytest.raises(grpc.RpcError, match="too many operations"):

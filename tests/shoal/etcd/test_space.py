@@ -14,7 +14,6 @@ import shoal.etcd
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import DeleteRangeRequest, PutRequest
 from raft import Persist
-from shoal.etcd.services import corruption
 from shoal.etcd.state.usage import EMPTY, Usage
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
@@ -73,8 +72,7 @@ def test_writing_a_snapshot_does_not_block_the_event_loop(monkeypatch: pytest.Mo
         client("KV/Put", key=b"a")
         client("Maintenance/Defragment")
 
-    assert len(threads) == 1
-    assert threads != ["etcd"]  # the event loop's thread
+    assert set(threads) == {"shoal-disk"}
 
 
 @pytest.mark.slow
@@ -107,22 +105,3 @@ def test_the_size_is_the_same_when_counted_incrementally_and_from_scratch() -> N
     etcd.compact(etcd.revision)
 
     assert usage.size == EMPTY
-
-
-@pytest.mark.slow
-def test_a_checksum_that_differs_raises_the_corruption_alarm(monkeypatch) -> None:
-    monkeypatch.setattr(corruption, "POLL_INTERVAL", 0.01)
-    with shoal.etcd.server(corrupt_check_time="20ms") as etcd:
-        client = Client(etcd)
-        client("KV/Put", key=b"a")
-        first, deadline = client("Maintenance/Status").raftIndex, time.monotonic() + 20
-        while client("Maintenance/Status").raftIndex < first + 5:
-            assert time.monotonic() < deadline
-        assert not client("Maintenance/Alarm").alarms
-
-        monkeypatch.setattr(corruption, "crc32", lambda *_: time.monotonic_ns() % 2**32)
-
-        while not client("Maintenance/Alarm").alarms:
-            assert time.monotonic() < deadline
-        with pytest.raises(grpc.RpcError, match="corrupt cluster"):
-            client("KV/Range", key=b"a")

@@ -12,7 +12,7 @@ import pytest
 from kazoo.client import KazooClient
 
 from shoal.errors import CannotStart
-from shoal.zookeeper import ensemble, serving
+from shoal.node.state import replica
 from shoal.zookeeper.serving import Server
 from shoal.zookeeper.settings import ConfigurationError, make_settings
 from tests.shoal.etcd.test_tls import Authority
@@ -74,11 +74,8 @@ def test_the_raft_port_of_a_standalone_server_requires_a_secret_key(tmp_path: Pa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("name", "value", "version"), [("VERSION_TAG", "other", 1), ("VERSION", 2, 2)]
-)
 def test_the_state_is_upgraded_only_when_every_server_supports_that(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, name: str, value: object, version: int
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     keys = {f"server.{n}": f"127.0.0.1:{free_port()}:{free_port()}" for n in (1, 2)}
 
@@ -89,18 +86,13 @@ def test_the_state_is_upgraded_only_when_every_server_supports_that(
         given = {"dataDir": str(directory), "clientPort": "0", "clientPortAddress": "127.0.0.1"}
         return Server(make_settings(given | keys), profile="local")
 
-    def make_previous_release(*arguments):
-        with monkeypatch.context() as patch:
-            patch.setattr(ensemble, name, value)
-            return ensemble.make_node(*arguments)
-
     async def run() -> None:
         async with server(1) as current:
             with monkeypatch.context() as patch:
-                patch.setattr(serving, "make_node", make_previous_release)
+                patch.delitem(replica.VERSIONS, 2)
                 async with server(2):
                     await asyncio.to_thread(write_and_read, current.address[1])
-                    assert current.sessions.copy.format == version
+                    assert current.sessions.copy.format == 1
             async with server(2), asyncio.timeout(60):
                 await current.node.until(lambda: current.sessions.copy.format == 3)
                 await asyncio.to_thread(write_and_read, current.address[1])

@@ -277,6 +277,6 @@ def test_the_upgrade_to_version_3_requests_a_snapshot_that_version_2_cannot_read
 
 def test_a_snapshot_of_a_later_version_is_rejected():
     replica, _, _ = upgraded()
-    replica.format = kinds.VERSION + 1
+    replica.format = kinds.FORMAT + 1
     with pytest.raises(CannotRestore, match="state version 4"):
         restored(replica)
