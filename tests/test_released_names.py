@@ -22,6 +22,7 @@ MOVED = {
     "examples.drivers.asyncio_driver": "shoal.drivers.asyncio_driver",
     "examples.replicated.machine": "shoal.node.state.replicated_store",
     "examples.serf.agent": "shoal.serf.agent",
+    "shoal.drivers.many_groups": "shoal.compat.many_groups",
 }
 
 

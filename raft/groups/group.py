@@ -221,7 +221,8 @@ class Group(Generic[M]):
 
     def _lead(self, now: float) -> Mover:
         if self._mover is None or self._mover.term != self.raft.term:
-            self._mover = Mover(self.raft, now)
+            may_promote = getattr(self.machine, "may_promote", lambda _: True)
+            self._mover = Mover(self.raft, may_promote, now)
         return self._mover
 
     def on_move_request(self, request: MoveRequest, now: float) -> None:

@@ -18,6 +18,7 @@ Founding members are marked `FOUNDING` until they have a log. Only a member that
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Final
 
@@ -74,8 +75,9 @@ def _in_progress(configuration: Configuration) -> tuple[str, str] | None:
 class Mover:
     """Makes the configuration changes of one leader in one term."""
 
-    def __init__(self, raft: Raft, now: float) -> None:
+    def __init__(self, raft: Raft, may_promote: Callable[[str], bool], now: float) -> None:
         self.term = raft.term
+        self._may_promote = may_promote
         self._raft = raft
         self._start(now, TIMEOUT)
 
@@ -163,7 +165,11 @@ class Mover:
         rounds = self._catch_up or CatchUp(new, self._raft.config.election_timeout)
         readiness = rounds.observe(status, now)
         self._catch_up = None if readiness is Readiness.TOO_SLOW else rounds
-        if readiness and self._has_quorum({*voters, new} - {old}, status):
+        if (
+            readiness
+            and self._may_promote(new)
+            and self._has_quorum({*voters, new} - {old}, status)
+        ):
             leaving = [DemoteVoter(old), self._mark_leaving(old)] if old in voters else []
             return [PromoteLearner(new), UpdateMember(new, metadata=b""), *leaving]
         if readiness in (Readiness.CATCHING_UP, Readiness.TOO_SLOW):

@@ -288,6 +288,8 @@ class Replicas(Generic[M]):
                 self._batches.outputs.append(GroupOutput(name, failure))
 
     def _on_excluded(self, group: Group[M], view: View, now: float) -> None:
+        if group.raft.config.reuse_ids and group.id == host_of(group.id) and view.index != DROPPED:
+            return  # The ID may have been added again since.
         if self.make is not None:
             self.remove(group, view, now)
         elif not group.is_removed:  # The application started the replica, and also removes it.

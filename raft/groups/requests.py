@@ -80,7 +80,7 @@ class Move(Request):
                 return self.completed()
             if new and new not in members:
                 reason = (
-                    f"rolled back: {self.new_host} did not catch up, or too few voters are live"
+                    f"rolled back: {self.new_host} did not become ready, or too few voters are live"
                 )
                 return self.failed(reason, indeterminate=bool(old) and old not in members)
             if not new and old not in marked(configuration, LEAVING):

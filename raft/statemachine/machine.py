@@ -218,6 +218,10 @@ class ReplicatedStateMachine:
         """Why this server fails requests: it has halted or diverged. "" if it is ready to serve."""
         return self._monitor.problem
 
+    def may_promote(self, server: str) -> bool:
+        """Return whether a learner is known to support the versions that are active."""
+        return self._monitor.unsupported(server) == ""
+
     def check_invariants(self) -> None:
         """Assert the internal invariants; for tests."""
         self.raft.check_invariants()

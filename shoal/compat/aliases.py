@@ -19,7 +19,7 @@ _SERF = (
 _STORE: dict[str, str | tuple[str, ...]] = {
     "client": "shoal.compat.store_client",
     "machine": "shoal.node.state.replicated_store",
-    "many_groups": "shoal.drivers.many_groups",
+    "many_groups": "shoal.compat.many_groups",
     "narration": "shoal.node.server.log_messages",
     "replica": "shoal.node.state.replica",
     "wire": ("shoal.node.wire.responses", "shoal.node.wire.framing"),
@@ -38,6 +38,7 @@ MODULES: dict[str, str | tuple[str, ...]] = {
     "shoal.coordinates.study": "shoal.demos.coordinates.study",
     "shoal.coordination.session": ("shoal.coordination.lease",),
     "shoal.coordination.store": ("shoal.coordination.backend",),
+    "shoal.drivers.many_groups": "shoal.compat.many_groups",
     "shoal.node.answers": "shoal.node.wire.responses",
     "shoal.node.errors": "shoal.coordination.errors",
     "shoal.node.locks": "shoal.coordination.lock",

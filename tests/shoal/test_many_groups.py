@@ -8,7 +8,7 @@ import pytest
 
 from raft import Config, Configuration, EntriesCommitted, Output, Persist, Raft, Role
 from raft.codec import DecodeError, decode_batch
-from shoal.drivers.many_groups import Groups
+from shoal.compat.many_groups import Groups
 
 pytestmark = pytest.mark.slow
 

@@ -1,24 +1,7 @@
-"""Runs many Raft groups in one process, and batches their heartbeats into one frame per peer.
+"""The driver for many Raft groups that preceded `raft.groups`, which new programs should use.
 
-The driver records each group's next timeout, and tracks which groups may have pending outputs. The
-groups are independent of each other. Their heartbeats share a frame because the driver does two
-things:
-
-- The driver handles timeouts at multiples of `grain` seconds, which delays them slightly. A group
-  measures its next heartbeat interval from the delayed time, so groups that were due together stay
-  synchronised.
-- The driver collects the outputs of all groups that have handled a message, call or timeout, and
-  batches the messages by receiver (`raft.codec.encode_batch`).
-
-Quiescent groups (`Raft.quiesce`) have no timer and send nothing. Because a quiescent leader sends
-no heartbeats, call `unreachable` when a server dies. `unreachable` wakes the quiescent groups whose
-leader was the dead server.
-
-`raft.groups.Groups` supersedes this driver. Unlike this driver, `raft.groups.Groups` shares one log
-between the groups and quiesces idle groups. This driver remains for programs that write each
-group's `Persist` outputs to disk themselves.
-
-Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats.
+It batches messages by receiver and rounds timeouts up to multiples of `grain`. The caller writes
+each group's `Persist` outputs.
 """
 
 from __future__ import annotations
