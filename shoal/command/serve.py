@@ -22,7 +22,7 @@ from shoal.node.cluster.bootstrap import is_bootstrapped
 from shoal.node.cluster.server_tag import ServerInfo, name_in
 from shoal.node.core import NodeCore, is_disk_full
 from shoal.node.node import Node
-from shoal.process.arguments import Parser, natural, seconds, secret, text, utf8
+from shoal.process.arguments import Parser, byte_size, natural, seconds, secret, text, utf8
 from shoal.process.garbage import collect_less_often
 from shoal.process.logs import printed_log
 from shoal.process.run import run
@@ -64,6 +64,8 @@ def main(arguments: Sequence[str], program: str) -> int:
             tags=dict(options.tag),
             tls=tls_files(options),
             consensus=consensus(options.election_timeout),
+            quota=options.quota,
+            history_size=options.history_size,
         )
         port = read_address("metrics", options.metrics, METRICS) if options.metrics else None
     except ValueError as error:
@@ -153,6 +155,20 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         help="number of servers needed to bootstrap a new cluster; use the same value on every "
         "server. By default, a server without --join bootstraps a cluster alone, and a server "
         "with --join is added to the existing cluster",
+    )
+    add(
+        "--quota",
+        type=byte_size,
+        metavar="SIZE",
+        help="maximum size of the keys and values, such as 2GiB, or 0 for no limit; use the same "
+        "value on every server (default: unchanged; 256MiB for a new cluster)",
+    )
+    add(
+        "--history-size",
+        type=byte_size,
+        metavar="SIZE",
+        help="maximum size of the changes that watches can resume from; use the same value on "
+        "every server (default: unchanged; initially 16MiB)",
     )
     add(
         "--key",

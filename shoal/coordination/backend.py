@@ -39,8 +39,9 @@ from kvstore.commands import Command, Count, Get, Keys, Operation, Put, Range
 from kvstore.entry import Entry
 from kvstore.keys import prefix_end
 from kvstore.refusals import CasMismatch, Refusal, TxnFailed, VersionMismatch
+from kvstore.refusals import QuotaExceeded as OverQuota
 from kvstore.results import GetOk, PutOk, RangeOk, Result
-from shoal.coordination.errors import Conflict, StoreRefused, WatchLost
+from shoal.coordination.errors import Conflict, QuotaExceeded, StoreRefused, WatchLost
 from shoal.coordination.lease import LeasePool
 from shoal.coordination.metrics import RecipeMetrics
 from shoal.errors import Refused
@@ -366,6 +367,7 @@ def expect(result: Result, kind: type[_T]) -> _T:
 
     Raises:
         Conflict: The store reported a `CasMismatch` or a `VersionMismatch`.
+        QuotaExceeded: The command would exceed the quota on the whole store.
         StoreRefused: `result` is any other `Refusal`.
         TypeError: `result` has an unexpected type and is not a `Refusal`.
     """
@@ -373,6 +375,13 @@ def expect(result: Result, kind: type[_T]) -> _T:
         return result
     if any(isinstance(each, CasMismatch | VersionMismatch) for each in refusals(result)):
         raise Conflict(str(result), result)
+    for each in refusals(result):
+        if isinstance(each, OverQuota) and not each.prefix:
+            raise QuotaExceeded(
+                f"the store's quota of {each.limit:,} {each.what} would be exceeded by"
+                f" {each.over_by:,}: delete keys, or raise the quota on the servers",
+                result,
+            )
     if isinstance(result, Refusal):
         raise StoreRefused(str(result), result)
     raise TypeError(f"the store returned {type(result).__name__}, not {kind.__name__}")

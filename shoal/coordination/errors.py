@@ -50,6 +50,14 @@ class Conflict(StoreRefused):
     """
 
 
+class QuotaExceeded(StoreRefused):
+    """The write would take the store's data above its quota, and had no effect.
+
+    Delete keys, or raise the servers' `quota`. Reads, deletions, sessions, locks, and taking or
+    finishing jobs continue.
+    """
+
+
 class ResponseTooLarge(ShoalError):
     """The request was executed, but its response is too large to return.
 

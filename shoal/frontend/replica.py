@@ -46,6 +46,7 @@ class FrontendReplica(Replica):
     __slots__ = ("changed", "is_snapshot_wanted", "size", "size_since")
 
     config = Config()
+    is_bounded = False
 
     def __init__(self) -> None:
         super().__init__()

@@ -58,6 +58,21 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: more than two leader changes in 15 minutes; check disks, CPU and network"
 
+      - alert: QuotaNearlyFull
+        expr: >
+          max by (job) (shoal_store_data_bytes / (shoal_store_quota_bytes > 0)) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the store uses more than 80% of its quota"
+
+      - alert: QuotaFull
+        expr: >
+          max by (job) (shoal_store_data_bytes / (shoal_store_quota_bytes > 0)) > 0.95
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: the store uses more than 95% of its quota; at the quota, writes that add data fail"
+
       - alert: SlowDisk
         expr: >
           histogram_quantile(0.99, sum by (job, instance, le) (rate(shoal_store_sync_seconds_bucket[5m]))) > 0.1

@@ -63,6 +63,7 @@ from shoal.node.server.metrics import store_metrics
 from shoal.node.server.server import StoreServer
 from shoal.node.server.store_directory import open_store
 from shoal.node.server.tls_policy import TlsPolicy
+from shoal.node.state.limits import Limits
 from shoal.node.state.replica import CannotRestore, Replica
 from shoal.node.state.snapshots import COMPACT_EVERY
 from shoal.node.wire.certificates import Certificates, Files, KeyCertificates, read_tls
@@ -153,6 +154,8 @@ class NodeCore(CoordinationAPI, MemberCore):
         tls: ssl.SSLContext | Files | None = None,
         advertise_store_port: int = 0,
         replicated: Mapping[str, type] | None = None,
+        quota: int | None = None,
+        history_size: int | None = None,
     ) -> None:
         super().__init__(
             name,
@@ -177,6 +180,11 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._consensus = clamp_to_frame_size(consensus)
         self._definitions = define_all(replicated)
         serves = directory is not None
+        self._store_limits = Limits(quota, history_size)
+        if not serves and self._store_limits != Limits():
+            raise ValueError(
+                "quota and history_size are settings of a server, which has a directory"
+            )
         self._certificates = None if tls is None else read_tls(tls, serves=serves)
         self._disk: LogDirectory | None = None
         self._memory: BootstrapFile | None = None
@@ -309,7 +317,8 @@ class NodeCore(CoordinationAPI, MemberCore):
                 port=self._announced_port or self._listener.getsockname()[1],
                 expect=self._expect,
                 config=self._consensus,
-                stored=self._disk.stored,
+                stored=self._disk.take_stored(),
+                limits=self._store_limits,
                 compact_every=self.compact_every,
                 replica=self.replica,
                 looks=self._memory.was_there and self._expects_others,

@@ -83,6 +83,12 @@ class Node(Member, Coordinator):
         advertise_store_port: The port at which other nodes reach the store, if it is not
             `store_port`, for example behind NAT; 0 to advertise `store_port`.
         replicated: The classes of the replicated objects that this server runs, by object name.
+        quota: The maximum size of the store's keys and values in bytes, or 0 for no limit. Above
+            it, writes that add data raise `QuotaExceeded`. A server applies its value to the whole
+            cluster when it becomes the leader, so use the same value on every server. None keeps
+            the cluster's value, which is 256 MiB for a new cluster.
+        history_size: The maximum size in bytes of the recent changes that watches can resume
+            from. It is applied like `quota`. The cluster's value is initially 16 MiB.
 
     Attributes:
         replica: The `Replica` subclass that holds a server's copy of the replicated state. A
@@ -113,6 +119,8 @@ class Node(Member, Coordinator):
         tls: ssl.SSLContext | Files | None = None,
         advertise_store_port: int = 0,
         replicated: Mapping[str, type] | None = None,
+        quota: int | None = None,
+        history_size: int | None = None,
     ) -> None:
         self._core = core = backend.core(NodeCore)(
             name,
@@ -131,6 +139,8 @@ class Node(Member, Coordinator):
             tls=tls,
             advertise_store_port=advertise_store_port,
             replicated=replicated,
+            quota=quota,
+            history_size=history_size,
         )
         core.replica = self.replica
         core._backend = self._backend = _NodeStore(self)

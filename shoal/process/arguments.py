@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import os
+import re
 from contextlib import suppress
 from typing import Any, Final, NoReturn
 
@@ -63,6 +64,16 @@ def bind_address(text: str) -> Address:
     host, port = address(text)
     given = text.rpartition("]")[2].count(":") == 1
     return host, port if given else 0
+
+
+def byte_size(text: str) -> int:
+    """Parse a number of bytes with an optional unit, such as `500MB`, `2GiB` or `2Gi`."""
+    found = re.fullmatch(r"([0-9]{1,19}(?:\.[0-9]{1,9})?) ?(?:([kmgt])(i?))?b?", text.lower())
+    if found is None or ("." in found[1] and not found[2]):
+        raise argparse.ArgumentTypeError(f"{text!r} is not a size such as 1048576, 500MB or 2GiB")
+    whole, _, fraction = found[1].partition(".")
+    unit = (1024 if found[3] else 1000) ** ("kmgt".index(found[2]) + 1) if found[2] else 1
+    return int(int(whole + fraction) * unit // 10 ** len(fraction))
 
 
 def secret(text: str) -> bytes:

@@ -63,6 +63,12 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
         advertise_store_port: The port at which other nodes reach this server's store; 0 advertises
             `store_port`. Set this argument if the two ports differ, for example behind NAT.
         replicated: The classes of the replicated objects that this server runs, by object name.
+        quota: The maximum size of the store's keys and values in bytes, or 0 for no limit. Above
+            it, writes that add data raise `QuotaExceeded`. A server applies its value to the whole
+            cluster when it becomes the leader, so use the same value on every server. None keeps
+            the cluster's value, which is 256 MiB for a new cluster.
+        history_size: The maximum size in bytes of the recent changes that watches can resume
+            from. It is applied like `quota`. The cluster's value is initially 16 MiB.
     """
 
     @renamed_argument("patience", "timeout")
@@ -85,6 +91,8 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
         tls: ssl.SSLContext | Files | None = None,
         advertise_store_port: int = 0,
         replicated: Mapping[str, type] | None = None,
+        quota: int | None = None,
+        history_size: int | None = None,
     ) -> None:
         super().__init__(
             node.Node(
@@ -104,6 +112,8 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
                 tls=tls,
                 advertise_store_port=advertise_store_port,
                 replicated=replicated,
+                quota=quota,
+                history_size=history_size,
             )
         )
 

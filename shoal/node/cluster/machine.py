@@ -48,6 +48,7 @@ from shoal.node.cluster.outputs import (
 from shoal.node.cluster.reconciler import Reconciler
 from shoal.node.cluster.roster import Roster
 from shoal.node.cluster.server_tag import TAG, ServerInfo, Stage, find_clone, known_servers
+from shoal.node.state.limits import Limits
 from shoal.node.state.replica import Replica
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.state.snapshots import COMPACT_EVERY
@@ -78,6 +79,7 @@ class ServerOptions:
         majority_after: Seconds after startup during which a bootstrap requires the full number of
             servers (`expect`). After this time, more than half of that number is enough. If None,
             the full number is always required.
+        limits: The quota and history size to set as the leader; None to set nothing.
     """
 
     memory: BootstrapState
@@ -92,6 +94,7 @@ class ServerOptions:
     has_objects: bool = False
     roster: Roster | None = None
     majority_after: float | None = None
+    limits: Limits | None = None
 
 
 def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
@@ -151,7 +154,8 @@ class NodeMachine(SerfAgent):
         **options: Any,
     ) -> None:
         self._tags = check_tags(tags or {})
-        self._server_options = keeping
+        # Without `stored`, so that the snapshot and the entries are freed once they are replaced.
+        self._server_options = keeping and evolve(keeping, stored=Stored())
         self._memory = None if keeping is None else keeping.memory
         # The bootstrap state that gossip may advertise. `_memory` is newer while a save is pending.
         self._saved_state = self._memory

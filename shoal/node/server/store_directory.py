@@ -43,6 +43,9 @@ LOGGER = logging.getLogger("shoal.node")
 #: With fewer voters, the undamaged voters do not form a majority.
 VOTERS_TO_REPAIR: Final = 3
 
+#: A segment is deleted, and read at startup, as a whole.
+_SEGMENT_BYTES = 16 << 20
+
 
 def open_store(
     path: Path, name: str, replica: Callable[[], Replica]
@@ -149,7 +152,7 @@ def _open(path: Path, name: str) -> tuple[LogDirectory, BootstrapFile]:
             check_bootstrap_state(state, b"no log", Stored())
         elif state is None or not state.cluster:
             check_bootstrap_state(state, b"", read_log(files).stored)
-    log = LogDirectory(path)
+    log = LogDirectory(path, segment_bytes=_SEGMENT_BYTES)
     try:
         check_bootstrap_state(state, log.log_id, log.stored)
         return log, BootstrapFile(log.files, name, log.log_id)
