@@ -6,14 +6,21 @@ import argparse
 import json
 import re
 import shutil
+import signal
 import subprocess
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 import yaml
 
+from shoal.command.main import main
 from shoal.command.serve import add_flags
 from shoal.process.arguments import Parser
+from tests.manual import blocks
+from tests.shoal.ports import free_place
+from tests.shoal.test_manual import stop
+from tests.shoal.test_store_command import Process
 
 pytestmark = pytest.mark.real_time
 
@@ -73,3 +80,53 @@ def test_systemd_takes_the_unit(tmp_path: Path) -> None:
     )
 
     assert (said.returncode, said.stdout + said.stderr) == (0, "")
+
+
+class Pods:
+    """Runs the StatefulSet's command once for each pod, as `kubectl` would."""
+
+    def __init__(self, folder, stack):
+        self._folder, self._stack = folder, stack
+        self._running, self._starting = {}, []
+        self.addresses = [free_place() for _ in range(5)]
+
+    def kubectl(self, *words):
+        match words:
+            case ("scale", "statefulset", "shoal", replicas):
+                self._scale(int(replicas.removeprefix("--replicas=")))
+            case ("rollout", "status", "statefulset", "shoal"):
+                while self._starting:
+                    self._starting.pop().wait_for("the store is ready")
+            case ("exec", "shoal-0", "--", "shoal", *command):
+                assert main([*command, "--at", self.addresses[0]]) == 0
+            case _:
+                raise AssertionError(words)
+
+    def _scale(self, replicas):
+        for number in range(len(self._running), replicas):
+            own = {"$(POD)": f"shoal-{number}", "/data": str(self._folder / str(number))}
+            own |= {"0.0.0.0": self.addresses[number], "shoal": self.addresses[0]}
+            own |= {"8300": "0", "0.0.0.0:9102": free_place()}
+            self._running[number] = Process(*(own.get(word, word) for word in pod_words()[1:]))
+            self._starting.append(self._running[number])
+            self._stack.callback(stop, self._running[number])
+        while len(self._running) > replicas:
+            assert self._running.popitem()[1].end(signal.SIGTERM)[0] == 0
+
+
+@pytest.mark.slow
+def test_the_documented_scaling_ends_with_three_voters(tmp_path, capsys):
+    (steps,) = [text for text in blocks("operations/deploy.md", "sh") if "kubectl scale" in text]
+    with ExitStack() as stack:
+        pods = Pods(tmp_path, stack)
+        pods.kubectl("scale", "statefulset", "shoal", "--replicas=3")
+        pods.kubectl("rollout", "status", "statefulset", "shoal")
+
+        for line in filter(None, steps.splitlines()):
+            pods.kubectl(*line.split()[1:])
+
+    table = capsys.readouterr().out
+    assert re.findall(r"^(shoal-\d) .* (?:leader|follower) ", table, re.MULTILINE) == [
+        f"shoal-{number}" for number in range(3)
+    ]
+    assert "of 3 voters" in table
