@@ -1,10 +1,11 @@
-"""The first snapshot of a cluster that starts from existing data."""
+"""The first configuration of a new cluster, and its first snapshot if it starts with data."""
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 
+from raft.membership.configuration import Configuration
 from raft.statemachine.control import UNDECLARED, Control
 from raft.statemachine.state import ReplicaStatus, SessionState
 
@@ -12,16 +13,31 @@ from raft.statemachine.state import ReplicaStatus, SessionState
 FIRST_INDEX_MAX = 1 << 55
 
 
+def first_configuration(initial: Configuration | Iterable[str]) -> Configuration:
+    """Convert a list of voters, or a mapping from voters to addresses, to a configuration."""
+    if isinstance(initial, Configuration):
+        return initial
+    return Configuration(voters=initial, addresses=initial if isinstance(initial, Mapping) else {})
+
+
 def first_snapshot(
-    state: bytes | Iterable[bytes], index: int, version: int | None, status: ReplicaStatus
-) -> Iterator[bytes]:
+    initial: Configuration,
+    state: bytes | Iterable[bytes] | None,
+    index: int,
+    version: int | None,
+    status: ReplicaStatus,
+) -> Iterator[bytes] | None:
     """Return the chunks of a snapshot that has the application's `state` and no client sessions.
 
     The arguments are checked at once, but `state` is read only by the iterator.
     """
+    if state is None and index == 1 and version is None:
+        return None
+    if state is None or not initial.members:
+        raise ValueError("to start from existing data, pass both `initial` and `initial_state`")
     if isinstance(state, (bytes, bytearray, memoryview)):
         state = [bytes(state)]
-    if isinstance(state, (str, dict)) or not isinstance(state, Iterable):
+    if isinstance(state, (str, Mapping)) or not isinstance(state, Iterable):
         raise TypeError(
             "initial_state must be bytes or chunks of bytes, as the application's snapshot is, not"
             f" {type(state).__name__}"

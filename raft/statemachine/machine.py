@@ -11,7 +11,7 @@ Source: Raft dissertation 5.1 (snapshots), 6.3 (sessions) and 6.4 (read-only que
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator
 from math import inf
 from random import Random
 from typing import Any, Final
@@ -45,7 +45,7 @@ from raft.outputs import (
 from raft.raft import Raft
 from raft.statemachine.commands import Commands
 from raft.statemachine.control import CONTROL, HOLD, Control, control_entry
-from raft.statemachine.initial import first_snapshot
+from raft.statemachine.initial import first_configuration, first_snapshot
 from raft.statemachine.membership import Goal, Membership, Mode
 from raft.statemachine.monitor import Monitor
 from raft.statemachine.outbox import Outbox
@@ -148,14 +148,8 @@ class ReplicatedStateMachine:
         initial_version: int | None = None,
     ) -> None:
         check_type(settings, Settings, "settings")
-        if not isinstance(initial, Configuration):
-            addresses = initial if isinstance(initial, Mapping) else {}
-            initial = Configuration(voters=initial, addresses=addresses)
-        chunks = None
-        if initial_state is not None and initial.members:
-            chunks = first_snapshot(initial_state, first_index, initial_version, status)
-        elif (initial_state, first_index, initial_version) != (None, 1, None):
-            raise ValueError("to start from existing data, pass both `initial` and `initial_state`")
+        initial = first_configuration(initial)
+        chunks = first_snapshot(initial, initial_state, first_index, initial_version, status)
         self.settings = settings
         # Followers forward their control entries, whatever they do with commands.
         self._forwards = settings.forwarding or bool(status.supported or status.digested)

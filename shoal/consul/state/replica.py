@@ -95,6 +95,7 @@ class ConsulReplica(Replica):
     """
 
     tells_waiting = False
+    is_bounded = False
 
     __slots__ = (
         "_keys_index",

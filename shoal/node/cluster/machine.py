@@ -182,6 +182,7 @@ class NodeMachine(SerfAgent):
                 stored=keeping.stored,
                 compact_every=keeping.compact_every,
                 replica=keeping.replica(),
+                limits=keeping.limits,
             )
             self._is_led = self.store.raft.commit_index > 1
         self.servers: dict[str, ServerInfo] = {}

@@ -98,6 +98,13 @@ def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
         "Whether the servers' stores differ and none has a majority.",
         int(STORE in control.disputed),
     )
+    sizes = store.sizes
+    yield gauge("shoal_store_data_bytes", "Size of the keys and values.", sizes.data)
+    yield gauge("shoal_store_quota_bytes", "Quota on the data; 0 if none.", sizes.quota or 0)
+    yield gauge("shoal_store_history_bytes", "Size of the history of changes.", sizes.history)
+    yield gauge("shoal_store_response_bytes", "Size of the cached responses.", sizes.responses)
+    yield gauge("shoal_store_log_bytes", "Size of the Raft log in memory.", sizes.log)
+    yield gauge("shoal_store_snapshot_bytes", "Size of the last snapshot.", sizes.snapshot)
     yield counter("shoal_store_proposals_total", "Writes proposed as the leader.", raft.proposed)
     yield counter(
         "shoal_store_elections_total", "Elections that this server started.", raft.elections

@@ -50,6 +50,7 @@ from raft.statemachine.state import (
 from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0414
 from shoal.errors import ShoalError
 from shoal.node.state.digests import PendingDigest
+from shoal.node.state.limits import HISTORY_BYTES, RESPONSE_BYTES
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
 from shoal.node.wire.skip import SKIP, decode_skip
 
@@ -69,6 +70,9 @@ ANSWER_BYTES_MAX: Final = 1 << 20
 #: effective because repeated renewals of a session, repeated reads of a key, and repeated attempts
 #: to acquire a lock have identical bytes.
 _CACHED_SIZE_MAX: Final = 1024
+
+#: A snapshot is decoded in parts of this size, so that it is never copied as a whole.
+_READ_BYTES: Final = 1 << 20
 
 _read_cached: Final = lru_cache(maxsize=256)(read_command)
 
@@ -128,6 +132,9 @@ class Replica(SessionState):
     #: false, the response only notifies the client that the result may have changed.
     tells_waiting = True
 
+    #: Whether the limits of `shoal.node.state.limits` apply. The compatible servers have their own.
+    is_bounded = True
+
     def __init__(self) -> None:
         super().__init__({STORE: (min(VERSIONS), max(VERSIONS))})
         self.store = Store()
@@ -147,6 +154,8 @@ class Replica(SessionState):
         if isinstance(outcome, Execute):
             response = self._change(index, outcome.payload, entry_time(payload))
             self.sessions.executed(response)
+            if self.version > 1 and self.is_bounded:
+                self.sessions.limit_responses(RESPONSE_BYTES)
             return _done(response)
         if isinstance(outcome, bytes):
             self._change(index, outcome, None)
@@ -217,6 +226,10 @@ class Replica(SessionState):
         level = VERSIONS[self.version]
         if self.version == 1 or config.feature_level >= level:
             return config
+        if self.is_bounded:
+            return evolve(
+                config, feature_level=level, history_bytes=HISTORY_BYTES, soft_quotas=True
+            )
         return evolve(config, feature_level=level)
 
     def start_digest(self, name: str, index: int) -> bytes | None:  # noqa: ARG002 - for subclasses
@@ -267,7 +280,8 @@ class Replica(SessionState):
         try:
             index, sessions, offset = read_header(data)
             self.check_supported(control := read_control(data))
-            reader.feed(data[offset:])
+            for start in range(offset, len(data), _READ_BYTES):
+                reader.feed(data[start : start + _READ_BYTES])
             self.store, self.sessions, self.index = reader.finish(), sessions, index
         except CannotApply as error:
             raise UnsupportedSnapshot(str(error)) from None

@@ -49,6 +49,7 @@ from raft.statemachine import (
 )
 from raft.statemachine.state import CannotApply, milliseconds
 from shoal.node.state.expiry import ExpiryProposer
+from shoal.node.state.limits import Limits, Sizes, quota_of
 from shoal.node.state.replica import STORE, Replica
 from shoal.node.state.snapshots import COMPACT_EVERY, Snapshots
 from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
@@ -84,6 +85,7 @@ class ReplicatedStore:
             the log. A snapshot can be taken earlier if `Replica.has_grown` is true.
         replica: The initial state. Pass an instance of a `Replica` subclass to support additional
             commands.
+        limits: The quota and history size to set as the leader; None to set nothing.
 
     Attributes:
         machine: The replicated state machine. Each request to `machine` carries a `context` value,
@@ -110,6 +112,7 @@ class ReplicatedStore:
         stored: Stored | None = None,
         compact_every: int = COMPACT_EVERY,
         replica: Replica | None = None,
+        limits: Limits | None = None,
     ) -> None:
         self.replica = replica or Replica()
         self._snapshots = Snapshots(self.replica, compact_every)
@@ -137,6 +140,10 @@ class ReplicatedStore:
         self._applied_term = 0
         # The last index that a task has covered. A halted server's applied index stays below it.
         self._covered = self.machine.applied_index
+        self._limits = limits if self.replica.is_bounded else None
+        # The last term in which this server has proposed its limits.
+        self._limited_term = 0
+        self._is_founder = False
         self._expiry = ExpiryProposer(self.machine, self.replica, now)
         # Whether the state may have changed since the expiry was last rescheduled.
         self._has_applied = True
@@ -213,6 +220,7 @@ class ReplicatedStore:
     def bootstrap(self, configuration: Configuration, now: float) -> None:
         """Bootstrap a cluster with an initial configuration."""
         self.machine.bootstrap(configuration, now)
+        self._is_founder = True
         self._upkeep()
 
     def change(self, change: Change, now: float) -> LogId:
@@ -350,6 +358,19 @@ class ReplicatedStore:
         return number
 
     @property
+    def sizes(self) -> Sizes:
+        """What this server holds. Before store version 2, this takes time for each key."""
+        store, snapshot = self.replica.store, self.raft.snapshot
+        return Sizes(
+            data=store.usage()[1],
+            quota=quota_of(store),
+            history=store.history_size,
+            responses=self.replica.sessions.retained_bytes,
+            log=self.raft.log_size,
+            snapshot=0 if snapshot is None else snapshot.size,
+        )
+
+    @property
     def is_alone(self) -> bool:
         """Whether this server is the leader and sole voter, and has applied a current-term entry.
 
@@ -408,7 +429,20 @@ class ReplicatedStore:
             self.watches.reset(replica.store)
         self._has_applied = self.has_advanced = True
         self._applied_term, self._covered = entries.runs[-1][1], entries.last_index
+        if self._snapshots.is_writing:
+            self._snapshots.log_grew(entries.size)
         self.machine.finished(task, responses, self.machine.now)
+        if self._limits is not None and self._limited_term != self._applied_term:
+            self._propose_limits(self._limits)
+
+    def _propose_limits(self, limits: Limits) -> None:
+        """Apply this server's limits once per leadership, as soon as its replica is current."""
+        raft, replica, now = self.raft, self.replica, self.machine.now
+        if raft.role is not _LEADER or raft.term != self._applied_term or replica.version < 2:
+            return
+        commands = limits.commands(replica.store, is_founder=self._is_founder)
+        if all(self._expiry.propose(command, now) for command in commands):
+            self._limited_term = raft.term
 
     def _restore(self, task: Restore) -> None:
         self._snapshots.cancel(self.machine)
