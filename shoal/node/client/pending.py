@@ -70,9 +70,11 @@ class PendingRequest(Generic[T]):
         if self._is_done:
             return
         self._is_done, self._result, self._failure = True, result, failure
-        if self._callback is not None:
+        # The callback often refers to this request, and a cycle would keep its payload in memory.
+        callback, self._callback = self._callback, None
+        if callback is not None:
             try:
-                self._callback(self)
+                callback(self)
             except Exception:  # the caller has other requests to complete
                 LOGGER.exception("a response callback raised an exception")
 
@@ -84,9 +86,10 @@ class PendingRequest(Generic[T]):
         The function is called directly, whereas `asyncio.Future` schedules callbacks on the event
         loop.
         """
-        self._callback = callback
         if self._is_done:
             callback(self)
+        else:
+            self._callback = callback
 
     def done(self) -> bool:
         """Return whether the request has succeeded, failed or been cancelled."""
