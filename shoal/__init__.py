@@ -90,7 +90,7 @@ if TYPE_CHECKING:
     from shoal.member.states import States
     from shoal.member.streams import Event, EventsLost
     from shoal.node.node import Node
-    from shoal.node.objects.context import command_random, command_time
+    from shoal.node.objects.context import command_random, command_time, command_version
     from shoal.node.objects.definition import reads, writes
     from shoal.node.objects.errors import MethodFailed, NotDeployed
     from shoal.node.objects.handle import Replicated
@@ -126,6 +126,7 @@ _HOMES = {
     "NotDeployed": "shoal.node.objects.errors",
     "command_random": "shoal.node.objects.context",
     "command_time": "shoal.node.objects.context",
+    "command_version": "shoal.node.objects.context",
     "reads": "shoal.node.objects.definition",
     "writes": "shoal.node.objects.definition",
     "Lock": "shoal.coordination.lock",
@@ -204,6 +205,7 @@ __all__ = [
     "WatchLost",
     "command_random",
     "command_time",
+    "command_version",
     "connect",
     "reads",
     "sync",

@@ -226,11 +226,13 @@ class NodeCore(CoordinationAPI, MemberCore):
             self._service.admin = self._admin
             self._backend.server_started()
             if issubclass(self.replica, ObjectReplica):
+                assert self._directory is not None
                 self._service.objects = self.object_service(
                     self.machine,
                     self._definitions,
-                    self._client.write,
-                    self._service.schedule_flush,
+                    self._service,
+                    self._client,
+                    self._directory / "store",
                 )
 
     def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
@@ -410,9 +412,13 @@ class NodeCore(CoordinationAPI, MemberCore):
             await asyncio.wait([returning])
         if self._freeing is not None:
             await asyncio.shield(self._freeing)
-        if self._service is not None:
-            self._service.hand_over()
-        await self._free()
+        try:
+            if self._service is not None and self._service.objects is not None:
+                await self._service.objects.stop()
+        finally:
+            if self._service is not None:
+                self._service.hand_over()
+            await self._free()
 
     async def _free(self) -> None:
         self._handle_outputs()
@@ -514,7 +520,9 @@ class NodeCore(CoordinationAPI, MemberCore):
     @property
     def is_caught_up(self) -> bool:
         """Whether this server has applied the writes that it missed while it had no leader."""
-        return self._admin is not None and self._admin.is_caught_up
+        objects = self._service and self._service.objects
+        is_blocked = objects is not None and bool(objects.problem)
+        return self._admin is not None and self._admin.is_caught_up and not is_blocked
 
     def _store_client(self) -> StoreClient:
         self._running()

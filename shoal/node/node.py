@@ -31,7 +31,7 @@ from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import REQUEST_TIMEOUT, NodeCore
 from shoal.node.objects.handle import Caller, Replicated
-from shoal.node.objects.messages import QUERY
+from shoal.node.objects.messages import PREFIX as OBJECT_PREFIX
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.state.replica import Replica
 from shoal.node.wire.certificates import Files
@@ -265,7 +265,7 @@ class _NodeStore(ShoalBackend):
         engine = self._engine()
         if engine is None or kind is RequestKind.WATCH:
             return await self._node._run(super().send_read(request, kind, wait))
-        if self._core.keeps_store and not request.startswith(QUERY):
+        if self._core.keeps_store and not request.startswith(OBJECT_PREFIX):
             local = self._core.local_client
             if local.can_read_now(kind):
                 found = await engine.peek(local.read_now, request, kind)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, Concatenate, Generic, ParamSpec, TypeAlias, TypeVar
 
+from shoal.node.objects.definition import Method
 from shoal.node.objects.handle import Caller
+from shoal.node.objects.messages import Body
 
 _T = TypeVar("_T")
 _R = TypeVar("_R")
@@ -60,3 +62,19 @@ class Replicated(Generic[_T]):
         found, request = caller.encode(method, args, kwargs, stale=False)
         result: _R = caller.decode(found, self._run(caller.send(found, request, stale=False)))
         return result
+
+    def watch(
+        self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> Iterator[_R]:
+        """Yield the result of a read now, and whenever it changes; see `shoal.Replicated.watch`."""
+        return self._watch(*self._caller.encode_watch(method, args, kwargs))
+
+    def _watch(self, method: Method, request: Body) -> Iterator[Any]:
+        response = b""
+        while True:
+            response = self._run(self._caller.next_response(method, request, response))
+            yield self._caller.decode(method, response)
+
+    def accept_replay(self) -> None:
+        """Let edited commands replay logged calls; see `shoal.Replicated.accept_replay`."""
+        self._run(self._caller.accept_replay())

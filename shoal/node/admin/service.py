@@ -186,6 +186,8 @@ class AdminService:
         problem = "" if self.is_caught_up else "is catching up"
         if status.leader is None:
             problem = "has no leader"
+        elif self._server.objects is not None:
+            problem = problem or self._server.objects.problem
         return Report(
             release=release(),
             term=status.term,

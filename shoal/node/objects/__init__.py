@@ -8,14 +8,20 @@ Raft and the store keep running during a slow command.
 | module | purpose |
 |---|---|
 | `definition` | `writes`, `reads`, and the codecs that are derived from a class's annotations |
-| `context` | the time and the random numbers of the current command |
+| `fingerprints` | whether two servers have the same code for a command |
+| `context` | the time, random numbers and version of the current command |
 | `handle` | `Replicated`, through which applications call methods |
 | `batching` | combines concurrent calls into one log entry |
 | `messages` | the formats of requests, log entries and responses |
 | `exceptions` | how a method's exception reaches its caller |
+| `values` | detects values that encoding would change |
 | `state_codec` | incremental snapshots and checksums of an object's state |
 | `instance` | one server's copy of one object |
 | `replica` | a server's replicated state: the store and the objects, saved in one snapshot |
 | `manifests` | the methods that each server supports |
-| `service` | runs the objects' threads, validates commands, and compares the servers' copies |
+| `admission` | whether the leader accepts a call |
+| `catch_up` | unblocks a copy that lacks the code for logged calls |
+| `clean_stop` | the record that a server's snapshot contains all that it has acknowledged |
+| `watches` | reads that wait for a change |
+| `service` | runs the objects' threads, and serves requests |
 """

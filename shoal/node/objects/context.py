@@ -1,7 +1,4 @@
-"""Provides the time and random numbers for a replicated object's `@shoal.writes` methods.
-
-Every server executes such a method call (a command), and must get the same time and numbers.
-"""
+"""The time, random numbers and version of the current command, which all servers share."""
 
 from __future__ import annotations
 
@@ -11,6 +8,8 @@ from random import Random, SystemRandom
 from typing import Final
 
 from attrs import define
+
+from raft.statemachine.control import VERSION_MAX
 
 
 @define
@@ -26,6 +25,7 @@ class CommandContext:
 
 
 CURRENT: Final[ContextVar[CommandContext | None]] = ContextVar("shoal_command", default=None)
+VERSION: Final[ContextVar[int]] = ContextVar("shoal_version", default=VERSION_MAX)
 
 
 def command_time() -> float:
@@ -37,6 +37,17 @@ def command_time() -> float:
     """
     context = CURRENT.get()
     return time.time() if context is None else context.time
+
+
+def command_version() -> int:
+    """Return the version of the replicated class that is in force for the current command or read.
+
+    A class declares `version = 2` and tests `command_version() >= 2` to keep both behaviours. The
+    result is 1 until every server runs version 2, and stays 1 for commands that were logged
+    earlier. In a direct call of the method, as in a unit test, the result is the highest possible
+    version.
+    """
+    return VERSION.get()
 
 
 def command_random() -> Random:

@@ -7,18 +7,25 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, NamedTuple, TypeVar, get_type_hints, overload
+from functools import cached_property
+from typing import Any, ClassVar, Final, NamedTuple, TypeVar, get_origin, get_type_hints, overload
+from zlib import crc32
 
 import msgspec
+from msgspec.inspect import AnyType, DateTimeType
 from msgspec.msgpack import Decoder, encode
 
-from shoal.node.objects.state_codec import StateCodec, check_annotation
+from raft.statemachine.control import VERSION_MAX
+from shoal.node.objects.fingerprints import fingerprint, read_source
+from shoal.node.objects.state_codec import StateCodec, check_annotation, mentions, outline
+from shoal.node.objects.values import check_decoded, encode_exact, encode_with_offsets
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
 _MARK: Final = "__shoal_method__"
 _NAME_MAX: Final = 200
 _NUMBERS: Final = (type(None), bool, int, float)
+_SCALARS: Final = frozenset({*_NUMBERS, str, bytes})
 _NAMED: Final = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
 
 Raises = type[Exception] | Iterable[type[Exception]]
@@ -27,6 +34,7 @@ Raises = type[Exception] | Iterable[type[Exception]]
 class _Mark(NamedTuple):
     writes: bool
     raises: tuple[type[Exception], ...]
+    source: list[str]
 
 
 @overload
@@ -37,9 +45,13 @@ def writes(method: Any = None, /, *, raises: Raises = ()) -> Any:
     """Mark a method as a command, which is replicated in the log and runs once on every server.
 
     The method must be deterministic, so use `command_time` and `command_random` for time and
-    randomness. After a restart, a server rebuilds its copy of the object by replaying the commands
-    that follow its last snapshot. The decorator returns the original method, so the class also
-    works without a cluster.
+    randomness. The decorator returns the original method, so the class also works without a
+    cluster.
+
+    Each call is logged with a fingerprint of the method's parameters, decorators and body, and is
+    never replayed by other code. Comments, docstrings, formatting and the Python version do not
+    count. The fingerprint misses changes to whatever the method refers to: other functions and
+    methods, constants, closure variables, classes and libraries.
 
     Args:
         method: The method, when the decorator is used without arguments.
@@ -75,22 +87,26 @@ def _decorate(method: Any, raises: Raises, *, is_write: bool) -> Any:
         lazy = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
         if not inspect.isfunction(function) or any(test(function) for test in lazy):
             raise TypeError(f"{function!r} must be a plain method, without `async` or `yield`")
-        setattr(function, _MARK, _Mark(is_write, declared))
+        setattr(
+            function, _MARK, _Mark(is_write, declared, read_source(function) if is_write else [])
+        )
         return function
 
     return mark if method is None else mark(method)
 
 
 class Signature(msgspec.Struct, array_like=True, frozen=True):
-    """The signature of a replicated object's method: its parameters, and whether it writes.
+    """What a server publishes about a method. Shoal 0.3 publishes only the first three fields.
 
-    Each server publishes its signatures, so that the leader can check that a method call is valid
-    on every voter.
+    Attributes:
+        version: The version that the class declares.
     """
 
     writes: bool
     parameters: tuple[str, ...]
     required: tuple[str, ...]
+    fingerprint: str = ""
+    version: int = 1
 
 
 class Method:
@@ -101,10 +117,10 @@ class Method:
             or a positional-only parameter.
     """
 
-    def __init__(self, name: str, function: Callable[..., Any]) -> None:
+    def __init__(self, name: str, function: Callable[..., Any], version: int) -> None:
         self.name = name
         self.function = function
-        self.writes, self.raises = getattr(function, _MARK)
+        self.writes, self.raises, self._source = getattr(function, _MARK)
         self.title = title = function.__qualname__
         try:
             hints = get_type_hints(function, include_extras=True)
@@ -124,7 +140,11 @@ class Method:
                 raise TypeError(f"{subject} needs a type annotation")
             check_annotation(hints[each], subject)
         required = tuple(each.name for each in parameters if each.default is each.empty)
-        self.signature = Signature(self.writes, names, required)
+        self._names, self._required, self._version = names, required, version
+        # Under `Any`, only the exact type of a value says what the caller meant.
+        self._parameters = {
+            each: (Decoder(hints[each]), not mentions(hints[each], AnyType)) for each in names
+        }
         self._positional = [each.name for each in parameters if each.kind is not each.KEYWORD_ONLY]
         fields: list[Any] = [
             (each, hints[each]) if each in required else (each, hints[each], msgspec.UNSET)
@@ -136,6 +156,15 @@ class Method:
         # result type is None, bool, int or float.
         self.calls_max = 128 if hints["return"] in _NUMBERS else 8
         self.result: Decoder[Any] = Decoder(hints["return"])
+        self.result_format = crc32(outline(hints["return"]).encode()).to_bytes(4, "big")
+        has_offsets = mentions(hints["return"], DateTimeType)
+        is_typed = has_offsets and not mentions(hints["return"], AnyType)
+        self.encode_result: Callable[[Any], bytes] = encode_with_offsets if is_typed else encode
+
+    @cached_property
+    def signature(self) -> Signature:
+        code = fingerprint(self.function, self._source) if self.writes else ""
+        return Signature(self.writes, self._names, self._required, code, self._version)
 
     def encode_arguments(
         self, args: tuple[Any, ...], kwargs: Mapping[str, Any]
@@ -145,7 +174,7 @@ class Method:
         The arguments are encoded as one mapping from parameter name to value.
 
         Raises:
-            TypeError: The arguments do not match the method's signature or annotations.
+            TypeError: The arguments do not match the method, or would arrive changed.
         """
         named = dict(zip(self._positional, args, strict=False), **kwargs)
         if len(named) != len(args) + len(kwargs):
@@ -154,18 +183,26 @@ class Method:
             )
         try:
             data = encode(named)
-            self._arguments.decode(data)
+            decoded = self._arguments.decode(data)
+            for name, value in named.items():
+                if type(value) not in _SCALARS or type(getattr(decoded, name)) is not type(value):
+                    decoder, coerce = self._parameters[name]
+                    named[name] = msgspec.Raw(encode_exact(value, decoder, coerce=coerce))
+                    data = b""
         except (TypeError, OverflowError, msgspec.MsgspecError) as error:
             raise TypeError(f"invalid arguments for {self.title}(): {error}") from None
-        return tuple(named), data
+        return tuple(named), data or encode(named)
 
-    def decode_arguments(self, data: bytes) -> dict[str, Any]:
-        """Decode the keyword arguments of a call to this method.
+    def decode_arguments(self, data: bytes, *, exact: bool = True) -> dict[str, Any]:
+        """Decode the keyword arguments of a call; raise if they do not match the annotations.
 
-        Raise an exception if the arguments do not match the method's type annotations.
+        With `exact`, also raise if a value would change, for example by losing an unknown field.
         """
         values = msgspec.structs.asdict(self._arguments.decode(data))
-        return {name: value for name, value in values.items() if value is not msgspec.UNSET}
+        values = {name: value for name, value in values.items() if value is not msgspec.UNSET}
+        if exact:
+            check_decoded(data, values)
+        return values
 
 
 class Definition:
@@ -180,9 +217,10 @@ class Definition:
         if not isinstance(cls, type):
             raise TypeError(f"a replicated object needs a class, not {cls!r}")
         self.cls = cls
+        self.versions = _declared_versions(cls)
         members = {name: value for base in cls.__mro__[::-1] for name, value in vars(base).items()}
         self.methods = {
-            name: Method(name, value)
+            name: Method(name, value, self.versions[1])
             for name, value in members.items()
             if inspect.isfunction(value) and hasattr(value, _MARK)
         }
@@ -225,6 +263,37 @@ class ServerDefinition(Definition):
     def __init__(self, cls: type) -> None:
         super().__init__(cls)
         self.state = StateCodec(cls)
+        if _constant(cls, "version") is None:
+            for method in self.methods.values():
+                if "command_version" in method.function.__code__.co_names and hasattr(
+                    cls, "version"
+                ):
+                    raise TypeError(
+                        f"{method.title} calls command_version(), but {cls.__name__}.version is not"
+                        " a declared version: assign a positive integer, without an annotation"
+                    )
+
+
+def _constant(cls: type, name: str) -> int | None:
+    """Return a class attribute that is a valid version, unless it is part of the object's state."""
+    value = getattr(cls, name, None)
+    if type(value) is not int or not 1 <= value <= VERSION_MAX:
+        return None
+    for base in cls.__mro__:
+        hint = inspect.get_annotations(base).get(name, ClassVar)
+        if (get_origin(hint) or hint) is not ClassVar and "ClassVar" not in str(hint):
+            return None
+    return value
+
+
+def _declared_versions(cls: type) -> tuple[int, int]:
+    highest = _constant(cls, "version")
+    if highest is None:
+        return 1, 1
+    lowest = _constant(cls, "min_version") or 1
+    if lowest > highest:
+        raise TypeError(f"{cls.__name__}.min_version must not exceed {cls.__name__}.version")
+    return lowest, highest
 
 
 def check_name(name: str) -> str:

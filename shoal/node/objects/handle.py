@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from functools import lru_cache
 from typing import Any, Concatenate, Final, Generic, ParamSpec, TypeVar
 
@@ -16,6 +16,7 @@ from shoal.node.objects.batching import Batcher
 from shoal.node.objects.definition import Definition, Method, check_name
 from shoal.node.objects.errors import MethodFailed, NotDeployed
 from shoal.node.objects.exceptions import decode_exception, type_name
+from shoal.node.objects.watches import WAIT
 from shoal.node.wire.messages import RequestKind
 
 _T = TypeVar("_T")
@@ -26,12 +27,21 @@ _P = ParamSpec("_P")
 #: lacks the method. A server that has just started needs a short time to publish its methods.
 PAUSES: Final = (0.05, 0.05, 0.1, 0.2, 0.4, 0.8, 1.4)
 
-_EXECUTED: Final = (messages.RETURNED, messages.RAISED, messages.TOO_LARGE)
+#: Seconds between the reads of a watch on a server of Shoal 0.3, which answers at once.
+POLL_INTERVAL: Final = 0.25
+
+_EXECUTED: Final = (messages.RETURNED, messages.RAISED, messages.TOO_LARGE, messages.UNCHANGED)
 
 
 #: Returns the `Definition` of a class. The results are cached, because applications may create a
 #: handle for each call.
 _define: Final = lru_cache(maxsize=64)(Definition)
+
+
+def _reason(response: bytes) -> str:
+    if response.startswith(messages.NOT_DEPLOYED):
+        return response[1:].decode(errors="replace")
+    return "a server runs an older release, such as version 0.1, or is not a `shoal.Node`"
 
 
 class Caller:
@@ -58,6 +68,36 @@ class Caller:
             )
         return method, messages.Body(self.name, method.name, *method.encode_arguments(args, kwargs))
 
+    def encode_watch(
+        self, function: Callable[..., Any], args: Any, kwargs: Any
+    ) -> tuple[Method, messages.Body]:
+        method, request = self.encode(function, args, kwargs, stale=False)
+        if method.writes:
+            raise TypeError(f"`watch` needs a @shoal.reads method, but {method.title} is a command")
+        return method, request
+
+    async def next_response(self, method: Method, request: messages.Body, last: bytes) -> bytes:
+        """Return the response to a read, once its result differs from the response `last`."""
+        while True:
+            seen = last and messages.response_hash(last)
+            response = await self.send(
+                method, msgspec.structs.replace(request, seen=seen), stale=False
+            )
+            if response == last:
+                await asyncio.sleep(POLL_INTERVAL)
+            elif response != messages.UNCHANGED:
+                # Two servers may encode one set in different orders.
+                if not last or self.decode(method, response) != self.decode(method, last):
+                    return response
+                last = response
+
+    async def accept_replay(self) -> bytes:
+        request = messages.encode(messages.ACCEPT, messages.Body(self.name))
+        response = await self._store.send_read(request, RequestKind.READ, WAIT)
+        if not response.startswith(messages.RETURNED):
+            raise NotDeployed(f"the calls of {self.name!r} were not replayed: {_reason(response)}")
+        return response
+
     async def send(self, method: Method, request: messages.Body, *, stale: bool) -> bytes:
         """Send a method call, and return the encoded response once a server has executed it.
 
@@ -70,16 +110,14 @@ class Caller:
             if method.writes:
                 response = await self._batcher.submit(request, method.calls_max)
             else:
-                response = await store.send_read(messages.encode(messages.QUERY, request), kind)
+                query = messages.encode(messages.QUERY, request)
+                response = await store.send_read(query, kind, WAIT if request.seen else 0.0)
             if response.startswith(_EXECUTED):
                 return response
             if (pause := next(pauses, None)) is None:
                 break
             await asyncio.sleep(pause)
-        reason = "a server runs version 0.1, or is not a `shoal.Node`"
-        if response.startswith(messages.NOT_DEPLOYED):
-            reason = response[1:].decode(errors="replace")
-        raise NotDeployed(f"{method.title} of {self.name!r} was not executed: {reason}")
+        raise NotDeployed(f"{method.title} of {self.name!r} was not executed: {_reason(response)}")
 
     def decode(self, method: Method, response: bytes) -> Any:
         """Decode the response to a call of `method`: return its result, or raise its exception."""
@@ -137,10 +175,10 @@ class Replicated(Generic[_T]):
         object. A `@shoal.reads` method runs on one server, and is linearizable.
 
         Raises:
-            TypeError: The method is not decorated with `writes` or `reads`, or the arguments do not
-                match its annotations.
-            NotDeployed: A server lacks the class or the method, or cannot execute the call for
-                another reason; nothing was executed.
+            TypeError: The method is not decorated with `writes` or `reads`, or an argument does not
+                match its annotation or would arrive changed.
+            NotDeployed: For three seconds, a voter lacked the method, had other code for it, or
+                could not run the object; nothing was executed.
             MethodFailed: The method raised an exception that is neither built in nor covered by the
                 decorator's `raises=`. See `MethodFailed` for the other causes.
             ResponseTooLarge: The method ran, but its result is unavailable. Either the result is
@@ -154,3 +192,36 @@ class Replicated(Generic[_T]):
         found, request = caller.encode(method, args, kwargs, stale=False)
         result: _R = caller.decode(found, await caller.send(found, request, stale=False))
         return result
+
+    def watch(
+        self, method: Callable[Concatenate[_T, _P], _R], /, *args: _P.args, **kwargs: _P.kwargs
+    ) -> AsyncIterator[_R]:
+        """Yield the result of a `@shoal.reads` method now, and again whenever the result changes.
+
+            async for stock in shop.watch(Inventory.stock, "pen"):
+                if stock > 0:
+                    break
+
+        A server reruns the read after commands, so the caller does not poll. Results never go back
+        in time, but short-lived ones may be skipped. The iteration raises what `call` raises.
+        """
+        return self._watch(*self._caller.encode_watch(method, args, kwargs))
+
+    async def _watch(self, method: Method, request: messages.Body) -> AsyncIterator[Any]:
+        response = b""
+        while True:
+            response = await self._caller.next_response(method, request, response)
+            yield self._caller.decode(method, response)
+
+    async def accept_replay(self) -> None:
+        """Let edited commands replay the logged calls whose original code no server has.
+
+        **This can change the effect of acknowledged commands.** Running the old code once and
+        stopping it cleanly does not. The permission covers only the calls that block the leader
+        now; if there are none, nothing happens.
+
+        Raises:
+            NotDeployed: The object is blocked for another reason, such as a missing method.
+            NoAnswer: The cluster did not answer within the node's timeout.
+        """
+        await self._caller.accept_replay()

@@ -1,30 +1,25 @@
 """One server's copy of one replicated object.
 
-The methods of the application's class run on the object's dedicated thread. Commands, which are
-calls of `@shoal.writes` methods, run in log order.
-
-The code on this server may lack the object's class, or a method or migration that the object needs.
-The server then stops executing the object's log entries. The server retains the object's state and
-all later entries (the backlog), and includes both in snapshots. The backlog is executed after a
-restart with the required code.
+A copy that lacks the code for a command or for its snapshot is blocked. It keeps its state and all
+later entries (the backlog), also in snapshots, until a restart with that code, a peer's snapshot
+(`adopt`) or a `Resolution` lets it continue.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict, deque
 from collections.abc import Set as AbstractSet
-from time import perf_counter
 from typing import Any, Final, NamedTuple, TypeAlias
 from zlib import crc32
 
 import msgspec
-from msgspec.msgpack import encode
 
 from shoal.node.objects import messages
-from shoal.node.objects.context import CURRENT, CommandContext
+from shoal.node.objects.context import CURRENT, VERSION, CommandContext
 from shoal.node.objects.definition import Method, ServerDefinition
 from shoal.node.objects.exceptions import encode_exception
-from shoal.node.objects.messages import Body
+from shoal.node.objects.fingerprints import differ
+from shoal.node.objects.messages import Body, Resolution
 from shoal.node.objects.state_codec import ConstructorError, canonical_encoder
 
 #: Maximum size in bytes of the encoded result of a command (`RESULT_BYTES_MAX`) and of a read
@@ -35,22 +30,21 @@ READ_BYTES_MAX: Final = 32 << 20
 #: Maximum total size in bytes of the results that one object retains for client retries.
 RETAINED_BYTES_MAX: Final = 64 << 20
 
-_LOST: Final = (
-    "a server of version 0.1 wrote the snapshot and omitted the object: start this server with an"
-    " empty directory"
+_LOST: Final = "a server of version 0.1 wrote the snapshot and omitted the object"
+_OVERRULED: Final = (
+    "this server executed commands that the others have since discarded or replayed with other code"
 )
+_CHECK: Final = messages.encode(messages.CHECK, Body(""))
+
+#: The value of `Header.formats` if `Header.history` cannot be compared.
+_UNKNOWN: Final = -1
 
 #: Identifies a command by its Raft client session ID and its serial number in that session.
 CommandId: TypeAlias = tuple[int, int]
 
 
 class Entry(NamedTuple):
-    """A log entry for a replicated object.
-
-    `command` identifies the client's command by its Raft client session ID and serial number.
-    `command` is (0, 0) for the entries of a divergence check, in which the servers compare
-    checksums of the object's state.
-    """
+    """A log entry of an object. `command` is (0, 0) unless the entry is a command."""
 
     position: int
     command: CommandId
@@ -66,13 +60,16 @@ class Header(msgspec.Struct, array_like=True):
         version: The `snapshot_version` of the class that encoded the state; 0 if no state is
             encoded, in which case the class's constructor creates the state.
         time: The Unix timestamp of the last executed command.
-        history: A running checksum of the commands' results. The checksum is reset each time the
-            servers compare their copies of the object.
+        history: A checksum of the commands' results since the last digest.
         is_lost: Whether the state is missing because a server running Shoal 0.1 omitted the state
             from a snapshot.
         results: The responses that are retained for client retries.
-        backlog: The log entries that the server could not execute yet, for example because its
-            version of the class lacks the called method.
+        backlog: The log entries that the server could not execute yet.
+        versions: The version in force at each backlog entry, by log index, unless it is 1.
+        executed: The log index of the last executed command; None in a snapshot of Shoal 0.3.
+        resolved: The `first` of the latest `Resolution`.
+        formats: A checksum of the types of the results in `history`.
+        at_default: The attributes that have their initial value.
     """
 
     version: int = 0
@@ -81,6 +78,11 @@ class Header(msgspec.Struct, array_like=True):
     is_lost: bool = False
     results: list[tuple[CommandId, bytes]] = []
     backlog: list[Entry] = []
+    versions: dict[int, int] = {}
+    executed: int | None = None
+    resolved: int = 0
+    formats: int = _UNKNOWN
+    at_default: list[str] = []
 
 
 class Instance:
@@ -91,24 +93,19 @@ class Instance:
     Attributes:
         definition: The definition of the object's class; None if this server lacks the class.
         problem: Why this copy cannot execute entries; "" if there is no problem.
-        digest: The latest (log index, schema, checksum) of this copy. The servers compare these
-            tuples to detect copies that have diverged. The schema is a string with the class's
-            snapshot version and attribute names. The value is None if the copy has computed no
-            checksum since it was created or restored from a snapshot.
-        check_duration: The duration of the last checksum computation, in seconds.
-        diverged_at: The log index at which a check first found that this copy differs from the
-            leader's copy; 0 if no difference was found or the copies agree again.
-        snapshot_problem: The reason for the last failure to take a snapshot or to compute a
-            checksum. A successful snapshot resets this attribute to "".
+        is_edited: Whether `problem` is that the next command was logged with another fingerprint.
+        snapshot_problem: Why the last snapshot or digest failed; "" after a successful snapshot.
+        executed: A log index. The state reflects the commands up to it, and no later one.
+        saved: The value of `executed` in the server's latest snapshot.
     """
 
     def __init__(self) -> None:
         self.definition: ServerDefinition | None = None
         self.problem = self.snapshot_problem = ""
-        self.digest: tuple[int, str, int] | None = None
-        self.check_duration = 0.0
-        self.diverged_at = 0
-        self.restore(Header(), memoryview(b""))
+        self.is_edited = False
+        self.executed = self.saved = 0
+        self._encoded: memoryview | None = memoryview(b"")
+        self.restore(Header(formats=0), memoryview(b""), 0)
 
     def define(self, definition: ServerDefinition) -> None:
         """Set the definition of the class that implements this replicated object.
@@ -117,77 +114,147 @@ class Instance:
         """
         self.definition, self.problem = definition, ""
 
-    def restore(self, header: Header, state: memoryview) -> None:
-        """Replace the state of this server's copy of the object with the state from a snapshot."""
+    def restore(self, header: Header, state: memoryview, index: int) -> None:
+        """Continue from this object's part of the Raft snapshot at `index`."""
+        self.saved = header.backlog[0].position - 1 if header.backlog else index
+        if header.executed is not None:  # a recovery may have renumbered the log
+            self.saved = min(self.saved, header.executed)
+        self._backlog = deque(header.backlog)
+        self._versions = dict(header.versions)
+        # The snapshot of a blocked leader can be behind this copy, which may be the only good one.
+        is_ahead = bool(header.backlog) and self.saved < self.executed and self._encoded is None
+        if is_ahead and header.resolved == self._resolved and not self._is_overruled:
+            self._continue_after(self.executed)
+        else:
+            self._replace(header, state, self.saved)
+            self.load()
+
+    def adopt(self, header: Header, state: memoryview, through: int) -> str:
+        """Continue from a peer's snapshot of the commands up to the log index `through`.
+
+        The caller must have passed all entries up to `through` to `apply`. Return why the snapshot
+        cannot be loaded, or "".
+        """
+        if not self.problem or through < (self.blocked_at or self.executed):
+            return ""
+        value, problem = self._decode(header.version, state, header.at_default)
+        if not problem:
+            self._replace(header, state, through)
+            self._value, self._encoded = value, None
+            self.saved = min(self.saved, through - 1)
+            self._continue_after(through)
+        return problem
+
+    def _replace(self, header: Header, state: memoryview, executed: int) -> None:
         self._value: Any = None
-        self._encoded: memoryview | None = state
+        self._encoded, self.executed = state, executed
         self._version, self._time, self._history = header.version, header.time, header.history
-        self._is_lost = header.is_lost
+        self._formats, self._at_default = header.formats, header.at_default
+        self._resolved = header.resolved
+        self._is_lost, self._is_overruled = header.is_lost, False
         self._results: dict[CommandId, bytes] = {}
         # The commands whose results are still held in memory, oldest first.
         self._sizes: OrderedDict[CommandId, int] = OrderedDict()
         self._retained = 0
         for command, response in header.results:
             self._retain(command, response)
-        self._backlog = deque(header.backlog)
-        self.digest = None
-        self.load()
 
     def load(self) -> None:
         """Decode the object's saved state, then execute the log entries that are not applied yet.
 
         If the state cannot be loaded, store an error message in `self.problem`.
         """
-        definition = self.definition
-        if definition is None or self._is_lost:
-            self.problem = _LOST if self._is_lost else "the class is not in `replicated=`"
-            return
         assert self._encoded is not None
+        self.is_edited = False
+        if self._is_lost:
+            self.problem = _LOST
+            return
+        value, problem = self._decode(self._version, self._encoded, self._at_default)
+        if problem:
+            self.problem = problem
+        else:
+            self._value, self._encoded = value, None
+            self._continue_after(0)
+
+    def _decode(self, version: int, data: memoryview, at_default: list[str]) -> tuple[Any, str]:
+        if self.definition is None:
+            return None, "the class is not in `replicated=`"
+        codec = self.definition.state
         try:
-            if self._version:
-                self._value = definition.state.decode(self._version, self._encoded)
-            else:
-                self._value = definition.state.create()
+            return codec.decode(version, data, at_default) if version else codec.create(), ""
         except ConstructorError as error:
-            self.problem = str(error)
-            return
+            return None, str(error)
         except BaseException as error:  # noqa: BLE001 - the application's code may raise anything
-            self.problem = f"the snapshot cannot be loaded: {error!r}"
-            return
-        self._encoded, self.problem = None, ""
-        while self._backlog and self._try(self._backlog[0], None):
-            self._backlog.popleft()
+            return None, f"the snapshot cannot be loaded: {error!r}"
+
+    # --- progress
+
+    @property
+    def blocked_at(self) -> int:
+        """The log index of the command whose code this copy lacks; 0 if there is none."""
+        is_loaded = self._encoded is None and not self._is_overruled
+        return self._backlog[0].position if is_loaded and self._backlog else 0
+
+    def through(self, applied: int) -> int:
+        """Return the log index up to which the state is complete; -1 if the state is invalid.
+
+        `applied` is the index up to which the entries have been passed to `apply`.
+        """
+        if self._is_lost or self._is_overruled:
+            return -1
+        return self._backlog[0].position - 1 if self._backlog else applied
 
     # --- entries
 
-    def apply(self, entry: Entry, body: Body) -> None:
-        """Execute a log entry, or append it to the backlog if this server cannot execute it yet.
-
-        For example, this server's version of the object's class may lack the method that the entry
-        calls.
-        """
-        if self.problem or not self._try(entry, body):
+    def apply(self, entry: Entry, body: Body, version: int = 1) -> None:
+        """Execute an entry under the `version` in force, or append it to the backlog."""
+        if entry.payload.startswith(messages.RESOLVE):
+            self._resolve(entry.position, body)
+        elif self.problem or not self._try(entry, body, version):
             self._backlog.append(entry)
+            if version != 1:
+                self._versions[entry.position] = version
 
-    def _try(self, entry: Entry, body: Body | None) -> bool:
-        body = body or messages.decode(entry.payload)
-        assert body is not None
+    def _continue_after(self, position: int) -> None:
+        """Drop the backlog up to `position`, and execute as much of the rest as possible."""
+        self.is_edited = False
+        while self._backlog:
+            entry = self._backlog[0]
+            version = self._versions.get(entry.position, 1)
+            if entry.position > position and not self._try(entry, None, version):
+                return
+            self._versions.pop(self._backlog.popleft().position, None)
+        self.problem = ""
+
+    def _try(self, entry: Entry, body: Body | None, version: int) -> bool:
         if entry.payload.startswith(messages.COMMAND):
-            return self._execute(entry, body)
+            body = body or messages.decode(entry.payload)
+            assert body is not None
+            return self._execute(entry, body, version)
         if entry.payload.startswith(messages.CHECK):
-            self._check(entry.position)
-        else:
-            self._verify(body.data)
+            self._history = self._formats = 0
         return True
 
-    def _execute(self, entry: Entry, body: Body) -> bool:
+    def _execute(self, entry: Entry, body: Body, version: int) -> bool:
         assert self.definition is not None
         method = self.definition.methods.get(body.method)
+        lowest, highest = self.definition.versions
+        if not lowest <= version <= highest:
+            self.problem = f"the log has a call under version {version}, which the class lacks"
+            return False
         if method is None or not method.writes:
             self.problem = f"the log has a call of `{body.method}`, which the class lacks"
             return False
+        if differ(body.fingerprints.get(highest, ""), method.signature.fingerprint):
+            self.is_edited = True
+            self.problem = (
+                f"the log has a call of {method.title} from before its source changed: run the old"
+                " code once and stop it cleanly, or call `accept_replay()`"
+            )
+            return False
+        exact = bool(body.fingerprints)  # the entries of Shoal 0.3 replay as they did
         try:
-            calls = [method.decode_arguments(data) for data in (body.data, *body.more)]
+            calls = [method.decode_arguments(data, exact=exact) for data in (body.data, *body.more)]
         except BaseException as error:  # noqa: BLE001 - `__post_init__` may raise anything
             self.problem = f"the log has arguments that {method.title} does not accept: {error}"
             return False
@@ -197,29 +264,48 @@ class Instance:
         for number, arguments in enumerate(calls):
             token = CURRENT.set(CommandContext(self._time, seed + number))
             try:
-                response, summary = self._call(method, arguments, RESULT_BYTES_MAX)
+                response, summary = self._call(method, arguments, version, RESULT_BYTES_MAX)
             finally:
                 CURRENT.reset(token)
             self._history = crc32(summary, self._history)
             responses.append(response)
+        if self._formats != _UNKNOWN:
+            self._formats = crc32(method.result_format, self._formats)
         self._retain(entry.command, messages.join_responses(responses))
+        self.executed = entry.position
         return True
 
-    def _call(self, method: Method, arguments: dict[str, Any], limit: int) -> tuple[bytes, bytes]:
-        """Run a method of the object; return the encoded response and a summary of the outcome.
+    def _resolve(self, position: int, body: Body) -> None:
+        try:
+            resolution = msgspec.msgpack.decode(body.data, type=Resolution)
+        except msgspec.DecodeError:
+            return
+        if self._resolved < resolution.first <= self.executed:
+            self._is_overruled, self.is_edited = True, False
+            self.problem, self.executed = _OVERRULED, position
+        self._resolved = max(self._resolved, resolution.first)
+        resolved = (_resolved(entry, resolution) for entry in self._backlog)
+        self._backlog = deque(filter(None, resolved))
+        if self._encoded is None and not self._is_overruled:
+            self._continue_after(0)
 
-        For a `@shoal.writes` method, the summary is the result in a canonical encoding, or the
-        class name of the exception that the method raised. The caller adds that summary to a
-        checksum. Servers use that checksum to detect that their replicas of the object have
-        diverged. `limit` is the maximum size of the encoded result in bytes.
+    def _call(
+        self, method: Method, arguments: dict[str, Any], version: int, limit: int
+    ) -> tuple[bytes, bytes]:
+        """Run a method; return the encoded response, and a summary for the digest.
+
+        The summary of an exception is its class name, because messages vary between releases.
         """
+        token = VERSION.set(version)
         try:
             result = method.function(self._value, **arguments)
         except BaseException as error:  # noqa: BLE001 - the exception belongs to the caller
             response = messages.RAISED + encode_exception(error, method.raises)
             return response, type(error).__name__.encode()
+        finally:
+            VERSION.reset(token)
         try:
-            data = encode(result)
+            data = method.encode_result(result)
             decoder = method.result
             summary = canonical_encoder(decoder)(decoder.decode(data)) if method.writes else b""
         except Exception as error:  # noqa: BLE001 - the result belongs to the application
@@ -239,21 +325,27 @@ class Instance:
             self._retained -= size
             self._results[oldest] = messages.TOO_LARGE + b"the command ran, but its result expired"
 
-    # --- divergence checks
+    def digest(self, index: int) -> tuple[str, bytes] | None:
+        """Return the label and digest of the state and of the results since the previous digest.
 
-    def _check(self, index: int) -> None:
+        Only digests with the same label are comparable. Return None if there is no digest.
+        """
+        if self.problem:
+            if self._backlog and self._backlog[-1].payload == _CHECK:
+                self._backlog.pop()
+            self._backlog.append(Entry(index, (0, 0), _CHECK))
+            return None
         assert self.definition is not None
-        codec, began = self.definition.state, perf_counter()
+        codec, history, formats = self.definition.state, self._history, self._formats
+        self._history = self._formats = 0
+        if formats == _UNKNOWN:
+            return None
         try:
-            self.digest = index, codec.schema, codec.checksum(self._value) << 32 | self._history
+            checksum = codec.checksum(self._value)
         except BaseException as error:  # noqa: BLE001 - `to_snapshot` may raise anything
             self.snapshot_problem = str(error) or repr(error)
-        self._history, self.check_duration = 0, perf_counter() - began
-
-    def _verify(self, data: bytes) -> None:
-        if self.digest is not None and data.startswith(encode(self.digest[:2])):
-            is_equal = data == encode_digest(self.digest)
-            self.diverged_at = 0 if is_equal else self.diverged_at or self.digest[0]
+            return None
+        return f"{crc32(codec.schema.encode(), formats):x}", (checksum << 32 | history).to_bytes(8)
 
     # --- requests
 
@@ -265,24 +357,25 @@ class Instance:
         one, for example because the server's version of the class lacks the method.
         """
         response = self._results.get(command)
+        if self._is_lost or self._is_overruled:
+            return None
         if response is None and not any(entry.command == command for entry in self._backlog):
             return b""
         return response
 
-    def read(self, body: Body) -> bytes:
+    def read(self, body: Body, version: int = 1) -> bytes:
         """Run the `@shoal.reads` method named `body.method`, and return the encoded response."""
         if self.problem:
-            return messages.NOT_DEPLOYED + self.problem.encode(errors="replace")
+            return messages.not_deployed(self.problem)
         assert self.definition is not None
         method = self.definition.methods.get(body.method)
         if method is None or method.writes:
-            return messages.NOT_DEPLOYED + f"the class has no read `{body.method}`".encode()
+            return messages.not_deployed(f"the class has no read `{body.method}`")
         try:
             arguments = method.decode_arguments(body.data)
         except BaseException as error:  # noqa: BLE001 - `__post_init__` may raise anything
-            text = f"{method.title} does not accept the arguments: {error}"
-            return messages.NOT_DEPLOYED + text.encode(errors="replace")
-        return self._call(method, arguments, READ_BYTES_MAX)[0]
+            return messages.not_deployed(f"{method.title} does not accept the arguments: {error}")
+        return self._call(method, arguments, version, READ_BYTES_MAX)[0]
 
     # --- snapshots
 
@@ -293,6 +386,8 @@ class Instance:
             retained: The IDs of the commands that a client may still retry. This method discards
                 the cached results of all other commands.
         """
+        if self._is_overruled:  # keep the log, from which a restart can rebuild the copy
+            return None
         for command in self._results.keys() - retained:
             del self._results[command]
             self._retained -= self._sizes.pop(command, 0)
@@ -301,18 +396,38 @@ class Instance:
             assert self.definition is not None
             try:
                 pieces = self.definition.state.encode(self._value)
+                self._at_default = self.definition.state.at_default(self._value)
             except BaseException as error:  # noqa: BLE001 - `to_snapshot` may raise anything
                 self.snapshot_problem = str(error) or repr(error)
                 return None
             self._version, self.snapshot_problem = self.definition.state.version, ""
-        results, backlog = list(self._results.items()), list(self._backlog)
-        header = Header(self._version, self._time, self._history, self._is_lost, results, backlog)
+        header = Header(
+            version=self._version,
+            time=self._time,
+            history=self._history,
+            is_lost=self._is_lost,
+            results=list(self._results.items()),
+            backlog=list(self._backlog),
+            versions=dict(self._versions),
+            executed=self.executed,
+            resolved=self._resolved,
+            formats=self._formats,
+            at_default=self._at_default,
+        )
         return header, pieces
 
 
-def encode_digest(digest: tuple[int, str, int]) -> bytes:
-    """Encode an object's (log index, schema, checksum) tuple for a `VERIFY` log entry.
-
-    The leader proposes that entry so that other servers can compare their copies of the object.
-    """
-    return encode(digest[:2]) + encode(digest[2])
+def _resolved(entry: Entry, resolution: Resolution) -> Entry | None:
+    """Return a backlog entry as `resolution` changes it; None if the entry is discarded."""
+    is_covered = resolution.first <= entry.position <= resolution.last
+    if not is_covered or not entry.payload.startswith(messages.COMMAND):
+        return entry
+    if resolution.fingerprints is None:
+        return None
+    body = messages.decode(entry.payload)
+    assert body is not None
+    if not body.fingerprints or body.method not in resolution.fingerprints:
+        return entry
+    body = msgspec.structs.replace(body, fingerprints=resolution.fingerprints[body.method])
+    stamp = messages.STAMP.unpack_from(entry.payload, messages.KIND_SIZE)
+    return entry._replace(payload=messages.stamp(body, *stamp))

@@ -51,6 +51,11 @@ def read_manifest(store: Store, server: str) -> Manifest | None:
     return None if entry is None else _decode(entry.value)
 
 
+def signature_in(manifest: Manifest | None, call: Body) -> Signature | None:
+    methods = (manifest or {}).get(call.name)
+    return methods.get(call.method) if isinstance(methods, dict) else None
+
+
 def has_object(store: Store, server: str, name: str) -> bool:
     """Return whether `server` has published that it supports the replicated object `name`."""
     return isinstance((read_manifest(store, server) or {}).get(name), dict)

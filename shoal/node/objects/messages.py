@@ -14,6 +14,7 @@ executes a `CALL` entry.
 
 from __future__ import annotations
 
+from hashlib import sha256
 from struct import Struct
 from typing import Final
 
@@ -21,17 +22,20 @@ import msgspec
 
 PREFIX: Final = b"\xc1obj"
 
-#: The prefixes of client requests: `CALL` for a `@shoal.writes` method, and `QUERY` for a
-#: `@shoal.reads` method.
+#: The prefixes of client requests: a command, a read, and `Replicated.accept_replay`.
 CALL: Final = PREFIX + b"w"
 QUERY: Final = PREFIX + b"r"
+ACCEPT: Final = PREFIX + b"a"
 
-#: The prefixes of the log entries that leaders propose. `COMMAND` executes calls, `CHECK` makes
-#: each server's copy of an object compute a checksum, and `VERIFY` makes each copy compare its
-#: checksum with the leader's.
+#: The prefixes of the requests with which a server asks for a peer's progress and snapshot.
+PROGRESS: Final = PREFIX + b"p"
+FETCH: Final = PREFIX + b"f"
+
+#: The prefixes of log entries. `COMMAND` executes calls, and `RESOLVE` carries a `Resolution`.
+#: `CHECK` restarts the checksum of the results. Only leaders of Shoal 0.3 propose it.
 COMMAND: Final = PREFIX + b"x"
+RESOLVE: Final = PREFIX + b"s"
 CHECK: Final = PREFIX + b"c"
-VERIFY: Final = PREFIX + b"v"
 
 #: The first byte of a response, which identifies the kind of response. No result of `kvstore`
 #: begins with one of these bytes.
@@ -40,6 +44,7 @@ RAISED: Final = b"\x02"
 TOO_LARGE: Final = b"\x03"
 NOT_DEPLOYED: Final = b"\x04"
 BATCH: Final = b"\x05"
+UNCHANGED: Final = b"\x06"
 
 KIND_SIZE: Final = len(CALL)
 STAMP: Final = Struct(">dQ")
@@ -47,16 +52,15 @@ _BODY_OFFSET: Final = KIND_SIZE + STAMP.size
 
 
 class Body(msgspec.Struct, array_like=True, frozen=True):
-    """The body of a request to a replicated object.
+    """The body of a request or log entry. A release ignores the fields that later ones append.
 
     Attributes:
-        name: The object's name.
-        method: The method's name.
         parameters: The names of the arguments that the caller has passed.
-        data: The encoded arguments. In a `VERIFY` log entry, `data` instead contains the leader's
-            checksum of the object, which each replica compares with its own checksum.
-        more: The encoded arguments of each additional call, if several calls of the same method are
-            batched in one log entry.
+        data: The encoded arguments.
+        more: The encoded arguments of each additional call in a batch.
+        fingerprints: The voters' fingerprints of the command, by the declared version of their
+            class. The leader sets this field; it is empty in the entries of Shoal 0.3.
+        seen: For a watch, the `response_hash` of the result that the caller already has.
     """
 
     name: str
@@ -64,6 +68,20 @@ class Body(msgspec.Struct, array_like=True, frozen=True):
     parameters: tuple[str, ...] = ()
     data: bytes = b""
     more: tuple[bytes, ...] = ()
+    fingerprints: dict[int, str] = {}
+    seen: bytes = b""
+
+
+class Resolution(msgspec.Struct, array_like=True, frozen=True):
+    """Decides the commands at the log indexes `first` to `last`, whose code no server has.
+
+    Attributes:
+        fingerprints: By method, the code that replays the commands; None to discard them.
+    """
+
+    first: int
+    last: int
+    fingerprints: dict[str, dict[int, str]] | None = None
 
 
 _DECODER: Final = msgspec.msgpack.Decoder(Body)
@@ -101,9 +119,14 @@ def split_response(response: bytes, calls: int) -> list[bytes]:
     return [response] * calls
 
 
-def stamp(call: bytes, time: float, seed: int) -> bytes:
-    """Convert a client's request (`CALL`) to the log entry (`COMMAND`) that the leader proposes.
+def stamp(command: Body, time: float, seed: int) -> bytes:
+    """Return the log entry of a command, with the time and random seed that all servers use."""
+    return COMMAND + STAMP.pack(time, seed) + msgspec.msgpack.encode(command)
 
-    The entry includes `time` and the random `seed`, so that all replicas use the same values.
-    """
-    return COMMAND + STAMP.pack(time, seed) + call[_BODY_OFFSET:]
+
+def response_hash(response: bytes) -> bytes:
+    return sha256(response).digest()[:16]
+
+
+def not_deployed(reason: str) -> bytes:
+    return NOT_DEPLOYED + reason.encode(errors="replace")

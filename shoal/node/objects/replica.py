@@ -6,12 +6,12 @@ store rejects the command as unknown. This rejection is intended: a server that 
 no objects, and its store rejects the command in the same way. The store and the session table
 therefore stay identical on servers that run different releases.
 
-A snapshot without objects uses format version 0. A snapshot with objects uses the following format,
-which Shoal 0.1 rejects:
+A snapshot without objects is a plain `Replica` snapshot. Otherwise it has this format, which Shoal
+0.1 rejects:
 
     version (1 byte with the value 1), number of objects (8 bytes)
     for each object: its name, its header and its state, each preceded by its size (8 bytes)
-    a snapshot of version 0
+    a plain snapshot
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _WORD: Final = 8
 _PIECE_BYTES: Final = 1 << 20
 _UNKNOWN: Final = read_command(messages.COMMAND)[0]
 _REJECTION: Final = encode_result(Store().apply(_UNKNOWN).result)
-_INTERNAL_KINDS: Final = (messages.CHECK, messages.VERIFY)
+_INTERNAL_KINDS: Final = (messages.CHECK, messages.RESOLVE)
 
 #: A snapshot is due when the total size of the objects' log entries since the last snapshot exceeds
 #: both this many bytes and the size of the objects' state in that snapshot.
@@ -47,6 +47,13 @@ GROWTH_BYTES: Final = 64 << 20
 _BYTES_PER_KEY: Final = 200
 
 Task: TypeAlias = Callable[[], object]
+
+_CONTROL_PREFIX: Final = "object:"
+
+
+def control_name(name: str) -> str:
+    """Return the name of an object's version and digest in `raft.statemachine`."""
+    return _CONTROL_PREFIX + name
 
 
 class ObjectReplica(Replica):
@@ -61,8 +68,8 @@ class ObjectReplica(Replica):
             exists, as during startup and recovery. While `tasks` is None, `schedule` runs each
             callback immediately.
         in_use: The names of the objects that have received at least one command.
-        unchecked: The names of the objects that may have received commands since the servers last
-            compared the objects' checksums.
+        on_digest: Called on an object's thread with its name, the index of a check, and the label
+            and digest.
     """
 
     def __init__(self) -> None:
@@ -70,7 +77,7 @@ class ObjectReplica(Replica):
         self.instances: dict[str, Instance] = {}
         self.tasks: dict[str, list[Task]] | None = None
         self.in_use: set[str] = set()
-        self.unchecked: set[str] = set()
+        self.on_digest: Callable[[str, int, str, bytes], None] = lambda *_: None
         self._growth = self._size = 0
         self._has_new_object = False
 
@@ -91,13 +98,12 @@ class ObjectReplica(Replica):
         else:
             self.tasks.setdefault(name, []).append(task)
 
-    def begin(self, index: int, entry: bytes) -> Outcome | bytes:
-        """Pass a log entry to the client session table, which detects retries; return the outcome.
+    def version_of(self, name: str) -> int:
+        """Return the version of the object `name` that is in force."""
+        return self.control.version(control_name(name))
 
-        If the entry is a command for a replicated object and is not a retry, this method also
-        queues the entry for the object's thread. The internal `CHECK` and `VERIFY` entries, which
-        compare the servers' copies of an object, are queued in the same way.
-        """
+    def begin(self, index: int, entry: bytes) -> Outcome | bytes | None:
+        """Also queue an object's entry for its thread, unless the entry is a retry."""
         outcome = Replica.begin(self, index, entry)
         if type(outcome) is Execute:
             if outcome.payload.startswith(messages.COMMAND):
@@ -113,13 +119,22 @@ class ObjectReplica(Replica):
         name = body.name
         if name not in self.in_use:
             self.in_use.add(name)
+            self.digested.add(control_name(name))
+            self._has_news = True
             self._has_new_object = True  # an early snapshot prevents a downgrade to version 0.1
-        if entry.payload.startswith(messages.COMMAND):
-            self.unchecked.add(name)
-        elif entry.payload.startswith(messages.CHECK):
-            self.unchecked.discard(name)
         self._growth += len(entry.payload)
-        self.schedule(name, partial(self.instance(name).apply, entry, body))
+        self.schedule(name, partial(self.instance(name).apply, entry, body, self.version_of(name)))
+
+    def start_digest(self, name: str, index: int) -> bytes | None:
+        if not name.startswith(_CONTROL_PREFIX):
+            return super().start_digest(name, index)
+        name = name.removeprefix(_CONTROL_PREFIX)
+        self.schedule(name, partial(self._digest, name, self.instance(name), index))
+        return None
+
+    def _digest(self, name: str, instance: Instance, index: int) -> None:
+        if (digest := instance.digest(index)) is not None:
+            self.on_digest(name, index, *digest)
 
     def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         """Apply a command to the key-value store, and return the encoded response.
@@ -197,15 +212,17 @@ class ObjectReplica(Replica):
         if None in saved.values():
             raise CannotSnapshot
         yield _VERSION + _word(len(names))
-        total = 0
+        total, executed = 0, {}
         for name in names:
-            header, pieces = saved.pop(name)
+            executed[name], header, pieces = saved.pop(name)
             size = sum(map(len, pieces))
             total += size
             yield _sized(name.encode()) + _sized(header) + _word(size)
             yield from _regrouped(pieces)
         self._size = total
         yield from store_pieces
+        for name, index in executed.items():
+            self.instances[name].saved = index
 
     def restore(self, data: bytes) -> None:
         """Replace the store and all objects with a snapshot.
@@ -219,17 +236,19 @@ class ObjectReplica(Replica):
         super().restore(data)
         for name in keys_under(self.store, IN_USE):
             objects.setdefault(name, (Header(is_lost=True), memoryview(b"")))
-        self.in_use, self.unchecked = set(objects), set(objects)
+        self.in_use = set(objects)
+        self.digested.update(map(control_name, objects))
+        self._has_news = True
         self._growth, self._size = 0, sum(len(state) for _, state in objects.values())
         for name, (header, state) in objects.items():
-            self.schedule(name, partial(self.instance(name).restore, header, state))
+            self.schedule(name, partial(self.instance(name).restore, header, state, self.index))
 
 
 def _save(
     instance: Instance, retained: frozenset[CommandId], saved: dict[str, Any], name: str
 ) -> None:
     snapshot = instance.save(retained)
-    saved[name] = snapshot and (msgspec.msgpack.encode(snapshot[0]), snapshot[1])
+    saved[name] = snapshot and (instance.executed, msgspec.msgpack.encode(snapshot[0]), snapshot[1])
 
 
 def _word(number: int) -> bytes:

@@ -17,8 +17,10 @@ MessagePack data. The frames follow this grammar:
 from __future__ import annotations
 
 import dataclasses
+import inspect
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from copy import copy
 from datetime import date, datetime, time
 from enum import Enum
 from functools import lru_cache
@@ -26,13 +28,22 @@ from itertools import islice, pairwise
 from math import isnan
 from traceback import walk_tb
 from types import GenericAlias
-from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin, get_type_hints
+from typing import Any, ClassVar, Final, NamedTuple, TypeAlias, get_args, get_origin, get_type_hints
 from zlib import crc32
 
 import attrs
 import msgspec
 from msgspec import Raw
 from msgspec.msgpack import Decoder, Encoder, encode
+
+from shoal.node.objects.fingerprints import fingerprint, read_source
+from shoal.node.objects.values import (
+    ValueChanged,
+    check_decoded,
+    check_same,
+    encode_exact,
+    encode_with_offsets,
+)
 
 _FIELD, _WHOLE, _DICT, _LIST, _BATCH, _ITEM, _END = range(7)
 
@@ -48,7 +59,10 @@ _WORD: Final = 8
 _FRAME: Final = Decoder(tuple[int, Raw])
 _SORTING: Final = Encoder(order="deterministic")
 
-_Frames = Iterator[tuple[int, Raw]]
+_Frames: TypeAlias = Iterator[tuple[int, Raw]]
+
+#: Encodes one frame from its kind, value and annotation.
+_Pack: TypeAlias = Callable[[int, Any, Any], "_Part"]
 
 
 @lru_cache(maxsize=1024)
@@ -72,6 +86,20 @@ def check_annotation(annotation: Any, subject: str) -> None:
                 f"the type of {subject} is not supported: {part.cls.__name__} cannot be encoded;"
                 " use dataclasses and built-in types"
             )
+
+
+def mentions(annotation: Any, kind: type[msgspec.inspect.Type]) -> bool:
+    """Return whether `annotation` contains a type of the given kind, at any depth."""
+    parts = list(_nested_types(msgspec.inspect.type_info(annotation)))
+    if kind is msgspec.inspect.AnyType and any(getattr(it, "cls", None) is object for it in parts):
+        return True
+    return any(isinstance(part, kind) for part in parts)
+
+
+def outline(annotation: Any) -> str:
+    """Describe how `annotation` is encoded, without the names of its classes."""
+    parts = _nested_types(msgspec.inspect.type_info(annotation))
+    return " ".join(getattr(part, "encode_name", type(part).__name__) for part in parts)
 
 
 def _nested_types(root: msgspec.inspect.Type) -> Iterator[object]:
@@ -131,8 +159,7 @@ class StateCodec:
 
     Attributes:
         version: The class's `snapshot_version`.
-        schema: A string with the snapshot version and the names of the annotated attributes.
-            Two servers can compare their checksums of an object only if their schemas are equal.
+        schema: Describes the format. Checksums are comparable only if their schemas are equal.
 
     Raises:
         TypeError: The class is invalid. For example, the class needs constructor arguments, or its
@@ -154,14 +181,16 @@ class StateCodec:
             check_annotation(_Shape(annotation).batch, subject)
         batches = tuple(_Shape(annotation).batch for annotation in self._types.values())
         self._canonical = canonical_encoder(Decoder(GenericAlias(tuple, batches)))
-        self.schema = f"{self.version} {' '.join(self._types)}"
+        self.schema = f"{self.version} {' '.join(self._types)} {' '.join(map(outline, batches))}"
+        if self._is_custom and inspect.isfunction(cls.to_snapshot):  # its result may be untyped
+            self.schema += fingerprint(cls.to_snapshot, read_source(cls.to_snapshot))
         try:
-            initial = cls()
+            self._initial = cls()
         except TypeError as error:
             raise TypeError(
                 f"the constructor {title}() must work without arguments: {error}"
             ) from error
-        self.encode(initial)
+        list(self._parts(self._initial, _pack_plain))
 
     def _find_types(self) -> dict[str, Any]:
         cls = self._cls
@@ -195,20 +224,48 @@ class StateCodec:
     def encode(self, instance: object) -> list[bytes]:
         """Return the encoded state in chunks.
 
-        This method also decodes each encoded value, to verify that the value can be read back.
-
         Raises:
-            TypeError: An attribute has no annotation, or a value does not match its annotation.
+            TypeError: An attribute has no annotation, or `decode` would not restore its value.
         """
-        return [part.frame for part in self._parts(instance)]
+        try:
+            return [part.frame for part in self._parts(instance, _pack_exact)]
+        except ValueChanged:
+            if not self._is_custom:
+                raise
+        # `from_snapshot` may convert the changed values back.
+        frames = [part.frame for part in self._parts(instance, _pack_plain)]
+        restored = self.decode(self.version, memoryview(b"".join(frames)))
+        try:
+            check_same(self._fields(instance), self._fields(restored))
+        except ValueChanged as error:
+            raise ValueChanged(
+                f"{self._cls.__name__}.to_snapshot() would change: {error}"
+            ) from None
+        return frames
 
-    def _parts(self, instance: object) -> Iterator[_Part]:
-        for name, value in self._fields(instance).items():
+    def at_default(self, instance: object) -> list[str]:
+        """Return the attributes that still have the value that the constructor gives them."""
+        if self._is_custom:
+            return []
+        initial = self._fields(self._initial)
+        return [name for name, value in initial.items() if getattr(instance, name, ...) == value]
+
+    def _parts(self, instance: object, pack: _Pack) -> Iterator[_Part]:
+        fields = self._fields(instance)
+        for name, annotation in self._types.items():
+            subject = f"{self._cls.__name__}.{name or 'to_snapshot()'}"
+            if name not in fields:
+                if pack is _pack_exact and hasattr(self._initial, name):
+                    raise ValueChanged(f"{subject} was deleted, but the constructor would set it")
+                continue
             try:
-                yield _part(_FIELD, name, str)
-                yield from _write(value, self._types[name])
+                yield pack(_FIELD, name, str)
+                yield from _write(
+                    fields[name], annotation, pack, getattr(self._initial, name, None)
+                )
+            except ValueChanged as error:
+                raise ValueChanged(f"{subject} would change in a snapshot: {error}") from None
             except (TypeError, OverflowError, msgspec.MsgspecError) as error:
-                subject = f"{self._cls.__name__}.{name or 'to_snapshot()'}"
                 raise TypeError(f"{subject} does not match its annotation: {error}") from None
 
     def create(self) -> Any:
@@ -225,10 +282,14 @@ class StateCodec:
             text = f"the constructor {self._cls.__name__}() raised {error!r} at {where}"
             raise ConstructorError(text) from error
 
-    def decode(self, version: int, data: memoryview) -> Any:
-        """Create an instance from the output of `encode`.
+    def decode(self, version: int, data: memoryview, at_default: Collection[str] = ()) -> Any:
+        """Create an instance from the output of `encode`, after migrating an older `version`.
 
-        If `version` is older than the class's snapshot version, the state is migrated first.
+        The class may lack the attributes in `at_default`, so that a deploy that only added an
+        attribute can be reverted.
+
+        Raises:
+            ValueError: The class cannot hold all of the data.
         """
         cls, frames = self._cls, _frames(data)
         if version > self.version:
@@ -241,17 +302,26 @@ class StateCodec:
         instance = None if self._is_custom else self.create()
         for _, raw in frames:
             name = _decoder(str).decode(raw)
+            if name not in self._types and name in at_default and not self._is_custom:
+                _read(frames, Any)
+                continue
             if name not in self._types:
                 raise ValueError(
                     f"the snapshot has {f'the attribute `{name}`' if name else 'a custom format'},"
                     " which the class lacks: increase `snapshot_version` and define"
                     " `migrate_snapshot`"
                 )
-            if self._is_custom:
-                return cls.from_snapshot(_read(frames, self._types[name]))
             initial: Any = getattr(instance, name, None)
-            value = _read(frames, self._types[name], initial)
-            if type(value) is dict and type(initial) in (OrderedDict, defaultdict, Counter):
+            try:
+                value = _read(frames, self._types[name], initial)
+            except (ValueChanged, msgspec.ValidationError) as error:
+                raise ValueError(
+                    f"{cls.__name__}.{name or 'to_snapshot()'} does not fit the snapshot ({error}):"
+                    " increase `snapshot_version` and define `migrate_snapshot`"
+                ) from None
+            if self._is_custom:
+                return cls.from_snapshot(value)
+            if type(value) is dict and type(initial) in _MAPPINGS[1:]:
                 # An annotation such as `MutableMapping` is decoded as a plain dictionary.
                 items, value = value, initial.copy()
                 value.clear()
@@ -269,7 +339,7 @@ class StateCodec:
         new = self._cls.migrate_snapshot(version, old.get("", old))
         for name, value in ({"": new} if self._is_custom else new).items():
             yield _FIELD, Raw(encode(name))
-            for part in _write(value, self._types.get(name, Any)):
+            for part in _write(value, self._types.get(name, Any), _pack_migrated):
                 yield from _frames(memoryview(part.frame))
 
     def checksum(self, instance: object) -> int:
@@ -280,7 +350,7 @@ class StateCodec:
         large container is split into batches for encoding.
         """
         total, to_bytes = 0, self._canonical
-        for kind, _, value in self._parts(instance):
+        for kind, _, value in self._parts(instance, _pack_plain):
             if kind != _BATCH:
                 total = crc32(to_bytes((kind, value)), total)
             elif isinstance(value, set):
@@ -312,40 +382,78 @@ class _Part(NamedTuple):
     value: Any = None
 
 
-def _part(kind: int, value: object = None, annotation: Any = None) -> _Part:
+def _pack_exact(kind: int, value: Any, annotation: Any) -> _Part:
+    return _Part(kind, _frame(kind, Raw(encode_exact(value, _decoder(annotation)))))
+
+
+def _pack_migrated(kind: int, value: Any, _: Any) -> _Part:
+    return _Part(kind, _frame(kind, Raw(encode_with_offsets(value))))
+
+
+def _pack_plain(kind: int, value: Any, annotation: Any) -> _Part:
     data = encode(value)
-    decoded = _decoder(annotation).decode(data)
-    if decoded != value and len(encode(decoded)) < len(data):
-        raise TypeError(
-            "fields would be lost in decoding: the value may be an instance of a subclass of the "
-            "annotated type"
-        )
-    return _Part(kind, _frame(kind, Raw(data)), decoded)
+    return _Part(kind, _frame(kind, Raw(data)), _decoder(annotation).decode(data))
 
 
-def _write(value: Any, annotation: Any) -> Iterator[_Part]:
+def _settings(container: Any) -> str:
+    """Describe the class of a container, and the settings that `_read` does not decode."""
+    if isinstance(container, defaultdict):
+        factory = container.default_factory
+        return f"defaultdict({getattr(factory, '__name__', type(factory).__name__)})"
+    suffix = f"(maxlen={container.maxlen})" if isinstance(container, deque) else ""
+    return type(container).__name__ + suffix
+
+
+def _check_container(value: Any, restored: Any) -> None:
+    if _settings(value) != _settings(restored):
+        raise ValueChanged(f"{_settings(value)} would become {_settings(restored)}")
+
+
+def _empty(container: type, initial: Any) -> Any:
+    """Return an empty container, with the class and settings of `initial` if these fit."""
+    if isinstance(initial, container) and type(initial) in (*_MAPPINGS, *_SEQUENCES):
+        value: Any = copy(initial)
+        value.clear()
+        return value
+    return container()
+
+
+def _write(value: Any, annotation: Any, pack: _Pack, initial: Any = None) -> Iterator[_Part]:
     shape = _Shape(annotation)
     is_mapping = shape.is_mapping
     if shape.container is None or not isinstance(value, dict if is_mapping else _SEQUENCES):
-        yield _part(_WHOLE, value, annotation)
+        if pack is _pack_exact and isinstance(value, dict) and type(initial) in _MAPPINGS[1:]:
+            _check_container(value, initial)  # see `StateCodec.decode`
+            value = dict(value)
+        yield pack(_WHOLE, value, annotation)
         return
-    yield _part(_DICT if is_mapping else _LIST)
+    if pack is _pack_exact:
+        _check_container(value, _empty(shape.container, initial))
+    yield pack(_DICT if is_mapping else _LIST, None, None)
     items: Iterator[Any] = iter(value.items() if isinstance(value, dict) else value)
-    gather = dict if is_mapping else list
+    gather: Any = dict if is_mapping else list
+    if pack is _pack_exact and shape.container is set:
+        gather = set
     may_nest, count = _Shape(shape.item).container is not None, 1
     while batch := list(islice(items, count)):
         start = 0
         for position, item in enumerate(batch if may_nest else ()):
             key, inner = item if is_mapping else (None, item)
             if isinstance(inner, _CONTAINERS) and len(inner) > BATCH_ITEMS:
-                yield _part(_BATCH, gather(batch[start:position]), shape.batch)
-                yield _part(_ITEM, [key], shape.keys)
-                yield from _write(inner, shape.item)
+                yield pack(_BATCH, gather(batch[start:position]), shape.batch)
+                yield pack(_ITEM, {key}, shape.keys)
+                yield from _write(inner, shape.item, pack)
                 start = position + 1
-        part = _part(_BATCH, gather(batch[start:]), shape.batch)
+        part = pack(_BATCH, gather(batch[start:]), shape.batch)
         count = max(1, min(2 * count, BATCH_ITEMS, count * BATCH_BYTES // len(part.frame)))
         yield part
-    yield _part(_END)
+    yield pack(_END, None, None)
+
+
+def _decode(data: Raw | bytes, annotation: Any) -> Any:
+    value = _decoder(annotation).decode(data)
+    check_decoded(bytes(data), value)
+    return value
 
 
 def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
@@ -358,28 +466,25 @@ def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
     """
     kind, raw = next(frames)
     if kind == _WHOLE:
-        return _decoder(annotation).decode(raw)
+        return _decode(raw, annotation)
     shape = _Shape(annotation)
     if shape.container is None:  # a migration, or an annotation that has changed
         shape = _Shape(dict if kind == _DICT else list)
     elif shape.is_mapping != (kind == _DICT):
         raise ValueError(f"the container type in the snapshot does not match {annotation}")
     assert shape.container is not None
-    value: Any = shape.container()
-    if isinstance(initial, shape.container) and type(initial) in (*_MAPPINGS, *_SEQUENCES):
-        value = initial.copy()
-        value.clear()
+    value = _empty(shape.container, initial)
     while (part := next(frames))[0] != _END:
         if part[0] == _BATCH:
-            batch = _decoder(shape.batch).decode(part[1])
+            batch = _decode(part[1], shape.batch)
         elif shape.is_mapping:
-            (key,) = _decoder(shape.keys).decode(part[1])
+            (key,) = _decode(part[1], shape.keys)
             batch = {key: _read(frames, shape.item)}
         else:
             batch = [_read(frames, shape.item)]
         (value.update if isinstance(value, (dict, set)) else value.extend)(batch)
     if annotation is not Any and _Shape(annotation).container is None:
-        return _decoder(annotation).decode(encode(value))
+        return _decode(encode_with_offsets(value), annotation)
     return value
 
 

@@ -53,6 +53,7 @@ class Directory:
         self.disk = Disk(trailing=1000)
         self.memory = BootstrapState(id_)
         self.was_there = False
+        self.clean_stop: set[str] = set()
         self.owner: Process | None = None
 
     def open(self, process: Process) -> None:
@@ -63,8 +64,7 @@ class Directory:
         """Release the directory, so that another server in the same process can open it."""
         self.owner = None
 
-    @property
-    def stored(self) -> Stored:
+    def take_stored(self) -> Stored:
         """The persisted Raft state (term, vote, log and snapshot) from which a server starts."""
         return self.disk.stored()
 

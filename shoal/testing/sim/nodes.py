@@ -26,6 +26,7 @@ from shoal.node.client.client import StoreClient
 from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
+from shoal.node.objects.clean_stop import CleanStopFile
 from shoal.node.objects.replica import Task
 from shoal.node.objects.service import ObjectService
 from shoal.node.server.inbound import InboundConnection
@@ -228,10 +229,22 @@ class SimulatedService(StoreServer):
         self._network.tell(self.name, "stepped")
 
 
+class _CleanStop(CleanStopFile):
+    def __init__(self, directory: Path) -> None:
+        self._directory = current().log_directory(directory)
+
+    def take(self) -> set[str]:
+        names, self._directory.clean_stop = self._directory.clean_stop, set()
+        return names
+
+    def write(self, names: set[str]) -> None:
+        self._directory.clean_stop = names
+
+
 class SimulatedObjects(ObjectService):
     """Runs replicated objects without threads, and fails the test if their replicas diverge."""
 
-    check_interval = 0.0
+    clean_stop_file = _CleanStop
 
     def _submit(self, name: str, run: Callable[[list[Task]], None], tasks: list[Task]) -> None:  # noqa: ARG002
         self._loop.call_soon(self._run_in_process, run, tasks)

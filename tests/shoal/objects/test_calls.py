@@ -1,7 +1,6 @@
 """Calls of replicated objects, on real sockets, files and threads."""
 
 import asyncio
-import logging
 import threading
 import time
 from contextlib import AsyncExitStack
@@ -14,7 +13,6 @@ import shoal
 import shoal.sync
 from shoal.node.core import NodeCore
 from shoal.node.objects import handle, messages, replica
-from shoal.node.objects.service import ObjectService
 from shoal.node.wire.messages import RequestKind
 from tests.shoal.objects.shop import (
     NewShop,
@@ -37,6 +35,10 @@ STEADY = raft.Config(election_timeout=2.0, heartbeat_interval=0.1)
 
 def snapshot_of(server):
     return server.machine.store.raft.snapshot
+
+
+def has_objects(server):
+    return snapshot_of(server) is not None and snapshot_of(server).data[0] == 1
 
 
 def test_results_and_exceptions_reach_a_node_without_a_directory(tmp_path):
@@ -114,7 +116,11 @@ def test_malformed_and_unadmitted_requests_change_nothing(tmp_path, monkeypatch)
             shop, send = one.replicated("shop", Shop), one._backend.send_write
             await eventually(shop.call, Shop.add, "pen")
             call = request(Shop.add, "pen")
-            for invalid in (messages.PREFIX, call[:-1], messages.stamp(call, 0.0, 0)):
+            for invalid in (
+                messages.PREFIX,
+                call[:-1],
+                messages.stamp(messages.decode(call), 0.0, 0),
+            ):
                 with pytest.raises(shoal.StoreRefused):
                     await send(invalid)
             wrong = messages.encode(messages.CALL, messages.Body("shop", "add", ("item",), b"\x01"))
@@ -180,10 +186,9 @@ def test_snapshots_without_objects_keep_their_format(tmp_path):
         async with server("n1", tmp_path) as one:
             shop = one.replicated("shop", Shop)
             assert await shop.call(Shop.stock, "pen") == 0
-            assert one.inspect(lambda core: core.machine.store.replica.snapshot())[0] == 0
+            assert one.inspect(lambda core: core.machine.store.replica.snapshot())[0] != 1
             await eventually(shop.call, Shop.add, "pen")
-            await until(lambda: snapshot_of(one))
-            assert snapshot_of(one).data[0] == 1
+            await until(lambda: has_objects(one))
 
     play(story)
 
@@ -216,9 +221,10 @@ def test_a_server_with_older_code_keeps_the_commands_for_later(tmp_path, monkeyp
         async with server("n1", tmp_path, NewShop) as one:
             shop = one.replicated("shop", NewShop)
             await eventually(shop.call, NewShop.add, "pen", 2)
-            await until(lambda: snapshot_of(one))
+            await until(lambda: has_objects(one))
             await shop.call(NewShop.double, "pen")
             await shop.call(NewShop.add, "pen")
+            one._core._service.objects.close()  # as in a crash, no snapshot is taken
         with monkeypatch.context() as patch:
             patch.setattr(handle, "PAUSES", ())
             patch.setattr(NodeCore, "compact_every", 1)
@@ -226,6 +232,7 @@ def test_a_server_with_older_code_keeps_the_commands_for_later(tmp_path, monkeyp
                 with pytest.raises(shoal.NotDeployed, match=r"`double`|not in `replicated=`"):
                     await one.replicated("shop", Shop).call(Shop.stock, "pen")
                 assert "shoal_objects_blocked 1" in one.metrics()
+                assert older is None or not one._core.is_caught_up
                 await one.put("key", b"")
                 index = one.machine.store.raft.last_index
                 while snapshot_of(one).index < index:
@@ -259,26 +266,8 @@ class Defective:
     values: list[int] = field(default_factory=list)
 
     @shoal.writes
-    def diverge(self) -> None:
-        self.values.append(id(self))
-
-    @shoal.writes
     def violate_annotation(self) -> None:
         self.values.append("text")
-
-
-def test_divergence_is_logged_and_counted(tmp_path, monkeypatch, caplog):
-    monkeypatch.setattr(ObjectService, "check_interval", 0.0)
-
-    async def story():
-        async with AsyncExitStack() as stack:
-            nodes = await start_servers(stack, tmp_path, [Defective] * 2, consensus=STEADY)
-            await eventually(nodes[0].replicated("shop", Defective).call, Defective.diverge)
-            await until(lambda: "'shop' has diverged from the leader's copy" in caplog.text)
-            assert sum("shoal_objects_diverged 1" in each.metrics() for each in nodes) == 1
-
-    with caplog.at_level(logging.ERROR):
-        play(story)
 
 
 def test_a_state_that_could_not_be_read_back_never_replaces_the_log(tmp_path, caplog):
@@ -287,6 +276,6 @@ def test_a_state_that_could_not_be_read_back_never_replaces_the_log(tmp_path, ca
             await eventually(one.replicated("shop", Defective).call, Defective.violate_annotation)
             await until(lambda: "Defective.values does not match its annotation" in caplog.text)
             await one.put("key", b"")
-            assert snapshot_of(one) is None
+            assert not has_objects(one)
 
     play(story)

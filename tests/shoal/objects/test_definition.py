@@ -326,11 +326,14 @@ def test_results_are_kept_across_a_snapshot_and_are_bounded(monkeypatch):
     first.load()
     call = request(Shop.add, "pen")
     for serial in (1, 2, 3):
-        first.apply(Entry(serial, (9, serial), messages.stamp(call, 0.0, 0)), messages.decode(call))
+        first.apply(
+            Entry(serial, (9, serial), messages.stamp(messages.decode(call), 0.0, 0)),
+            messages.decode(call),
+        )
     assert b"result expired" in first.response((9, 1))
 
     header, pieces = first.save({(9, 3)})
-    second.restore(header, memoryview(b"".join(pieces)))
+    second.restore(header, memoryview(b"".join(pieces)), 9)
 
     assert (second.response((9, 2)), second.response((9, 3))) == (b"", messages.RETURNED + b"\x03")
 
@@ -357,7 +360,7 @@ def test_a_failing_constructor_is_named_with_its_line(has_snapshot):
     settings.clear()
 
     if has_snapshot:
-        second.restore(header, memoryview(b"".join(pieces)))
+        second.restore(header, memoryview(b"".join(pieces)), 9)
     else:
         second.load()
 

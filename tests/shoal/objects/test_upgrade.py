@@ -97,7 +97,10 @@ def test_calls_are_refused_until_the_last_old_voter_is_upgraded(
 def replay(replica):
     """Apply a log with one command of an object."""
     call = request(Shop.add, "pen")
-    payloads = [encode_command(Put(IN_USE + "shop", b"")), messages.stamp(call, 1.0, 2)]
+    payloads = [
+        encode_command(Put(IN_USE + "shop", b"")),
+        messages.stamp(messages.decode(call), 1.0, 2),
+    ]
     requests = [Register(), *(Command(1, n, 1, each) for n, each in enumerate(payloads, 1))]
     for index, each in enumerate(requests, 1):
         replica.apply(index, request_entry(encode_request(each), index))

@@ -1,0 +1,282 @@
+"""Unblocks a copy of an object that lacks the code for logged calls.
+
+The server takes the snapshot of a peer that has executed the calls. If no peer has, the leader
+appends a `Resolution`: it discards calls that provably were never acknowledged, such as those in
+flight when all servers stopped cleanly, and otherwise waits for the old code or the operator.
+
+Servers ask each other with stale reads, which a server of Shoal 0.3 rejects.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeAlias
+from zlib import crc32
+
+import msgspec
+from msgspec.msgpack import decode, encode
+
+from raft import Role
+from shoal.node.client.client import StoreClient
+from shoal.node.cluster.machine import NodeMachine
+from shoal.node.cluster.server_tag import name_in
+from shoal.node.objects import messages
+from shoal.node.objects.instance import CommandId, Header, Instance
+from shoal.node.objects.messages import Body, Resolution
+from shoal.node.objects.replica import ObjectReplica, control_name
+from shoal.node.wire.responses import Done
+
+LOGGER = logging.getLogger("shoal.node")
+
+CHUNK_BYTES: Final = 1 << 20
+
+#: Seconds for which a server keeps a snapshot that no peer has asked for again. A peer whose
+#: snapshot could not be loaded is not asked again for this long, unless its class changes.
+KEEP: Final = 30.0
+
+#: Seconds to wait for a peer's progress, and for its snapshot to be encoded.
+PROGRESS_TIMEOUT: Final = 5.0
+FETCH_TIMEOUT: Final = 120.0
+
+#: Runs a function on the named object's thread, after the entries that are already applied.
+OnThread: TypeAlias = Callable[[str, Callable[[], Any]], Awaitable[Any]]
+
+
+class Progress(msgspec.Struct, array_like=True, frozen=True):
+    """The state of one server's copy.
+
+    Attributes:
+        through: The log index up to which the state is complete; -1 if it must not be copied.
+        blocked_at: See `Instance.blocked_at`.
+        is_complete: Whether the state includes every command that the server has acknowledged.
+        schema: A checksum of the class's snapshot format.
+    """
+
+    through: int = -1
+    blocked_at: int = 0
+    is_complete: bool = False
+    schema: int = 0
+
+
+class _Chunk(msgspec.Struct, array_like=True, frozen=True):
+    """A part of a snapshot that was taken when the peer had applied the log up to `applied`."""
+
+    through: int
+    applied: int
+    size: int
+    header_size: int
+    checksum: int
+    data: bytes = b""
+
+
+class _Offer(NamedTuple):
+    description: _Chunk
+    data: bytes
+
+
+class CatchUp:
+    """Takes and serves the snapshots of single objects.
+
+    Args:
+        stopped_cleanly: The objects in the server's `CleanStopFile`.
+        propose: Proposes an internal command, and returns whether Raft accepted it.
+    """
+
+    def __init__(
+        self,
+        machine: NodeMachine,
+        replica: ObjectReplica,
+        client: StoreClient,
+        on_thread: OnThread,
+        propose: Callable[[bytes], bool],
+        stopped_cleanly: set[str],
+    ) -> None:
+        assert machine.store is not None
+        self._machine, self._raft, self._replica = machine, machine.store.raft, replica
+        self._client, self._on_thread, self._propose = client, on_thread, propose
+        self._stopped_cleanly = stopped_cleanly
+        self._last_at_start = self._raft.last_index
+        self._time = asyncio.get_running_loop().time
+        self._offers: dict[str, _Offer] = {}
+        self._offered_at: dict[str, float] = {}
+        self._offering = asyncio.Lock()
+        self._failed_at: dict[tuple[str, str, int], float] = {}
+
+    # --- for peers
+
+    async def progress(self, name: str) -> Progress:
+        """Return this server's progress, once the object's thread has reached the applied index."""
+        if not self._may_offer(name):
+            return Progress()
+        work = partial(self._progress, name, self._replica.instances[name], self._replica.index)
+        progress: Progress = await self._on_thread(name, work)
+        return progress
+
+    def _progress(self, name: str, instance: Instance, applied: int) -> Progress:
+        through = instance.through(applied)
+        # An earlier run cannot have executed an entry that was not in its log.
+        is_complete = name in self._stopped_cleanly or through >= self._last_at_start
+        schema = "" if instance.definition is None else instance.definition.state.schema
+        return Progress(through, instance.blocked_at, is_complete, crc32(schema.encode()))
+
+    def _may_offer(self, name: str) -> bool:
+        diverged = self._replica.control.diverged.get(control_name(name), {})
+        return name in self._replica.instances and self._raft.id not in diverged
+
+    async def serve(self, request: Body) -> bytes:
+        """Answer a `FETCH` request with a chunk of a snapshot."""
+        name = request.name
+        try:
+            needed, offset = decode(request.data, type=tuple[int, int])
+        except msgspec.DecodeError:
+            return messages.NOT_DEPLOYED
+        async with self._offering:
+            offer = self._offers.get(name)
+            is_stale = offer is None or offer.description.through < needed
+            if is_stale and not offset and self._may_offer(name):
+                replica = self._replica
+                retained = frozenset(replica.sessions.retained())
+                work = partial(_offer, replica.instances[name], replica.index, needed, retained)
+                offer = await self._on_thread(name, work)
+            if offer is None:
+                return messages.NOT_DEPLOYED
+            self._offers[name], self._offered_at[name] = offer, self._time()
+        data = offer.data[offset : offset + CHUNK_BYTES]
+        return messages.RETURNED + encode(msgspec.structs.replace(offer.description, data=data))
+
+    def expire(self) -> None:
+        """Forget the offers and failures that are older than `KEEP`."""
+        oldest = self._time() - KEEP
+        self._offers = {
+            it: each for it, each in self._offers.items() if self._offered_at[it] > oldest
+        }
+        self._failed_at = {key: at for key, at in self._failed_at.items() if at > oldest}
+
+    # --- for this server's copy
+
+    async def attempt(self, name: str) -> bool:
+        """Try once to unblock an object; return whether a snapshot was taken or calls discarded."""
+        instance, term = self._replica.instances[name], self._raft.term
+        own, peers = await self.progress(name), await self._poll(name)
+        needed = own.blocked_at or instance.executed
+        ahead = {peer: it for peer, it in peers.items() if it and it.through >= needed}
+        for peer, progress in sorted(ahead.items(), key=lambda pair: -pair[1].through):
+            is_untried = (name, peer, progress.schema) not in self._failed_at
+            if is_untried and instance.problem and await self._take(name, peer, progress, needed):
+                return True
+        first, raft = own.blocked_at, self._raft
+        # Only a leader acknowledges, and a removed one could not be asked.
+        is_unacknowledged = raft.configuration_index < first and all(
+            each is not None and each.blocked_at == first and each.is_complete
+            for each in (own, *peers.values())
+        )
+        if is_unacknowledged and raft.term == term and await self._resolve(name, first, None):
+            text = "%s: discarded calls of %r that were in flight when their code was replaced"
+            LOGGER.warning(text, self._machine.name, name)
+            return True
+        return False
+
+    async def accept_replay(self, name: str) -> str | None:
+        """On the leader, replay the backlog with this server's code unless a peer is ahead.
+
+        Return why the object remains blocked, or "". Return None if the caller must retry.
+        """
+        instance = self._replica.instances[name]
+        if await self._on_thread(name, lambda: instance.problem):
+            await self.attempt(name)
+        if not await self._on_thread(name, lambda: instance.is_edited):
+            return instance.problem
+        first = (await self.progress(name)).blocked_at
+        for peer, progress in (await self._poll(name)).items():
+            known = self._machine.servers.get(peer)
+            if progress is None and known is not None and known.is_alive:
+                return f"server {name_in(peer)} does not respond, or runs an older release"
+            if progress is not None and progress.through >= first:
+                return f"server {name_in(peer)} has executed them, but its snapshot cannot be used"
+        assert instance.definition is not None
+        signatures = {key: method.signature for key, method in instance.definition.methods.items()}
+        code = {key: {it.version: it.fingerprint} for key, it in signatures.items() if it.writes}
+        if not await self._resolve(name, first, code):
+            return None
+        LOGGER.warning("%s: replayed calls of %r with edited code", self._machine.name, name)
+        return instance.problem
+
+    async def _resolve(self, name: str, first: int, code: dict[str, dict[int, str]] | None) -> bool:
+        raft, replica, term = self._raft, self._replica, self._raft.term
+        body = Body(name, data=encode(Resolution(first, replica.index, code)))
+        if raft.role is not Role.LEADER or not first:
+            return False
+        if not self._propose(messages.encode(messages.RESOLVE, body)):
+            return False
+        index = raft.last_index
+        while replica.index < index and raft.term == term and raft.role is Role.LEADER:  # noqa: ASYNC110
+            await asyncio.sleep(0.02)
+        await self._on_thread(name, bool)
+        return replica.index >= index and raft.term == term
+
+    async def _poll(self, name: str) -> dict[str, Progress | None]:
+        peers = [peer for peer in self._raft.configuration.members if peer != self._raft.id]
+        request = messages.encode(messages.PROGRESS, Body(name))
+        asked = (self._ask(peer, request, Progress, PROGRESS_TIMEOUT) for peer in peers)
+        return dict(zip(peers, await asyncio.gather(*asked), strict=True))
+
+    async def _ask(self, peer: str, request: bytes, kind: type, seconds: float) -> Any:
+        with suppress(OSError, msgspec.DecodeError):  # includes `TimeoutError`
+            async with asyncio.timeout(seconds):
+                answer = await self._client.read_from(peer, request)
+            if type(answer) is Done and answer.result.startswith(messages.RETURNED):
+                return decode(answer.result[1:], type=kind)
+        return None
+
+    async def _take(self, name: str, peer: str, progress: Progress, needed: int) -> bool:
+        instance, data = self._replica.instances[name], bytearray()
+        first: _Chunk | None = None
+        while first is None or len(data) < first.size:
+            request = messages.encode(messages.FETCH, Body(name, data=encode((needed, len(data)))))
+            chunk = await self._ask(peer, request, _Chunk, FETCH_TIMEOUT)
+            first = first or chunk
+            if first is None or chunk is None or not chunk.data or chunk.checksum != first.checksum:
+                return False
+            if first.through < needed:
+                return False
+            data += chunk.data
+        # The state must not be ahead of this server's log.
+        with suppress(TimeoutError):
+            async with asyncio.timeout(KEEP):
+                while self._replica.index < first.applied:  # noqa: ASYNC110
+                    await asyncio.sleep(0.02)
+        if self._replica.index < max(first.applied, first.through):
+            return False
+        if problem := await self._on_thread(name, partial(_adopt, instance, first, data)):
+            self._failed_at[name, peer, progress.schema] = self._time()
+            text = "%s: cannot use the snapshot of %r from %s: %s"
+            LOGGER.warning(text, self._machine.name, name, name_in(peer), problem)
+            return False
+        LOGGER.info("%s: took the snapshot of %r from %s", self._machine.name, name, name_in(peer))
+        return True
+
+
+def _offer(
+    instance: Instance, applied: int, needed: int, retained: frozenset[CommandId]
+) -> _Offer | None:
+    through = instance.through(applied)
+    if through < max(needed, 0) or (snapshot := instance.save(retained)) is None:
+        return None
+    header = encode(msgspec.structs.replace(snapshot[0], backlog=[], versions={}))
+    data = b"".join([header, *snapshot[1]])
+    return _Offer(_Chunk(through, applied, len(data), len(header), crc32(data)), data)
+
+
+def _adopt(instance: Instance, description: _Chunk, data: bytearray) -> str:
+    view = memoryview(data)
+    try:
+        header = decode(view[: description.header_size], type=Header)
+    except msgspec.DecodeError as error:
+        return str(error)
+    if crc32(view) != description.checksum:
+        return "the checksum is wrong"
+    return instance.adopt(header, view[description.header_size :], description.through)

@@ -1,0 +1,275 @@
+"""Deploys of replicated classes never change what was acknowledged."""
+
+import asyncio
+import signal
+from contextlib import asynccontextmanager, suppress
+from dataclasses import dataclass, field
+from functools import partial
+from uuid import uuid4
+
+import pytest
+
+import shoal
+from shoal.node.objects import catch_up
+from shoal.testing.runner.decorator import Failed, play
+from shoal.testing.sim.fault_plan import Fault
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+HOSTS = ("n1", "n2", "n3")
+
+
+@dataclass
+class Old:
+    sales: dict[str, int] = field(default_factory=dict)
+
+    @shoal.writes
+    def sell(self, order: str) -> int:
+        self.sales[order] = self.sales.get(order, 0) + 1
+        return 1
+
+    @shoal.writes
+    def ping(self) -> None:
+        pass
+
+    @shoal.reads
+    def all(self) -> dict[str, int]:
+        return self.sales
+
+
+@dataclass
+class Edited(Old):
+    @shoal.writes
+    def sell(self, order: str) -> int:
+        self.sales[order] = self.sales.get(order, 0) + 2
+        return 2
+
+
+@dataclass
+class Renamed(Old):
+    sell = None
+
+    @shoal.writes
+    def order(self, order: str) -> int:
+        self.sales[order] = self.sales.get(order, 0) + 2
+        return 2
+
+
+@dataclass
+class Declared(Old):
+    version = 2
+    refunds: int = 0
+
+    @shoal.writes
+    def sell(self, order: str) -> int:
+        price = 2 if shoal.command_version() >= 2 else 1
+        self.sales[order] = self.sales.get(order, 0) + price
+        return price
+
+
+@dataclass
+class Latest(Edited):
+    version = min_version = 2
+
+
+async def serve(name, others, cls, *, is_clean=True, pause=0.3):
+    """Run a server that sells until SIGTERM."""
+    if is_clean:
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
+    options = {"join": others, "expect": min(3, len(others) + 1), "replicated": {"shop": cls}}
+    with suppress(asyncio.CancelledError):
+        async with shoal.Node(name, directory="data", **options) as node:
+            shop = node.replicated("shop", cls)
+            while True:
+                try:
+                    order = uuid4().hex[:8]
+                    print(f"sold {order} for {await shop.call(cls.sell or cls.order, order)}")
+                except shoal.ShoalError as error:
+                    print(f"failed: {error!r}")
+                await asyncio.sleep(pause)
+
+
+def release(cls, **options):
+    return partial(serve, cls=cls, **options)
+
+
+@asynccontextmanager
+async def client(cluster, cls=Old):
+    async with shoal.Node(f"client{uuid4().hex[:4]}", join=cluster.hosts) as node:
+        yield node.replicated("shop", cls)
+
+
+def sold(cluster):
+    return {
+        order: int(price) for order, price in cluster.found(r"sold (\w+) for (\d)", groups=True)
+    }
+
+
+async def check_history(cluster, price):
+    """Every server holds each acknowledged sale at its price, and sells at `price`."""
+    count = len(cluster.printed)
+    await asyncio.sleep(12)  # includes a comparison of the digests
+    assert {line[-1] for line in cluster.printed[count:]} == {str(price)}
+    acknowledged = sold(cluster)
+    await asyncio.sleep(1)
+    for member in cluster._world.members.values():
+        sales = member.core.machine.store.replica.instances["shop"]._value.sales
+        assert acknowledged.items() <= sales.items()
+
+
+def simulate(test, *faults, hosts=HOSTS, seed=1):
+    try:
+        return play(test, seed, hosts, planned=faults)
+    except Failed as failed:
+        print(*failed.cluster.story[-60:], sep="\n")
+        raise failed.__cause__ from None
+
+
+@pytest.mark.parametrize("is_clean", [True, False])
+@pytest.mark.parametrize("cls", [Edited, Renamed])
+def test_a_rolling_deploy_and_its_revert_keep_every_sale(cls, is_clean):
+    async def test(cluster):
+        await cluster.run(release(Old, is_clean=is_clean), virtual_minutes=0.1)
+        await cluster.deploy(release(cls, is_clean=is_clean), virtual_minutes=0.8)
+        await check_history(cluster, 2)
+        await cluster.deploy(release(Old), virtual_minutes=0.8)
+        await check_history(cluster, 1)
+        assert cluster.found(r"NotDeployed.* server n\d (has other code for|lacks) the method")
+
+    simulate(test)
+
+
+@pytest.mark.simulation
+@pytest.mark.parametrize("cls", [Edited, Declared])
+def test_a_deploy_under_faults_keeps_every_sale(cls, seed):
+    async def test(cluster):
+        await cluster.run(release(Old, pause=1), virtual_minutes=0.1)
+        await cluster.deploy(release(cls, pause=1), virtual_minutes=1.5)
+        await check_history(cluster, 2)
+
+    assert play(test, seed, HOSTS).faults
+
+
+def test_an_edited_command_waits_but_other_commands_run():
+    async def test(cluster):
+        await cluster.run(release(Old), virtual_minutes=0.1)
+        await cluster.deploy(release(Edited), virtual_minutes=0.1, hosts=["n3"])
+        async with client(cluster) as shop:
+            await shop.call(Old.ping)
+            with pytest.raises(shoal.NotDeployed, match="server n3 has other code"):
+                await shop.call(Old.sell, "refused")
+            waiting = asyncio.create_task(shop.call(Old.sell, "late"))
+            await cluster.deploy(release(Old), virtual_minutes=0.01, hosts=["n3"])
+            assert await waiting == 1
+            assert "refused" not in await shop.call(Old.all)
+
+    simulate(test)
+
+
+def test_a_declared_version_has_no_pause_and_can_be_reverted_until_it_is_active():
+    async def test(cluster):
+        await cluster.run(release(Old), virtual_minutes=0.1)
+        await cluster.deploy(release(Declared), virtual_minutes=0.3, hosts=["n1", "n2"])
+        await cluster.deploy(release(Old), virtual_minutes=0.3, hosts=["n1", "n2"])
+        await check_history(cluster, 1)
+        await cluster.deploy(release(Declared, is_clean=False), virtual_minutes=0.5)
+        await check_history(cluster, 2)
+        assert not cluster.found("NotDeployed")
+        await cluster.deploy(release(Old), virtual_minutes=0.2, hosts=["n1"])
+        assert cluster.found("n1 cannot run the object: version 2 is active")
+
+    simulate(test)
+
+
+@pytest.mark.parametrize("cls", [Declared, Latest])
+def test_a_new_object_starts_at_its_declared_version(cls):
+    async def test(cluster):
+        await cluster.run(release(cls), virtual_minutes=0.1)
+        assert set(sold(cluster).values()) == {2}
+
+    simulate(test)
+
+
+def test_a_lagging_server_and_a_new_one_take_a_peers_snapshot(monkeypatch):
+    monkeypatch.setattr(catch_up, "CHUNK_BYTES", 100)
+
+    async def test(cluster):
+        await cluster.run(release(Old), virtual_minutes=0.4)
+        await cluster.deploy(release(Renamed), virtual_minutes=0.16)
+        cluster.add_host()
+        await asyncio.sleep(15)
+        await check_history(cluster, 2)
+
+    simulate(test, Fault(12.0, "power", "n3", 25.0))
+
+
+@pytest.mark.parametrize("hosts", [HOSTS[:1], HOSTS])
+def test_servers_that_stop_cleanly_with_calls_in_flight_need_no_extra_step(hosts):
+    async def test(cluster):
+        await cluster.run(release(Old, pause=0), virtual_minutes=0.03)
+        for name in hosts:  # the last leader logs calls that it cannot commit
+            await cluster.deploy(lambda: None, virtual_minutes=0, hosts=[name])
+        await cluster.run(release(Edited), virtual_minutes=0.2)
+        await check_history(cluster, 2)
+
+    story = simulate(test, hosts=hosts).story
+    assert any("discarded calls of 'shop'" in line for *_, line in story) == (len(hosts) > 1)
+
+
+@pytest.mark.parametrize("hosts", [HOSTS[:1], HOSTS])
+@pytest.mark.parametrize("remedy", ["old code", "accept"])
+def test_after_a_crash_of_all_servers_edited_code_does_not_replay(hosts, remedy):
+    async def crashing(name, others):
+        await serve(name, others, Old)
+
+    async def test(cluster):
+        await cluster.run(crashing, virtual_minutes=0.1)
+        await cluster.run(release(Edited), virtual_minutes=0.2)
+        await cluster.deploy(release(Edited), virtual_minutes=0.2)  # a clean stop changes nothing
+        before = sold(cluster)
+        assert set(before.values()) == {1}
+        async with client(cluster) as shop:
+            with pytest.raises(shoal.NotDeployed, match="before its source changed"):
+                await shop.call(Old.all)
+            if remedy == "accept":
+                await asyncio.gather(shop.accept_replay(), shop.accept_replay())
+                assert (await shop.call(Old.all))[[*before][-1]] == 2
+                await shop.accept_replay()
+        if remedy == "accept":
+            await cluster.check_progress("sold .* for 2", every_host=True)
+        else:
+            await cluster.deploy(release(Old), virtual_minutes=0.2, hosts=["n1"])
+            await cluster.deploy(release(Edited), virtual_minutes=0.2, hosts=["n1"])
+            await check_history(cluster, 2)
+
+    simulate(test, hosts=hosts)
+
+
+def test_a_removed_command_cannot_be_replayed():
+    async def test(cluster):
+        await cluster.run(release(Old, is_clean=False), virtual_minutes=0.1)
+        await cluster.deploy(release(Renamed), virtual_minutes=0.1)
+        async with client(cluster) as shop:
+            with pytest.raises(shoal.NotDeployed, match="`sell`, which the class lacks"):
+                await shop.accept_replay()
+
+    simulate(test, hosts=HOSTS[:1])
+
+
+def test_a_server_that_was_down_during_an_accepted_replay_takes_the_new_history():
+    async def crashing(name, others):
+        await serve(name, others, Old)
+
+    async def test(cluster):
+        await cluster.run(crashing, virtual_minutes=0.1)
+        await cluster.deploy(lambda: None, virtual_minutes=0, hosts=["n3"])  # takes a snapshot
+        await cluster.run(
+            lambda name: name != "n3" and serve(name, ["n1", "n2"], Edited), virtual_minutes=0.5
+        )
+        async with client(cluster) as shop:
+            await shop.accept_replay()
+            await cluster.deploy(release(Edited), virtual_minutes=0.5, hosts=["n3"])
+            await cluster.check_progress("sold .* for 2", every_host=True)
+        assert not cluster._world.members["n3"].core.metrics().count("shoal_objects_blocked 1")
+
+    simulate(test)
