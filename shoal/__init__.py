@@ -76,6 +76,7 @@ if TYPE_CHECKING:
     from shoal.coordination.registration import Registration
     from shoal.coordination.retry import RetryPolicy
     from shoal.coordination.view import View
+    from shoal.coordination.watch import Watch
     from shoal.errors import (
         CannotJoin,
         CannotStart,
@@ -140,6 +141,7 @@ _HOMES = {
     "Queue": "shoal.coordination.queue",
     "Registration": "shoal.coordination.registration",
     "View": "shoal.coordination.view",
+    "Watch": "shoal.coordination.watch",
     "Ring": "shoal.member.ring",
     "States": "shoal.member.states",
     "ClusterStatus": "shoal.node.wire.status",
@@ -202,6 +204,7 @@ __all__ = [
     "Unreachable",
     "UserEventReceived",
     "View",
+    "Watch",
     "WatchLost",
     "command_random",
     "command_time",

@@ -4,7 +4,9 @@ import ast
 import inspect
 import re
 import runpy
-from importlib import import_module
+import subprocess
+import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -12,32 +14,38 @@ from tests.manual import ROOT
 from tests.test_exports import EXPORTS
 from tests.test_layout import PACKAGES
 
-BUILD = runpy.run_path(str(ROOT / "docs" / "site" / "build.py"))
+SITE = ROOT / "docs" / "site"
+reference = SimpleNamespace(**runpy.run_path(str(SITE / "reference.py")))
 
 
-def public_names(module):
-    """Yield each exported name, and each method and property, including inherited ones."""
-    own = [
-        name
-        for name, value in vars(module).items()
-        if not name.startswith("_") and getattr(value, "__module__", "") == module.__name__
-    ]
-    for name in getattr(module, "__all__", own):
-        value = getattr(module, name)
-        if inspect.ismodule(value):
-            assert value.__name__ in BUILD["MODULES"]
-            continue
-        yield name
-        for base in value.__mro__ if inspect.isclass(value) else ():
-            if base.__module__.partition(".")[0] in {*PACKAGES, "shoal"}:
-                for member, item in vars(base).items():
-                    is_method = inspect.isroutine(item) or isinstance(item, property)
-                    if is_method and not member.startswith("_") and member in dir(value):
-                        yield f"{name}.{member}"
+def test_every_public_class_function_and_method_has_a_docstring():
+    bare = []
+    for module in reference.MODULES:
+        for name, value in reference.exported(module).items():
+            if inspect.isclass(value) or inspect.isfunction(value):
+                items = {
+                    f".{each}": getattr(value, each) for each in reference.methods(module, value)
+                }
+                items[""] = value
+                bare += [
+                    f"{module}.{name}{tail}" for tail in items if not inspect.getdoc(items[tail])
+                ]
+
+    assert bare == []
+
+
+def test_a_guide_links_each_public_name_once_in_a_section():
+    text = "`node.lock(name)`, `Node.lock`, [`Node`](x.md), `other`\n```\n`Node`\n```\n## `Node`\n"
+    link = "(../api/node.md#shoal.Node.lock)"
+
+    assert reference.link_names(text + "`shoal.Node.lock`", "how-to/a.md") == (
+        text.replace("`node.lock(name)`", f"[`node.lock(name)`]{link}")
+        + f"[`shoal.Node.lock`]{link}"
+    )
 
 
 def test_every_module_with_pinned_exports_has_a_page():
-    assert set(EXPORTS) <= set(BUILD["MODULES"])
+    assert set(EXPORTS) <= set(reference.MODULES)
 
 
 # These scripts only start a command of `shoal`, under the script's own name and flags.
@@ -55,19 +63,16 @@ def test_examples_import_only_documented_modules():
     ours = {name for name in imported if name.partition(".")[0] in {*PACKAGES, "shoal"}}
 
     assert "shoal" in ours
-    assert ours <= set(BUILD["MODULES"])
+    assert ours <= set(reference.MODULES)
 
 
 @pytest.mark.slow
 def test_the_api_reference_has_every_public_name(tmp_path):
-    assert BUILD["main"](tmp_path) == 0
+    subprocess.run([sys.executable, SITE / "build.py", tmp_path], check=True)
 
-    missing = []
-    for module in BUILD["MODULES"]:
-        html = (tmp_path / "site" / "api" / f"{module}.html").read_text(encoding="utf-8")
-        anchors = set(re.findall(r'id="([\w.]+)"', html))
-        anchors |= {re.sub(r"(\.\w+)\1$", r"\1", anchor) for anchor in anchors}  # see `SHADOWED`
-        names = [f"{module}.{name}" for name in public_names(import_module(module))]
-        assert names, module
-        missing += [name for name in names if name not in anchors]
-    assert missing == []
+    anchors = {
+        f"api/{page.stem}.md#{anchor}"
+        for page in (tmp_path / "site" / "api").glob("*.html")
+        for anchor in re.findall(r'id="([\w.]+)"', page.read_text(encoding="utf-8"))
+    }
+    assert set(reference.targets().values()) - anchors == set()

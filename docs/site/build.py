@@ -17,58 +17,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import reference
 import yaml
 
 ROOT = Path(__file__).resolve().parents[2]
-
-#: The public modules. Each has a page in the API reference.
-MODULES = (
-    "shoal",
-    "shoal.sync",
-    "shoal.coordination.txn",
-    "shoal.testing",
-    "shoal.testing.strategies",
-    "shoal.metrics",
-    "shoal.visualise",
-    "shoal.disk",
-    "shoal.drivers.asyncio_driver",
-    "shoal.drivers.selectors_driver",
-    "shoal.drivers.shared",
-    "shoal.drivers.threads_driver",
-    "shoal.consul.testing",
-    "shoal.etcd.testing",
-    "shoal.zookeeper.testing",
-    "memberlist",
-    "memberlist.testing",
-    "memberlist.testing.strategies",
-    "serfevents",
-    "serfevents.testing",
-    "vivaldi",
-    "vivaldi.measured",
-    "vivaldi.testing",
-    "raft",
-    "raft.statemachine",
-    "raft.groups",
-    "raft.sessions",
-    "raft.codec",
-    "raft.wal",
-    "raft.testing",
-    "raft.testing.strategies",
-    "kvstore",
-    "kvstore.dialects.consul",
-    "kvstore.dialects.etcd",
-    "kvstore.dialects.zookeeper",
-    "kvstore.testing",
-    "kvstore.testing.strategies",
-)
-
-#: Public functions with the name of their submodule, which the generator takes for that module.
-SHADOWED = {
-    "shoal.visualise": "page",
-    "memberlist.testing": "describe",
-    "raft.testing": "describe",
-    "kvstore.testing": "picture",
-}
 
 #: The path of a relative link, without its anchor.
 LINK = re.compile(r"(?<=\]\()(?!\w+:)[^)#\s]+(?=[)#])")
@@ -104,7 +56,7 @@ def copy(source: Path, pages: Path) -> None:
 
     text = source.read_text(encoding="utf-8")
     if source.suffix == ".md":
-        text = LINK.sub(convert, text)
+        text = reference.link_names(LINK.sub(convert, text), path)
     else:
         text = f"# {source.relative_to(ROOT)}\n\n`````{source.suffix[1:]}\n{text}\n`````\n"
     (pages / path).write_text(text, encoding="utf-8")
@@ -118,7 +70,7 @@ def expand(entries: list[object], pages: Path) -> list[object]:
             ((title, below),) = entry.items()
             result.append({title: expand(below, pages) if isinstance(below, list) else below})
         elif entry == "api/":
-            result += [{module: f"api/{module}.md"} for module in MODULES]
+            result += [{reference.title(page): f"api/{page}.md"} for page in reference.contents()]
         elif isinstance(entry, str) and entry.endswith("/"):
             found = sorted(entry + page.name for page in (pages / entry).glob("*.md"))
             result += [page for page in found if page not in entries]
@@ -134,12 +86,8 @@ def prepare(directory: Path) -> Path:
     for source in (ROOT / "README.md", *ROOT.glob("docs/**/*.md")):
         copy(source, pages)
     (pages / "api").mkdir()
-    for module in MODULES:
-        text = f"::: {module}\n"
-        if name := SHADOWED.get(module):
-            text += f"\n::: {module}.{name}.{name}\n"
-            text += "    options: {heading_level: 2, show_root_full_path: false}\n"
-        (pages / "api" / f"{module}.md").write_text(text, encoding="utf-8")
+    for page in reference.contents():
+        (pages / "api" / f"{page}.md").write_text(reference.render(page), encoding="utf-8")
 
     config = yaml.safe_load(Path(__file__).with_name("config.yml").read_text(encoding="utf-8"))
     config["nav"] = expand(config["nav"], pages)
@@ -161,4 +109,5 @@ def main(directory: Path) -> int:
 
 
 if __name__ == "__main__":
+    sys.path.insert(0, str(ROOT))  # describe this checkout, whatever is installed
     sys.exit(main(Path(sys.argv[1]) if sys.argv[1:] else ROOT / "build" / "manual"))

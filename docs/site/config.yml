@@ -9,7 +9,15 @@ use_directory_urls: false
 nav:
   - Overview: index.md
   - Tutorial: [tutorial/]
-  - How-to guides: [how-to/, examples/index.md]
+  - How-to guides:
+      - how-to/recipes.md
+      - how-to/connect.md
+      - how-to/replicated-objects.md
+      - how-to/membership.md
+      - how-to/frameworks.md
+      - how-to/testing.md
+      - how-to/
+      - examples/index.md
   - Operations: [operations/deploy.md, operations/]
   - Servers: [servers/]
   - Packages:
@@ -46,6 +54,9 @@ plugins:
           inherited_members: true
           merge_init_into_class: true
           preload_modules: [memberlist, serfevents, vivaldi, raft, kvstore]
+          line_length: 80
+          members_order: source
+          separate_signature: true
           show_if_no_docstring: true
           show_root_heading: true
           show_signature_annotations: true
