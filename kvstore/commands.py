@@ -190,6 +190,25 @@ class Touch(Plain):
 
 
 @attrs.define(eq=False, repr=False)
+class Increment(Plain):
+    """Add to a counter: a key whose value is a signed 64-bit decimal number, or 0 if it is absent.
+
+    The command needs feature level 3, and cannot be part of a transaction. It writes the sum as
+    `Put` does, and needs permission to read and to write the key.
+
+    Attributes:
+        key: The key.
+        by: The number to add, which may be negative.
+
+    Result: `PutOk`. Refusals: `Malformed` (also for a value or a sum that is no such number),
+    `Unsupported`, `TooLarge`, `QuotaExceeded`, `Denied`.
+    """
+
+    key: str
+    by: int = 1
+
+
+@attrs.define(eq=False, repr=False)
 class Lock(Plain):
     """Acquire the lock on a key for a session; the key is created if it is absent.
 
@@ -689,6 +708,7 @@ Operation: TypeAlias = (
 
 Command: TypeAlias = (
     Operation
+    | Increment
     | SessionOpen
     | SessionRenew
     | SessionClose

@@ -318,6 +318,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "GetOk",
         "Held",
         "ImportRefused",
+        "Increment",
         "Invalidate",
         "KEEP",
         "Keys",

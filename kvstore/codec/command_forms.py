@@ -235,6 +235,7 @@ COMMAND_FORMS: Final[dict[int, Form[Any]]] = {
     46: Form(commands.DropToken, [Field("accessor", TEXT)]),
     47: Form(commands.Configure, [form_field("config", CONFIG_FORM, Config)]),
     48: Form(commands.Noop, []),
+    49: Form(commands.Increment, [_KEY, Field("by", INTEGER, 1)]),
 }
 
 #: The kind number and the field layout of each command class.

@@ -12,6 +12,7 @@ from typing import Any, Final
 import attrs
 
 from kvstore.acl.rules import Policy, Role, Token
+from kvstore.applying.counters import TOO_EARLY, added
 from kvstore.change import Cause
 from kvstore.commands import (
     Compact,
@@ -20,8 +21,10 @@ from kvstore.commands import (
     DropQuota,
     DropRole,
     DropToken,
+    Increment,
     Invalidate,
     Noop,
+    Put,
     Rebase,
     SessionClose,
     SessionOpen,
@@ -47,6 +50,7 @@ from kvstore.results import (
     CompactOk,
     ConfigureOk,
     Ok,
+    PutOk,
     RebaseOk,
     RenewOk,
     Result,
@@ -54,6 +58,7 @@ from kvstore.results import (
     TickOk,
 )
 from kvstore.state.sessions import Session
+from kvstore.testing.naive_operations import put
 from kvstore.testing.naive_run import Refused, Run
 
 # --- sessions
@@ -253,6 +258,22 @@ def configure(run: Run, command: Configure) -> ConfigureOk:
     return ConfigureOk(old)
 
 
+def increment(run: Run, command: Increment) -> PutOk:
+    """Apply an `Increment` command."""
+    if run.state.config.feature_level < 3:
+        raise Refused(TOO_EARLY)
+    run.allow("get", command.key)
+    run.allow("put", command.key)
+    before, old = run.state.copy(), run.state.entries.get(command.key)
+    try:
+        value = added(None if old is None else old.value, command.by)
+    except ValueError as error:
+        raise Refused(Malformed("value", str(error))) from None
+    result = put(run, Put(command.key, value))
+    run.check_room(before)
+    return result
+
+
 def noop(run: Run, command: Noop) -> Ok:  # noqa: ARG001
     """Apply a `Noop` command: change nothing, and return `Ok`."""
     return Ok()
@@ -328,6 +349,7 @@ UPKEEP: Final[dict[type, Callable[[Run, Any], Result]]] = {
     DropQuota: drop_quota,
     Configure: configure,
     Noop: noop,
+    Increment: increment,
     Unknown: unknown,
     SetPolicy: set_policy,
     SetRole: set_role,

@@ -110,6 +110,7 @@ class Backend(ABC):
     Attributes:
         has_key_locks: Whether the store supports the commands `Lock` and `Unlock`, and hidden keys
             (keys that begin with a NUL character).
+        has_increment: Whether `write` accepts the command `Increment`.
         has_deletion_logs: Whether the backend implements `deletion_log`.
         resolves_writes: Whether `write` itself retries a write whose outcome is unknown. If true,
             `write` raises `OutcomeUnknown` only when it can no longer retry, for example because
@@ -120,6 +121,7 @@ class Backend(ABC):
     """
 
     has_key_locks = False
+    has_increment = False
     has_deletion_logs = False
     resolves_writes = True
     session_ttl_max = inf

@@ -94,6 +94,8 @@ COMMANDS: list[Command] = [
     c.Configure(CONFIG),
     c.Configure(Config()),
     c.Noop(),
+    c.Increment("a"),
+    c.Increment("a", -5),
 ]
 
 FAILURES = (

@@ -58,6 +58,7 @@ class ShoalBackend(Backend):
     """
 
     has_key_locks = True
+    has_increment = True
     session_ttl_max = 86_400.0
 
     def __init__(self, name: str, client: Callable[[], StoreClient]) -> None:

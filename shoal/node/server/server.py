@@ -25,7 +25,6 @@ from shoal.node.cluster.server_tag import name_in
 from shoal.node.objects.messages import PREFIX as OBJECT_PREFIX
 from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.inbound import InboundConnection
-from shoal.node.server.increments import IncrementPredictor
 from shoal.node.server.limiter import ConnectionLimiter
 from shoal.node.server.log_messages import RateLimitedLog, level_of, narrate
 from shoal.node.server.log_writer import LogWriter
@@ -133,7 +132,6 @@ class StoreServer:
         self._waiting: dict[int, Reply] = {}
         self._relayed: dict[int, asyncio.Task[None]] = {}
         self._relay_numbers = count(_RELAYED)
-        self._increments = IncrementPredictor(self._store)
         self._watches = PendingWatches(
             self._store.watches,
             self.schedule_flush,
@@ -205,7 +203,7 @@ class StoreServer:
         if self.objects is not None and OBJECT_PREFIX in data[:ENTRY_HEAD_MAX]:
             data, reply = self.objects.intercept(kind, data, reply)
         if kind == RequestKind.WRITE:
-            number = store.execute(self._increments.rebase(data), now)
+            number = store.execute(data, now)
             self.timings.requested(number, now)
         elif kind == RequestKind.READ:
             number = store.query(data, now)

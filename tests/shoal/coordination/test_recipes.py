@@ -16,7 +16,7 @@ import pytest
 import kvstore
 import shoal
 import shoal.testing
-from kvstore import Compact, Put
+from kvstore import Compact, Config, Put
 from shoal import txn
 from shoal.coordination import claim, key_lock
 from shoal.node.client.store import ShoalBackend
@@ -548,8 +548,9 @@ async def test_concurrent_increments_cost_one_write_each(node):
 
 
 @simulated
-async def test_increments_are_exact_on_a_server_that_does_not_predict(node):
-    node.core._service._increments.rebase = lambda request: request
+async def test_increments_are_exact_on_a_store_without_the_command(node):
+    store = node.core.machine.store.replica.store
+    store._state.reconfigure(Config())
     numbers = await asyncio.gather(*(node.increment("orders", -2) for _ in range(10)))
     assert sorted(numbers) == list(range(-20, 0, 2))
 

@@ -401,7 +401,7 @@ def get_results_blocking(name):
 def test_calls_show_their_object_and_their_result(program):
     events = simulate(program, seconds=9)._world.trace.of(Kind.CALL)
     text = "\n".join(re.sub(r" at \S+", "", event.text) for event in events)
-    assert re.search(r"calls increment\('n', 7\) -> (7|succeeded: b'7')", text)
+    assert re.search(r"calls increment\('n', 7\) -> (7|b'7')", text)
     assert "calls replicated('s').call(Sequence.next) -> 42" in text
     assert "calls replicated('s').stale.call(Sequence.check) -> KeyError" in text
     assert "calls queue('jobs').put(b'job')" in text
