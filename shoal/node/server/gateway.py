@@ -11,7 +11,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
-from memberlist import Address
+from memberlist import Address, StreamRejected
 from shoal.drivers.asyncio_driver import Driver
 from shoal.drivers.shared import CHUNK
 from shoal.net.limiter import files_max
@@ -29,9 +29,14 @@ class GatewayDriver(Driver[Any]):
     """A gossip driver that also serves tunnels."""
 
     def __init__(self, machine: Any, address: Address, on_event: Callable[[Any], None]) -> None:
-        super().__init__(machine, address, on_event)
+        super().__init__(machine, address, self._filter)
+        self._deliver = on_event
         self._own: tuple[str, Address] | None = None
         self._tunnels: dict[int, asyncio.StreamWriter] = {}
+
+    def _filter(self, event: object) -> None:
+        if not (type(event) is StreamRejected and event.stream in self._tunnels):
+            self._deliver(event)
 
     def serve_tunnels(self, server: str, listener: Address) -> None:
         """Accept tunnels from now on, given the local server's ID and the address of its store."""
