@@ -139,7 +139,7 @@ class EtcdStore(RemoteStore):
     async def read(
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
-        """Execute a read; see `Store.read`."""
+        """Execute a read; see `Backend.read`."""
         if type(command) is Get and actor is None and self.runs_inline:  # the most frequent read
             request = requests.range_request(command, stale=stale)
             try:
@@ -153,7 +153,7 @@ class EtcdStore(RemoteStore):
         return await (work if self.runs_inline else self.run(work))
 
     async def write(self, command: Command, *, actor: str | None = None) -> Result:
-        """Apply a command at most once; see `Store.write`."""
+        """Apply a command at most once; see `Backend.write`."""
         work = self._execute(command, False, actor)
         return await (work if self.runs_inline else self.run(work))
 
@@ -401,7 +401,7 @@ class EtcdStore(RemoteStore):
     async def changes(
         self, selection: Range, after: Position, timeout: float
     ) -> tuple[Sequence[Event], Position]:
-        """Wait for changes; see `Store.changes`."""
+        """Wait for changes; see `Backend.changes`."""
         return await self.run(self._changes(requests.bounds(selection), after, timeout))
 
     async def _changes(
@@ -455,7 +455,7 @@ class EtcdStore(RemoteStore):
                     raise WatchLost(text) from None
 
     def deletion_log(self, prefix: str, *, create: bool) -> DeletionLog | None:
-        """Return a log of the keys deleted under `prefix`; see `Store.deletion_log`."""
+        """Return a log of the keys deleted under `prefix`; see `Backend.deletion_log`."""
         log = self._deletion_logs.get(prefix)
         if log is None and create:
             bounds = requests.bounds(Range(prefix))
@@ -470,7 +470,7 @@ class EtcdStore(RemoteStore):
         timeout: float,
         matches: Callable[[Event], bool] = lambda _: True,
     ) -> int | None:
-        """Wait for a change; see `Store.wait_for_change`.
+        """Wait for a change; see `Backend.wait_for_change`.
 
         If a watch starts at a past revision, etcd may delay the first events by up to 100 ms. This
         delay would slow down the handoff of a lock to the next waiter. If `selection` is a single

@@ -1,6 +1,6 @@
 """Multiplexes all watches of an etcd client over one gRPC stream to the current endpoint.
 
-Each call of `Store.changes` returns the next changes after a given revision. An etcd watch
+Each call of `Backend.changes` returns the next changes after a given revision. An etcd watch
 (`Subscription`) supplies the changes, and stays open for a few seconds after the call returns. If
 the next call continues from the returned revision, that call reuses the watch. If the watch has
 failed, the next call creates a new watch.
@@ -25,12 +25,12 @@ from shoal.remote.etcd.transport import RpcError
 
 WATCH: Final = "/etcdserverpb.Watch/Watch"
 
-#: The time in seconds for which an etcd watch stays open after `Store.changes` last used it.
+#: The time in seconds for which an etcd watch stays open after `Backend.changes` last used it.
 IDLE_TIME: Final = 5.0
 
 #: The maximum size of a subscription's event buffer, in bytes. If the buffer overflows, the
-#: subscription is cancelled, and a later `Store.changes` call fetches the remaining events through
-#: a new watch.
+#: subscription is cancelled, and a later `Backend.changes` call fetches the remaining events
+#: through a new watch.
 BUFFER_MAX: Final = 16 << 20
 
 _PROGRESS: Final[bytes] = pb.WatchRequest(progress_request={}).SerializeToString()

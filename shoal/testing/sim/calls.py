@@ -197,7 +197,7 @@ def _describe(outcome: object) -> str:
     match outcome:
         case Event():
             return _describe_events([outcome])
-        case ([*events], Position()):  # the result of `Store.changes`
+        case ([*events], Position()):  # the result of `Backend.changes`
             return _describe_events(cast("list[Event]", events))
     entry: Any = outcome if hasattr(outcome, "mod_revision") else getattr(outcome, "entry", None)
     if entry is not None and not hasattr(outcome, "expected"):
