@@ -140,7 +140,8 @@ class Resource:
                 if each.owner == acquisition.owner and not each.is_block and not each.is_held:
                     self._holds.pop(each, None)
         self._holds[acquisition] = True
-        self._last = acquisition
+        if self.kind != "queue":  # this cycle would keep a job's value until a garbage collection
+            self._last = acquisition
 
     def _candidates(self, owner: Hashable) -> list[Acquisition]:
         """Return the unreleased acquisitions, starting with the acquisitions by `owner`.
@@ -322,6 +323,7 @@ class Acquisition:
             latch.unsubscribe(self._end)
         if self._monitor is not None:
             self._monitor.cancel()
+            self._monitor = None
         self._start_cleanup(claim)
         resource = self.resource
         resource.store.metrics.held(resource.kind, time.monotonic() - self._granted_at)
@@ -355,7 +357,8 @@ class Acquisition:
         if self.claim is None:
             return
         self.claim.has_succeeded = has_succeeded and self.is_held
-        self.claim.error = error
+        if error is not None:
+            self.claim.record_failure(error)
         self._end()
         self._is_released = True
         cleanup = self._cleanup

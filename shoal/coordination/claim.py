@@ -183,7 +183,6 @@ class Claim(Ticket):
             Losing the key means losing the resource.
         has_succeeded: Whether this contender finished its work without an error, while it still
             held the resource.
-        error: The exception that ended the holder's `with` block, if any.
         holder: The name of the client that held the lock when this contender arrived, if known.
     """
 
@@ -201,7 +200,6 @@ class Claim(Ticket):
         self.fencing = 0
         self.held: Entry | None = None
         self.has_succeeded = False
-        self.error: BaseException | None = None
         self.holder = ""
         self._value = value if permits is None else b"%d" % permits
         self._is_semaphore = permits is not None
@@ -389,6 +387,9 @@ class Claim(Ticket):
                     await self.store.wait_for_change(one_key(key), revision, due)
                 found = expect(await self.store.read(Get(key)), GetOk)
                 entry, revision = found.entry, found.revision
+
+    def record_failure(self, error: BaseException) -> None:
+        """Note the exception that ended the holder's block, without keeping its traceback alive."""
 
     def proof(self) -> Check:
         """Return a transaction condition that is true only while this contender holds the resource.

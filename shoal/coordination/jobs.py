@@ -139,6 +139,7 @@ class JobClaim(Claim):
         self.is_delivered = False
         self._keys = keys
         self._retry = retry
+        self._error = ""
         self._wanted = ""  # the key of `slot`
         self._outcome: tuple[int, str] | None = None  # the log message for `_handoff`
 
@@ -186,6 +187,9 @@ class JobClaim(Claim):
             raise TicketLost
         return True
 
+    def record_failure(self, error: BaseException) -> None:
+        self._error = "".join(format_exception_only(error)).strip()[:ERROR_MAX]
+
     def cleanup(self) -> Txn:
         """Return a transaction that leaves the wait queue, and deletes or releases the job."""
         if self.slot is None:
@@ -204,10 +208,10 @@ class JobClaim(Claim):
             ):  # the claim's outcome is unknown, and `_handoff` needs the value
                 self.job = expect(await self.store.read(Get(self._wanted)), GetOk).entry
         is_logged = slot is not None and slot.attempts + 1 in _LOGGED_ATTEMPTS
-        if slot is not None and is_logged and retry is None and self.error is not None:
+        if slot is not None and is_logged and retry is None and self._error:
             self._log(
                 logging.WARNING,
-                f"failed in attempt {slot.attempts + 1} ({_describe(self.error)!r}), and blocks"
+                f"failed in attempt {slot.attempts + 1} ({self._error!r}), and blocks"
                 " later jobs: pass retry=shoal.RetryPolicy(...) to `queue`",
             )
         return await super().release()
@@ -218,7 +222,7 @@ class JobClaim(Claim):
         if retry is None or slot is None or job is None or self.has_succeeded:
             return None
         attempts = slot.attempts + self.is_delivered
-        error = _INTERRUPTED if self.error is None else _describe(self.error)
+        error = self._error or _INTERRUPTED
         if is_exhausted(retry, attempts):
             report = json.dumps({"attempts": attempts, "error": error, "failed_at": time.time()})
             puts = [
@@ -255,7 +259,3 @@ class JobClaim(Claim):
         assert self.slot is not None
         names = self.store.name, self.slot.id, self._keys.name
         LOGGER.log(level, "%s: job %s of the queue %r %s", *names, text)
-
-
-def _describe(error: BaseException) -> str:
-    return "".join(format_exception_only(error)).strip()[:ERROR_MAX]

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from shoal import LockLost
-from shoal.coordination import session as locks
+from shoal.coordination import lease as locks
 from shoal.coordination.lease import boot_time
 from tests.shoal.test_node import node, play
 

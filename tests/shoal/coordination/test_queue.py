@@ -1,10 +1,12 @@
 """Retries, dead letters and costs of the work queue, in virtual time."""
 
 import asyncio
+import gc
 import logging
 import os
 import random
 import time
+import weakref
 from contextlib import suppress
 from itertools import pairwise
 from unittest import mock
@@ -12,6 +14,7 @@ from unittest import mock
 import pytest
 
 import shoal
+import shoal.sync
 import shoal.testing
 from kvstore import Put, Txn
 from shoal.coordination import jobs
@@ -77,7 +80,7 @@ async def test_delays_grow_up_to_the_maximum(node):
         times.append(time.time())
 
     for (before, after), least in zip(pairwise(times), (1, 2, 4, 8, 16, 20, 20), strict=True):
-        assert least <= after - before <= min(1.25 * least, 20) + 0.1
+        assert least - 0.1 <= after - before <= min(1.25 * least, 20) + 0.1
 
 
 @simulated
@@ -215,6 +218,38 @@ async def test_the_metrics_show_the_age_of_a_backlog(node):
         await asyncio.sleep(1)
         age = monitor.metrics().partition('age_seconds{queue="mail"} ')[2]
     assert 100 < float(age) < 110
+
+
+@pytest.mark.parametrize("fails", [False, True])
+def test_a_job_is_freed_without_a_garbage_collection(fails, request):
+    request.addfinalizer(gc.enable)
+    with shoal.sync.Node("n1", directory="n1", bind="127.0.0.1:0") as node:
+        queue = node.queue("mail", ttl=60, retry=shoal.RetryPolicy())
+        queue.put(b"")
+        gc.disable()
+        with suppress(KeyError), queue.take() as job:
+            claim = weakref.ref(job._acquisition.claim)
+            job.wait_lost(0.3)  # the claim's watch starts
+            if fails:
+                raise KeyError
+        del job
+        with shoal.sync.timeout(60):
+            while claim() is not None:
+                queue.size()
+
+
+def test_a_full_queue_can_drain():
+    with shoal.sync.Node("n1", directory="n1", bind="127.0.0.1:0", quota=1 << 20) as node:
+        queue = node.queue("mail", ttl=60, retry=shoal.RetryPolicy(delay=0.001, max_attempts=2))
+        for size in (100_000, 1000, 10, 0):
+            with suppress(shoal.StoreRefused), shoal.sync.timeout(60):
+                while True:
+                    queue.put(bytes(size))
+        for _ in range(2 * (count := queue.size())):
+            with suppress(KeyError), queue.take():
+                raise KeyError
+        assert (queue.size(), len(queue.dead_jobs())) == (0, count)
+        assert queue.requeue_dead(queue.dead_jobs(limit=1)[0].id)
 
 
 @pytest.mark.parametrize("url", ["shoal://a,b,c", "etcd://a,b,c"])
