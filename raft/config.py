@@ -179,7 +179,7 @@ class Config:
     priority_transfer: bool = field(default=True, validator=_flag)
     reuse_ids: bool = field(default=False, validator=_flag)
     disk_timeout: float = field(default=0.0, validator=_number(0, 1e9))
-    trailing_bytes: int = field(default=16 << 20, validator=_count(0, _SIZE_MAX))
+    trailing_bytes: int = field(default=8 << 20, validator=_count(0, _SIZE_MAX))
 
     def __attrs_post_init__(self) -> None:
         if self.heartbeat_interval >= self.election_timeout:

@@ -19,7 +19,7 @@ QUOTA: Final = 256 << 20
 HISTORY_BYTES: Final = 16 << 20
 
 #: The size in bytes of the responses that are cached for retries. This is part of store version 2.
-RESPONSE_BYTES: Final = 16 << 20
+RESPONSE_BYTES: Final = 8 << 20
 
 #: A store without a quota has this one, because a quota keeps count of the bytes in use.
 _UNLIMITED: Final = INTEGER_MAX

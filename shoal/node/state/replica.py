@@ -49,6 +49,7 @@ from raft.statemachine.state import (
 )
 from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0414
 from shoal.errors import ShoalError
+from shoal.node.state.cached_responses import LARGE, completed, shortened
 from shoal.node.state.digests import PendingDigest
 from shoal.node.state.limits import HISTORY_BYTES, RESPONSE_BYTES
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
@@ -90,8 +91,7 @@ class CannotSnapshot(ShoalError):
 
 
 _NotExecuted: TypeAlias = (
-    Duplicate
-    | SessionRegistered
+    SessionRegistered
     | SessionClosed
     | SessionExpired
     | SerialStale
@@ -153,13 +153,20 @@ class Replica(SessionState):
         outcome = self.begin(index, payload)
         if isinstance(outcome, Execute):
             response = self._change(index, outcome.payload, entry_time(payload))
-            self.sessions.executed(response)
             if self.version > 1 and self.is_bounded:
+                is_large = len(response) >= LARGE
+                self.sessions.executed(
+                    shortened(response, outcome.payload) if is_large else response
+                )
                 self.sessions.limit_responses(RESPONSE_BYTES)
+            else:
+                self.sessions.executed(response)
             return _done(response)
         if isinstance(outcome, bytes):
             self._change(index, outcome, None)
             return None
+        if isinstance(outcome, Duplicate):
+            return _done(completed(outcome.response, payload))
         return Done(b"") if outcome is None else _answer(outcome)
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002 - for subclasses
@@ -372,13 +379,11 @@ def _encode(result: Result, largest: int) -> bytes:
 
 
 def _answer(outcome: _NotExecuted) -> Answer:
-    """Return the response to a request that did not reach the store, such as a duplicate.
+    """Return the response to a request that did not reach the store, such as a registration.
 
     The table of Raft client sessions handles these requests, and `outcome` is the table's result.
     """
     match outcome:
-        case Duplicate(_, _, response):
-            return _done(response)
         case SessionRegistered(session):
             return Opened(session)
         case SessionClosed():

@@ -149,6 +149,14 @@ SERIES = {
         'shoal_store_elections_won_total{instance="1"}': "0 1 2 3 4x20",
         'consul_raft_state_leader{instance="1"}': "0 1 2 3 4x20",
     },
+    "QuotaNearlyFull": {
+        'shoal_store_data_bytes{instance="1"}': "85x20",
+        'shoal_store_quota_bytes{instance="1"}': "100x20",
+    },
+    "QuotaFull": {
+        'shoal_store_data_bytes{instance="1"}': "99x20",
+        'shoal_store_quota_bytes{instance="1"}': "100x20",
+    },
     "SlowDisk": {
         'shoal_store_sync_seconds_bucket{instance="1", le="0.064"}': "0x20",
         'shoal_store_sync_seconds_bucket{instance="1", le="0.256"}': "0+10x20",
@@ -182,6 +190,7 @@ def test_alerts_fire_for_nodes_and_agents_without_false_positives(
         )
         return set(re.findall(r'job="(\w+)"', done.stdout + done.stderr))
 
-    assert told(SERIES[alert]) == {"shoal", "consul"}
+    assert told(SERIES[alert]) == {name.partition("_")[0] for name in SERIES[alert]}
     healthy = {name: "2x20" for series in SERIES.values() for name in series if "le=" not in name}
+    healthy['shoal_store_quota_bytes{instance="1"}'] = "0x20"  # no quota
     assert told(healthy | {'shoal_store_voters_down{instance="1"}': "0x20"}) == set()
