@@ -8,7 +8,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from functools import cached_property
-from typing import Any, ClassVar, Final, NamedTuple, TypeVar, get_origin, get_type_hints, overload
+from typing import Any, ClassVar, Final, NamedTuple, TypeVar, get_type_hints, overload
 from zlib import crc32
 
 import msgspec
@@ -281,7 +281,7 @@ def _constant(cls: type, name: str) -> int | None:
         return None
     for base in cls.__mro__:
         hint = inspect.get_annotations(base).get(name, ClassVar)
-        if (get_origin(hint) or hint) is not ClassVar and "ClassVar" not in str(hint):
+        if "ClassVar" not in str(hint):
             return None
     return value
 

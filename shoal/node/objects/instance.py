@@ -104,6 +104,7 @@ class Instance:
         self.problem = self.snapshot_problem = ""
         self.is_edited = False
         self.executed = self.saved = 0
+        self._value: Any = None
         self._encoded: memoryview | None = memoryview(b"")
         self.restore(Header(formats=0), memoryview(b""), 0)
 
@@ -146,7 +147,7 @@ class Instance:
         return problem
 
     def _replace(self, header: Header, state: memoryview, executed: int) -> None:
-        self._value: Any = None
+        self._value = None
         self._encoded, self.executed = state, executed
         self._version, self._time, self._history = header.version, header.time, header.history
         self._formats, self._at_default = header.formats, header.at_default
@@ -339,13 +340,15 @@ class Instance:
         codec, history, formats = self.definition.state, self._history, self._formats
         self._history = self._formats = 0
         if formats == _UNKNOWN:
-            return None
+            history = 0
         try:
             checksum = codec.checksum(self._value)
         except BaseException as error:  # noqa: BLE001 - `to_snapshot` may raise anything
             self.snapshot_problem = str(error) or repr(error)
             return None
-        return f"{crc32(codec.schema.encode(), formats):x}", (checksum << 32 | history).to_bytes(8)
+        return f"{crc32(codec.schema.encode()):x} {formats:x}", (checksum << 32 | history).to_bytes(
+            8
+        )
 
     # --- requests
 

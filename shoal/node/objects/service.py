@@ -332,7 +332,7 @@ class ObjectService:
             self._callbacks[call.name].append(partial(finish, response))
 
     def _release(self, name: str, ready: Iterable[tuple[Callable[[bytes], None], bytes]]) -> None:
-        self._callbacks[name] += (partial(*pair) for pair in ready)
+        self._callbacks[name] += (partial(reply, response) for reply, response in ready)
 
     def _expire_watches(self, name: str, now: float) -> None:
         self._release(name, self._watches[name].expired(now))
@@ -386,6 +386,7 @@ class ObjectService:
                     failures = 0
                     self._stuck.discard(name)
                     self._take_snapshot(lambda _: None)
+                    await asyncio.sleep(INTERVAL)  # more such calls may be on their way
                     continue
                 # The first attempts may precede the peers' start, or their own replay.
                 failures += 1
@@ -458,10 +459,15 @@ class ObjectService:
         return True
 
     def _lasting_problem(self, name: str) -> str:
-        """Return the object's problem, unless a peer's snapshot or an activation may end it."""
-        definition = self._definitions.get(name)
-        is_outdated = definition is None or self._replica.version_of(name) > definition.versions[1]
-        return self._problem(name) if is_outdated or name in self._stuck else ""
+        """Return the object's problem, unless it is expected to end at once."""
+        definition, version = self._definitions.get(name), self._replica.version_of(name)
+        is_lasting = (
+            definition is None
+            or name in self._stuck
+            or version > definition.versions[1]
+            or (version < definition.versions[0] and name in self._replica.in_use)
+        )
+        return self._problem(name) if is_lasting else ""
 
     def _manifest(self) -> bytes:
         manifest: dict[str, object] = {}

@@ -99,7 +99,8 @@ class _Comparison:
             self._uniform(*group, where)
 
     def _uniform(self, before: list[Any], after: list[Any], where: str) -> None:
-        old, new = type(before[0]), type(after[0])
+        old: type = type(before[0])
+        new: type = type(after[0])
         if old is not new and not self._may_convert(old, new):
             advice = "annotate its exact type"
             if _fields(old) is not None and issubclass(old, new):

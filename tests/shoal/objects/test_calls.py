@@ -279,3 +279,79 @@ def test_a_state_that_could_not_be_read_back_never_replaces_the_log(tmp_path, ca
             assert not has_objects(one)
 
     play(story)
+
+
+@dataclass
+class EditedShop(Shop):
+    @shoal.writes
+    def add(self, item: str, count: int = 1) -> int:
+        raise OutOfStock(item, ())
+
+
+@pytest.mark.parametrize("ending", ["close", "leave"])
+def test_a_clean_stop_leaves_nothing_for_edited_code_to_replay(tmp_path, ending):
+    async def story():
+        async with server("n1", tmp_path) as one:
+            shop = one.replicated("shop", Shop)
+            await eventually(shop.call, Shop.add, "pen")
+            await until(lambda: has_objects(one))
+            await shop.call(Shop.add, "pen")
+            await getattr(one, ending)()
+        indexes = set()
+        for _ in range(2):
+            async with server("n1", tmp_path, EditedShop) as one:
+                assert not list(tmp_path.rglob("clean-stop"))
+                assert await one.replicated("shop", Shop).call(Shop.stock, "pen") == 2
+                indexes.add(snapshot_of(one).index)
+            assert list(tmp_path.rglob("clean-stop"))
+        assert len(indexes) == 1  # without commands, a stop takes no snapshot
+
+    play(story)
+
+
+def test_it_is_enough_to_start_and_close_the_old_code_after_a_crash(tmp_path):
+    async def story():
+        async with server("n1", tmp_path) as one:
+            shop = one.replicated("shop", Shop)
+            await eventually(shop.call, Shop.add, "pen")
+            await until(lambda: has_objects(one))
+            await shop.call(Shop.add, "pen")
+            one._core._service.objects.close()
+        for cls in EditedShop, Shop:
+            async with server("n1", tmp_path, cls):
+                pass
+        async with server("n1", tmp_path, EditedShop) as one:
+            assert await one.replicated("shop", Shop).call(Shop.stock, "pen") == 2
+
+    play(story)
+
+
+def test_a_server_that_leaves_its_cluster_stops(tmp_path):
+    async def story():
+        async with AsyncExitStack() as stack:
+            nodes = await start_servers(stack, tmp_path, [Shop] * 3, timeout=3600)
+            shop = nodes[0].replicated("shop", Shop)
+            await eventually(shop.call, Shop.add, "pen")
+            await until(lambda: all(map(has_objects, nodes)))
+            await shop.call(Shop.add, "pen")
+            await nodes[2].leave()
+            assert await shop.call(Shop.add, "pen") == 3
+
+    play(story)
+
+
+def test_a_stop_does_not_wait_forever_for_a_command(tmp_path, caplog):
+    async def story():
+        async with server("n1", tmp_path) as one:
+            shop = one.replicated("shop", Shop)
+            await eventually(shop.call, Shop.add, "pen")
+            Shop.gate.clear()
+            slow = asyncio.create_task(shop.call(Shop.block))
+            await until(lambda: Shop.gate._cond._waiters)
+            one._core._client.timeout = 0.1
+        Shop.gate.set()
+        await asyncio.gather(slow, return_exceptions=True)
+        assert "a replicated method is still running" in caplog.text
+        assert not list(tmp_path.rglob("clean-stop"))
+
+    play(story)

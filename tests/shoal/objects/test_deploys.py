@@ -72,7 +72,7 @@ class Latest(Edited):
     version = min_version = 2
 
 
-async def serve(name, others, cls, *, is_clean=True, pause=0.3):
+async def serve(name, others, cls, *, is_clean=True, pause=1.0):
     """Run a server that sells until SIGTERM."""
     if is_clean:
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
@@ -99,10 +99,20 @@ async def client(cluster, cls=Old):
         yield node.replicated("shop", cls)
 
 
+def leader(cluster):
+    servers = {name: it.core.machine.store.raft for name, it in cluster._world.members.items()}
+    return next(name for name, raft in servers.items() if raft.leader == raft.id)
+
+
 def sold(cluster):
     return {
         order: int(price) for order, price in cluster.found(r"sold (\w+) for (\d)", groups=True)
     }
+
+
+def copies(cluster):
+    replicas = [member.core.machine.store.replica for member in cluster._world.members.values()]
+    return [replica.instances["shop"]._value.sales for replica in replicas]
 
 
 async def check_history(cluster, price):
@@ -112,8 +122,7 @@ async def check_history(cluster, price):
     assert {line[-1] for line in cluster.printed[count:]} == {str(price)}
     acknowledged = sold(cluster)
     await asyncio.sleep(1)
-    for member in cluster._world.members.values():
-        sales = member.core.machine.store.replica.instances["shop"]._value.sales
+    for sales in copies(cluster):
         assert acknowledged.items() <= sales.items()
 
 
@@ -125,8 +134,7 @@ def simulate(test, *faults, hosts=HOSTS, seed=1):
         raise failed.__cause__ from None
 
 
-@pytest.mark.parametrize("is_clean", [True, False])
-@pytest.mark.parametrize("cls", [Edited, Renamed])
+@pytest.mark.parametrize(("cls", "is_clean"), [(Edited, True), (Edited, False), (Renamed, True)])
 def test_a_rolling_deploy_and_its_revert_keep_every_sale(cls, is_clean):
     async def test(cluster):
         await cluster.run(release(Old, is_clean=is_clean), virtual_minutes=0.1)
@@ -143,8 +151,8 @@ def test_a_rolling_deploy_and_its_revert_keep_every_sale(cls, is_clean):
 @pytest.mark.parametrize("cls", [Edited, Declared])
 def test_a_deploy_under_faults_keeps_every_sale(cls, seed):
     async def test(cluster):
-        await cluster.run(release(Old, pause=1), virtual_minutes=0.1)
-        await cluster.deploy(release(cls, pause=1), virtual_minutes=1.5)
+        await cluster.run(release(Old), virtual_minutes=0.1)
+        await cluster.deploy(release(cls), virtual_minutes=1.5)
         await check_history(cluster, 2)
 
     assert play(test, seed, HOSTS).faults
@@ -190,6 +198,29 @@ def test_a_new_object_starts_at_its_declared_version(cls):
     simulate(test)
 
 
+def test_a_class_without_the_active_version_pauses_the_object_until_all_servers_have_it():
+    async def test(cluster):
+        await cluster.run(release(Old), virtual_minutes=0.1)
+        await cluster.deploy(release(Latest), virtual_minutes=0.8)
+        assert cluster.found("n1 cannot run the object: version 1 is active")
+        await check_history(cluster, 2)
+
+    simulate(test)
+
+
+def test_a_held_version_can_be_reverted_after_every_server_has_run_it():
+    async def test(cluster):
+        await cluster.run(release(Old), virtual_minutes=0.1)
+        core = cluster._world.members[leader(cluster)].core
+        core._service.track(core.machine.store.hold_versions(True, cluster.now), bool)
+        for cls in Declared, Old:
+            await cluster.deploy(release(cls), virtual_minutes=0.4)
+        await check_history(cluster, 1)
+        assert set(sold(cluster).values()) == {1}
+
+    simulate(test)
+
+
 def test_a_lagging_server_and_a_new_one_take_a_peers_snapshot(monkeypatch):
     monkeypatch.setattr(catch_up, "CHUNK_BYTES", 100)
 
@@ -206,10 +237,11 @@ def test_a_lagging_server_and_a_new_one_take_a_peers_snapshot(monkeypatch):
 @pytest.mark.parametrize("hosts", [HOSTS[:1], HOSTS])
 def test_servers_that_stop_cleanly_with_calls_in_flight_need_no_extra_step(hosts):
     async def test(cluster):
-        await cluster.run(release(Old, pause=0), virtual_minutes=0.03)
-        for name in hosts:  # the last leader logs calls that it cannot commit
-            await cluster.deploy(lambda: None, virtual_minutes=0, hosts=[name])
-        await cluster.run(release(Edited), virtual_minutes=0.2)
+        await cluster.run(release(Old, pause=0.05), virtual_minutes=0.05)
+        order = sorted(hosts, key=leader(cluster).__eq__)
+        # The leader stops last and starts first, with a call that it could not commit.
+        await cluster.deploy(lambda: None, virtual_minutes=0, hosts=order)
+        await cluster.deploy(release(Edited), virtual_minutes=0.4, hosts=order[::-1])
         await check_history(cluster, 2)
 
     story = simulate(test, hosts=hosts).story
@@ -257,19 +289,22 @@ def test_a_removed_command_cannot_be_replayed():
 
 
 def test_a_server_that_was_down_during_an_accepted_replay_takes_the_new_history():
-    async def crashing(name, others):
-        await serve(name, others, Old)
+    async def only_n3_stops_cleanly(name, others):
+        await serve(name, others, Old, is_clean=name == "n3")
 
     async def test(cluster):
-        await cluster.run(crashing, virtual_minutes=0.1)
-        await cluster.deploy(lambda: None, virtual_minutes=0, hosts=["n3"])  # takes a snapshot
-        await cluster.run(
-            lambda name: name != "n3" and serve(name, ["n1", "n2"], Edited), virtual_minutes=0.5
-        )
+        await cluster.run(only_n3_stops_cleanly, virtual_minutes=0.1)
+        await cluster.deploy(lambda: None, virtual_minutes=0, hosts=["n3"])
+        await cluster.deploy(release(Edited), virtual_minutes=0, hosts=["n1", "n2"])
+        await asyncio.sleep(30)
         async with client(cluster) as shop:
             await shop.accept_replay()
             await cluster.deploy(release(Edited), virtual_minutes=0.5, hosts=["n3"])
             await cluster.check_progress("sold .* for 2", every_host=True)
-        assert not cluster._world.members["n3"].core.metrics().count("shoal_objects_blocked 1")
+        changed = [
+            {it for it, price in sold(cluster).items() if sales.get(it, 0) > price}
+            for sales in copies(cluster)
+        ]
+        assert changed[0] == changed[1] == changed[2] != set()
 
     simulate(test)

@@ -1,0 +1,47 @@
+"""Servers compare their copies of an object, and a copy that differs is not served."""
+
+import asyncio
+
+import pytest
+
+import shoal
+from shoal.testing.sim.nodes import SimulatedObjects
+from tests.shoal.objects.shop import Shop, eventually
+from tests.shoal.objects.test_watches import serve
+from tests.shoal.testing.support import simulate
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+
+@pytest.mark.parametrize("hosts", [2, 3])
+def test_an_idle_leader_that_differs_from_a_majority_stops_serving(monkeypatch, hosts):
+    reports = []
+    monkeypatch.setattr(SimulatedObjects, "on_defect", lambda _, message: reports.append(message))
+
+    async def then(cluster):
+        cores = [member.core for member in cluster._world.members.values()]
+        async with shoal.Node("client", join=cluster.hosts) as node:
+            shop = node.replicated("shop", Shop)
+            await eventually(shop.call, Shop.add, "pen")
+            await asyncio.sleep(25)
+            assert not reports
+            cores.sort(
+                key=lambda core: core.machine.store.raft.leader != core.machine.store.raft.id
+            )
+            cores[0].machine.store.replica.instances["shop"]._value.items["pen"] = 50
+            await asyncio.sleep(35)
+            flags = ["shoal_objects_diverged 1" in core.metrics() for core in cores]
+            assert "'shop' has diverged at log index" in reports[0]
+            if hosts == 2:
+                assert flags == [True, True]
+                assert await shop.call(Shop.add, "pen") == 51
+                return
+            assert flags == [True, False, False]
+            assert [core.is_caught_up for core in cores] == [False, True, True]
+            assert (
+                await shop.call(Shop.stock, "pen") == await shop.stale.call(Shop.stock, "pen") == 1
+            )
+            assert await shop.call(Shop.add, "pen") == 2
+            assert len((await node.status()).voters) == 3
+
+    simulate(serve, hosts=hosts, seconds=5, then=then)
