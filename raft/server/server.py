@@ -156,6 +156,7 @@ class Server:
         if snapshot is not None:
             self.retention.track(is_restoring=True)
             self.applying.installed(snapshot)
+            self.reads.on_applied()
         if self.leader is not None and durability.index > core.commit:
             self.leader.replication.on_persisted()
         durability.release()
