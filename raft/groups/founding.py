@@ -8,10 +8,10 @@ from hashlib import sha256
 from typing import TypeVar
 
 import msgpack
-from attrs import define, field
+from attrs import define
 
 from raft.entries import Entries, Entry, EntryKind
-from raft.groups.identity import Replica, check_host
+from raft.groups.identity import Replica
 from raft.groups.mover import FOUNDING
 from raft.membership.configuration import Configuration
 from raft.statemachine.initial import first_snapshot
@@ -32,7 +32,7 @@ def check_generation(generation: int, least: int) -> int:
 
 
 def first_chunks(
-    state: bytes | Iterable[bytes] | None, index: int, version: int
+    hosts: Configuration, state: bytes | Iterable[bytes] | None, index: int, version: int
 ) -> Iterator[bytes] | None:
     """Return the chunks of the first snapshot, without reading `state`; None if there is none."""
     if state is None:
@@ -42,11 +42,7 @@ def first_chunks(
     if type(version) is not int or not 1 <= version < 1 << 31:
         raise ValueError(f"version must be a positive integer, not {version!r}")
     status = ReplicaStatus(supported={ReplicaStatus().name: (version, version)})
-    return first_snapshot(state, index, version, status)
-
-
-def _check_hosts(hosts: Iterable[str]) -> list[str]:
-    return sorted(map(check_host, Configuration(voters=hosts).voters))
+    return first_snapshot(hosts, state, index, version, status)
 
 
 @define
@@ -54,7 +50,7 @@ class Founding:
     """The arguments of `Groups.create`. The snapshot's `chunks` may be readable only once."""
 
     group: str
-    hosts: list[str] = field(converter=_check_hosts)
+    hosts: tuple[str, ...]
     generation: int
     chunks: Iterable[bytes] | None
     first_index: int

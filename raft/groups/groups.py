@@ -21,6 +21,7 @@ from raft.groups.outputs import FrameRejected, GroupOutput, Output, UnknownGroup
 from raft.groups.replicas import Replicas
 from raft.groups.requests import Move, Request
 from raft.membership.changes import check_id
+from raft.membership.configuration import Configuration
 from raft.messages import Message
 from raft.outputs import ConfigurationChanged, MessageRejected, Persist, SendMessage
 from raft.statemachine.outputs import RequestCompleted, RequestFailed
@@ -163,11 +164,12 @@ class Groups(Generic[M]):
                 group was started with `add`.
         """
         request = Request(self._number - 1, context, self._deadline(timeout, now))
-        chunks = first_chunks(state, first_index, version)
-        check_generation(generation, 1)
-        founding = Founding(check_id(group), hosts, generation, chunks, first_index)
-        if self._replicas.host not in founding.hosts:
+        members = Configuration(voters=hosts)
+        if self._replicas.host not in [check_host(host) for host in members.voters]:
             raise ValueError(f"hosts must include this host, {self._replicas.host!r}")
+        chunks = first_chunks(members, state, first_index, version)
+        check_generation(generation, 1)
+        founding = Founding(check_id(group), members.voters, generation, chunks, first_index)
         self._replicas.create(founding, request, max(self._now, now))
         self._clock(now)
         self._number = request.number

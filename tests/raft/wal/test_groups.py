@@ -159,3 +159,25 @@ def test_misuse_raises():
 def test_a_deeply_nested_record_version_is_a_value_error():
     with pytest.raises(ValueError, match="version"):
         _decode(b"\x95" + b"\x91" * 1000 + b"\xc0" * 5)
+
+
+def test_records_outlive_their_groups_and_the_rewriting_of_the_log():
+    disk = SimulatedDisk(Random(1))
+    storage = open_storage(disk)
+    records = (("empty", b"invited"), ("gone", b"running"), ("back", b"running"))
+    storage.write([PersistGroups(1, (("gone", Persist(1, HardState(1), NO_ENTRIES)),), (), records)])
+    tombstones = (("gone", b"tombstone"), ("back", b"tombstone"))
+    storage.write([PersistGroups(2, (), ("gone", "back"), tombstones)])
+    write(storage, ("back", Persist(1, HardState(2), NO_ENTRIES)))
+    first_segment = disk.names()[0]
+
+    for term in range(1, 300):
+        write(storage, ("busy", Persist(1, HardState(term), NO_ENTRIES)))
+    disk.crash()
+    storage = open_storage(disk)
+
+    assert first_segment not in disk.names()
+    assert storage.groups == ["back", "busy", "empty"]
+    assert storage.records == {"empty": b"invited", **dict(tombstones)}
+    assert storage.stored("gone") == Stored(group_record=b"tombstone")
+    assert storage.stored("back").hard_state == HardState(2)

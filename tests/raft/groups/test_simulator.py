@@ -1,0 +1,144 @@
+"""`GroupCluster` and `GroupChaos` repeat their runs, and report each kind of violation."""
+
+from itertools import count
+
+import pytest
+
+from raft import Entries, EntriesCommitted, Entry, Role, RoleChanged
+from raft.groups import GroupOutput, ReplicaRemoved
+from raft.groups.identity import Record
+from raft.groups.replicas import Replicas
+from raft.outputs import Cause
+from raft.testing import GroupChaos, InvariantBroken
+from raft.testing.group_cluster import Ledger
+from tests.raft.groups.support import Hosts
+
+pytestmark = pytest.mark.slow
+
+
+def test_a_seed_repeats_its_run_and_every_step_is_taken():
+    runs = [GroupChaos(3), GroupChaos(3)]
+    for chaos in runs:
+        chaos.play(200)
+
+    assert runs[0].cluster.frames == runs[1].cluster.frames
+    methods = {call.method for call in runs[0].cluster.calls if call.succeeded}
+    assert methods >= {"create", "move", "add_replica", "remove_replica", "submit", "query"}
+
+
+def test_steps_are_skipped_while_a_group_has_no_running_replica():
+    chaos = GroupChaos(1, groups=1)
+    for host in list(chaos.cluster.machines):
+        chaos.cluster.crash(host)
+    calls = len(chaos.cluster.calls)
+
+    for step in (chaos._write, chaos._move, chaos._remove_server, chaos._crash):
+        step("g0")
+
+    assert len(chaos.cluster.calls) == calls
+
+
+def test_a_custom_application_is_compared_between_replicas():
+    numbers = count()
+
+    class Diverging(Ledger):
+        def apply(self, index, command):
+            return super().apply(index, command + b"%d" % next(numbers))
+
+    GroupChaos(1, application=lambda: Ledger(), command=lambda _: b"same").play(10)  # noqa: PLW0108
+    with pytest.raises(InvariantBroken, match="different states") as caught:
+        GroupChaos(1, application=Diverging).play(10)
+    assert caught.value.__notes__[0].startswith("seed 1, at ")
+
+
+def play_reads_and_writes():
+    chaos = GroupChaos(1, groups=1)
+    for step in (chaos._write, chaos._write, chaos._read):
+        chaos.cluster.run(3.0)
+        step("g0")
+    chaos.play(0)
+
+
+@pytest.mark.parametrize(
+    ("method", "mistake", "found"),
+    [
+        ("query", lambda *_: [], "not linearizable"),
+        ("apply", lambda self, *_: self.commands.append(b"same") or b"1", "repeated a command"),
+    ],
+)
+def test_a_faulty_ledger_is_found(monkeypatch, method, mistake, found):
+    monkeypatch.setattr(Ledger, method, mistake)
+
+    with pytest.raises(InvariantBroken, match=found):
+        play_reads_and_writes()
+
+
+def test_a_replica_that_outlives_its_removal_is_found(monkeypatch):
+    monkeypatch.setattr(Replicas, "_on_excluded", lambda *_: None)
+
+    with pytest.raises(InvariantBroken, match="has not settled"):
+        GroupChaos(1).play(30)
+
+
+def test_a_group_that_accepts_no_write_is_found(monkeypatch):
+    chaos = GroupChaos(1)
+    monkeypatch.setattr("raft.statemachine.commands.Commands.send", lambda *_: None)
+
+    with pytest.raises(InvariantBroken, match="accepts no write"):
+        chaos.play(0)
+
+
+def test_a_replica_that_returns_is_found(monkeypatch):
+    hosts = Hosts()
+    hosts.do("a", "move", "c", "d")
+    assert hosts.run_until(lambda: ("c", ReplicaRemoved("g", "c#g1r1")) in hosts.events, 10.0)
+    monkeypatch.setattr(Record, "tombstone", lambda *_: None)
+
+    with pytest.raises(InvariantBroken, match="c#g1r1 of g was created again"):
+        hosts.request("c", "create", "g", ["a", "b", "c"])
+
+
+def elected(term):
+    return RoleChanged(Role.LEADER, Role.CANDIDATE, term, Cause.ELECTION_WON)
+
+
+@pytest.mark.parametrize(
+    ("output", "rule"),
+    [
+        (lambda hosts: hosts.calls[-1].outcome, "outcomes"),
+        (lambda hosts: elected(hosts.raft("b").term), "election-safety"),
+        (lambda _: elected(99), "leader-completeness"),
+        (lambda _: EntriesCommitted(Entries.of([Entry(9, 2)])), "state-machine-safety"),
+    ],
+)
+def test_a_violation_is_reported(output, rule):
+    hosts = Hosts()
+    hosts.lead("a")
+    hosts.partition(["b"])
+    hosts.do("a", "submit", b"second")
+
+    with pytest.raises(InvariantBroken) as caught:
+        hosts.route("b", GroupOutput("g", output(hosts), machine=hosts.replicas("g")["b"]))
+
+    assert caught.value.rule == rule
+
+
+def test_the_outcome_of_a_direct_request_is_ignored():
+    hosts = Hosts("a")
+    hosts.machines["a"]["g"].submit(b"second", hosts.now)
+
+    hosts.pump("a")
+    hosts.run(1.0)
+
+    assert hosts.do("a", "query", b"") == [b"first", b"second"]
+
+
+def test_a_paused_host_finishes_no_request_until_it_resumes():
+    hosts = Hosts("a")
+    call = hosts.request("a", "submit", "g", b"second")
+    hosts.pause("a")
+
+    with pytest.raises(InvariantBroken, match="has no outcome"):
+        hosts.wait(call, within=2.0)
+    hosts.resume("a")
+    assert hosts.wait(call).succeeded

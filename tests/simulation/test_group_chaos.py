@@ -1,0 +1,28 @@
+"""Replicas are added, moved and removed under random faults. `--seeds N` runs N seeds."""
+
+import pytest
+
+from raft.groups.identity import Record
+from raft.testing import GroupChaos, GroupCluster, InvariantBroken
+
+pytestmark = pytest.mark.simulation
+
+
+def test_groups_are_safe_and_live_under_membership_faults(seed):
+    GroupChaos(seed).play()
+
+
+def test_two_leaders_are_found_without_tombstones(monkeypatch):
+    monkeypatch.setattr(Record, "tombstone", lambda *_: None)
+    monkeypatch.setattr(GroupCluster, "_check_not_removed", lambda *_: None)
+
+    def play_until_two_leaders():
+        for seed in range(200):
+            try:
+                GroupChaos(seed).play()
+            except InvariantBroken as error:
+                if "two leaders" in str(error):
+                    raise
+
+    with pytest.raises(InvariantBroken, match="two leaders"):
+        play_until_two_leaders()
