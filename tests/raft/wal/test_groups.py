@@ -165,7 +165,9 @@ def test_records_outlive_their_groups_and_the_rewriting_of_the_log():
     disk = SimulatedDisk(Random(1))
     storage = open_storage(disk)
     records = (("empty", b"invited"), ("gone", b"running"), ("back", b"running"))
-    storage.write([PersistGroups(1, (("gone", Persist(1, HardState(1), NO_ENTRIES)),), (), records)])
+    storage.write(
+        [PersistGroups(1, (("gone", Persist(1, HardState(1), NO_ENTRIES)),), (), records)]
+    )
     tombstones = (("gone", b"tombstone"), ("back", b"tombstone"))
     storage.write([PersistGroups(2, (), ("gone", "back"), tombstones)])
     write(storage, ("back", Persist(1, HardState(2), NO_ENTRIES)))
