@@ -1,4 +1,4 @@
-"""`shoal.connect` with one real PostgreSQL server: commands, setup, limits and commands."""
+"""`shoal.connect` with one real PostgreSQL server: results, setup, cost and the command line."""
 
 import asyncio
 import json
@@ -33,7 +33,7 @@ from kvstore import (
 from kvstore.refusals import CasMismatch, CheckFailed, TxnFailed, VersionMismatch
 from kvstore.results import CheckOk, CountOk, DeleteOk, GetOk, KeysOk, PutOk, RangeOk, TxnOk
 from shoal import txn
-from shoal.remote.postgresql import hints
+from shoal.remote.postgresql import backend, hints, requests
 from shoal.remote.postgresql.requests import LIMITS
 from tests.interop.agents import until
 from tests.interop.postgresql import PASSWORD, PgBouncer, Postgres, Proxy
@@ -216,6 +216,8 @@ def test_the_largest_key_and_value_fit(store):
     for number in range(12):
         store.put(key[:-1] + chr(65 + number), value)
 
+    with pytest.raises(shoal.StoreRefused, match="the transaction has a size"):
+        store.transact(*[txn.put(key, value)] * 9)
     assert [each.value for each in store.list(key[:-1])] == [value] * 12
     watch = store.watch_all(key[:-1], after=first.mod_revision)
     assert [next(watch).key[-1] for _ in range(12)] == list("ABCDEFGHIJKL")
@@ -301,14 +303,15 @@ def test_libpqs_environment_and_host_lists_work(server, schema, monkeypatch):
         ("postgresql://app:hunter2@{server}/app?target_session_attrs=standby", ValueError),
     ],
 )
-def test_errors_and_logs_have_no_password(server, caplog, url, error):
+def test_errors_and_logs_have_no_password(server, caplog, monkeypatch, url, error):
     caplog.set_level(logging.DEBUG)
     caplog.set_level(logging.DEBUG, "psycopg")
     url = url.format(server=server.address, nobody=free_place())
-    timeout = 0.5 if error is shoal.Unreachable else 60
+    if error is shoal.Unreachable:
+        monkeypatch.setattr(backend, "CONNECT_TIME", 0)
 
     with pytest.raises(error) as raised:
-        shoal.sync.connect(url, timeout=timeout).start()
+        shoal.sync.connect(url).start()
 
     assert "hunter2" not in "".join(traceback.format_exception(raised.value)) + caplog.text
 
@@ -326,7 +329,7 @@ def test_any_default_isolation_level_works(server, schema):
     assert "could not serialize" not in log.read_text()
 
 
-def test_libpqs_tls_parameters_work():
+def test_libpqs_tls_parameters_work(monkeypatch):
     with closing(Postgres()) as server:
         authority = Authority(server.directory)
         for name, path in authority.issue("server").items():
@@ -334,13 +337,14 @@ def test_libpqs_tls_parameters_work():
             Path(path).chmod(0o600)
             server.configure(f"ssl_{name}", path)
         server.configure("ssl", "on")
-        url = f"{server.url()}&sslmode=verify-full&sslrootcert="
+        url = f"{server.url()}&connect_timeout=60&sslmode=verify-full&sslrootcert="
 
         with shoal.sync.connect(url + authority.file) as store:
             store.put("a", bytes(500_000))
             assert next(store.watch_all(after=1)).entry.value == bytes(500_000)
+        monkeypatch.setattr(backend, "CONNECT_TIME", 0)
         with pytest.raises(shoal.Unreachable, match="certificate verify failed"):
-            shoal.sync.connect(url + Authority(server.directory).file, timeout=3).start()
+            shoal.sync.connect(url + Authority(server.directory).file).start()
 
 
 # --- cost
@@ -377,6 +381,17 @@ def test_notifications_wake_only_the_watches_that_match(server, schema, store, m
 
         assert event.result(15).key == "k" * 300  # sooner than the watch's own timeout
         assert proxy.statements - before < 10
+
+
+def test_the_first_keys_of_a_long_range_are_read_without_scanning_it(server, schema, store):
+    for _ in range(30):
+        store.transact(*(txn.put(uuid.uuid4().hex, b"") for _ in range(100)))
+    ops = [requests.encode(Range("", limit=2)) | {"count": False}, requests.encode(Keys(limit=2))]
+
+    with server.connect() as connection, connection.transaction():
+        connection.execute(f'SELECT "{schema}".read(%s)', [json.dumps(ops)])
+        fetched = "SELECT sum(idx_tup_fetch + seq_tup_read) FROM pg_stat_xact_user_tables"
+        assert 4 <= connection.execute(fetched).fetchone()[0] < 100
 
 
 def test_nothing_is_left_in_a_poolers_sessions(pooler, schema):

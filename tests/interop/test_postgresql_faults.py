@@ -16,7 +16,7 @@ import shoal
 import shoal.sync
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Write, check
 from shoal import txn
-from shoal.remote.postgresql import sender
+from shoal.remote.postgresql import backend, sender
 from tests.interop.agents import until
 from tests.interop.postgresql import PASSWORD, PgBouncer, Postgres, Proxy
 
@@ -34,6 +34,11 @@ def keep():
 @pytest.fixture
 def server(keep):
     return keep(Postgres())
+
+
+def give_up_after(store, seconds):
+    """Shorten the timeout of a client that has connected."""
+    store._original._backend._direct._timeout = seconds
 
 
 def both(*servers):
@@ -55,10 +60,10 @@ def test_an_acknowledged_write_survives_a_crash_without_synchronous_commit(keep)
 
 def test_a_write_that_was_never_sent_raises_no_answer(server, keep):
     store = keep(shoal.sync.connect(server.url()))
-    store._original._backend._direct._timeout = 0.3
+    give_up_after(store, 0.3)
     server.kill()
 
-    with pytest.raises(shoal.NoAnswer, match="refused"):
+    with pytest.raises(shoal.NoAnswer):
         store.put("a", b"")
 
     server.start()
@@ -88,8 +93,9 @@ def test_a_client_that_is_cut_off_in_a_call_blocks_nobody(server, keep, cut):
     proxy, other = keep(Proxy(server)), keep(shoal.sync.connect(server.url()))
     for number in range(24):
         other.put(f"large/{number}", bytes(500_000))
-    victim = keep(shoal.sync.connect(proxy.url(), timeout=2))
+    victim = keep(shoal.sync.connect(proxy.url()))
     victim.put("prepared", b"")
+    give_up_after(victim, 1)
     proxy.filter = {
         "before Sync": lambda data, _: data[:-5] if b'"op":"put"' in data else data,
         "in a large response": lambda data, is_request: data if is_request else b"",
@@ -154,7 +160,7 @@ def test_a_restart_does_not_expose_an_unreplicated_write(server, keep):
     standby = keep(Postgres(server))
     server.require_standby()
     standby.kill()
-    writer._original._backend._direct._timeout = 1
+    give_up_after(writer, 1)
     with pytest.raises(shoal.OutcomeUnknown):
         writer.put("a", b"2")
     until(lambda: server.sql(WAITING))
@@ -169,18 +175,21 @@ def test_a_restart_does_not_expose_an_unreplicated_write(server, keep):
         assert get.result().value == b"2"
 
 
-def test_a_standby_is_never_read(server, keep):
+def test_a_standby_is_never_read(server, keep, monkeypatch):
     store = keep(shoal.sync.connect(server.url()))
     store.put("a", b"1")
     standby = keep(Postgres(server))
-    with pytest.raises(shoal.Unreachable, match="read-only"):
-        shoal.sync.connect(standby.url(), timeout=5).start()
+    with monkeypatch.context() as patch, pytest.raises(shoal.Unreachable, match="read-only"):  # noqa: PT012
+        patch.setattr(backend, "CONNECT_TIME", 0)
+        shoal.sync.connect(f"{standby.url()}&connect_timeout=60").start()
 
     # A pooler keeps its clients' connections when the server behind it is demoted.
-    pooled = keep(shoal.sync.connect(keep(PgBouncer(server)).url(), timeout=5))
+    pooled = keep(shoal.sync.connect((pooler := keep(PgBouncer(server))).url()))
     server.kill()
     (server.data / "standby.signal").touch()
     server.start()
+    until(pooler.is_ready, 60)
+    give_up_after(pooled, 2)
     with pytest.raises(shoal.NoAnswer):
         pooled.get("a", stale=True)
 
@@ -230,7 +239,7 @@ def record_operations(url, first):
         entry = store.get("x")
         return entry and int(entry.value)
 
-    with shoal.sync.connect(url, timeout=5) as store:
+    with shoal.sync.connect(url) as store:
         for number in itertools.count(first, 10):
             with suppress(shoal.NoAnswer, shoal.OutcomeUnknown):
                 seen, put = operate("read", run=get), txn.put("x", b"%d" % number)

@@ -171,7 +171,7 @@ class PostgresqlBackend(RemoteStore):
                     self._hints.expect_changes()
                 else:
                     await asyncio.wait([changed], timeout=deadline - loop.time())
-                if rows or not changed.done():
+                if rows or not changed.done() or loop.time() >= deadline:
                     return [results.event(row) for row in rows], Position(op["revision"])
 
     @property

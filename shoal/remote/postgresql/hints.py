@@ -119,7 +119,8 @@ class Hints:
                     self.wake_all()  # each watch gets the error from its own request
                     await asyncio.sleep(POLL_MAX)
                 else:
-                    self._revision = hint[1]
+                    notified, self._revision = self._due, hint[1]
                     self._deliver(*hint)
+                    self._due = min(self._due, notified)  # a notification may be newer
         finally:
             self._poller = None

@@ -11,15 +11,18 @@ from kvstore.applying import fields
 from kvstore.applying.mistakes import check_types
 from kvstore.change import Cause
 from kvstore.commands import KEEP, Check, Count, Delete, DeleteRange, Get, Keys, Put, Range, Txn
-from kvstore.config import TIME_MAX, Config
+from kvstore.config import INTEGER_MAX, KEY_SIZE_LIMIT, TIME_MAX, Config
 from kvstore.keys import first_of
-from kvstore.refusals import Malformed, Refusal, TooDeep, TooManyOperations
+from kvstore.refusals import Malformed, Refusal, TooDeep, TooLarge, TooManyOperations
 from shoal.errors import Refused
 
 Op: TypeAlias = dict[str, Any]
 
 #: The limits of a Shoal store, except for keys. PostgreSQL cannot index more than 2,704 bytes.
 LIMITS: Final = Config(key_size_max=2048)
+
+#: The maximum size of a transaction's values, which bounds how long it holds the write lock.
+TRANSACTION_BYTES: Final = 4 << 20
 
 #: The signs of `field - operand` that satisfy each operator.
 _SIGNS: Final = {"=": [0], "!=": [-1, 1], "<": [-1], "<=": [-1, 0], ">": [1], ">=": [0, 1]}
@@ -87,7 +90,7 @@ def _key(key: str) -> Op:
 
 
 def _text(field: str, text: object) -> str:
-    _require(fields.text_fault(field, text, fields.KEY_SIZE_LIMIT))
+    _require(fields.text_fault(field, text, KEY_SIZE_LIMIT))
     return str(text).encode().hex()
 
 
@@ -106,7 +109,7 @@ def bounds(selection: Range | Count | DeleteRange | Check) -> Op:
 def events(selection: Range, after: int) -> Op | Refusal:
     """Return the operation that reads the changes to `selection` after a revision."""
     try:
-        return {"op": "events", "revision": min(after, fields.INTEGER_MAX), **bounds(selection)}
+        return {"op": "events", "revision": min(after, INTEGER_MAX), **bounds(selection)}
     except _Invalid as error:
         refusal: Refusal = error.args[0]
         return refusal
@@ -197,13 +200,13 @@ def _range(read: Range) -> Op:
 def _interval(name: str, low: int | None, high: int | None) -> str:
     """Return an `int8range` literal."""
     _require(fields.optional_fault(f"min_{name}", low), fields.optional_fault(f"max_{name}", high))
-    if high is None or high == fields.INTEGER_MAX:
+    if high is None or high == INTEGER_MAX:
         return f"[{low or 0},)"
     return f"[{low or 0},{high}]" if (low or 0) <= high else "empty"
 
 
 def _keys(read: Keys) -> Op:
-    op = bounds(Range(read.prefix)) | {"op": "keys", "skip": len(read.prefix.encode())}
+    op: Op = bounds(Range(read.prefix)) | {"op": "keys", "skip": len(read.prefix.encode())}
     if separator := _text("separator", read.separator):
         op["separator"] = separator
     if read.after is not None:
@@ -265,4 +268,8 @@ def _transaction(root: Txn) -> Op:
                     steps.append(_operation(each) | {"branch": number})
 
     add(root, 0, 1)
+    checks = (check for txn in txns for check in txn["when"])
+    size = sum(len(op.get("value") or op.get("bytes", "")) for op in (*steps, *checks)) // 2
+    if size > TRANSACTION_BYTES:
+        raise _Invalid(TooLarge("the transaction", size, TRANSACTION_BYTES))
     return {"op": "txn", "txns": txns, "steps": steps}

@@ -20,7 +20,7 @@ def create_sql(schema: str) -> str:
 def grant_sql(schema: str, role: str) -> str:
     """Return the statements that let `role` use the store in `schema`."""
     schema, role = f'"{check_schema(schema)}"', '"' + role.replace('"', '""') + '"'
-    tables = ("head", "recovered", "keys", "history", "leases", "receipts")
+    tables = ("head", "recovered", "status", "keys", "history", "leases", "receipts")
     names = ", ".join(f"{schema}.{table}" for table in tables)
     return (
         f"GRANT USAGE ON SCHEMA {schema} TO {role};\n"

@@ -78,11 +78,15 @@ $$;
 -- The keys from `low` to `high` as of revision `rev`.
 CREATE FUNCTION "shoal".snapshot(low bytea, high bytea, rev bigint, is_past boolean)
 RETURNS TABLE (key bytea, k "shoal".keys) LANGUAGE sql STABLE AS $$
-    SELECT k.key, k FROM "shoal".keys k WHERE k.key >= low AND k.key < high AND k.modified <= rev
-    UNION ALL
-    SELECT h.key, h.previous FROM "shoal".history h
-    WHERE is_past AND h.key >= low AND h.key < high
-        AND h.revision > rev AND (h.previous).modified <= rev
+    -- A condition inside the union would keep the planner from merging the two indexes in order.
+    SELECT key, k FROM (
+        SELECT key, k, modified, 9223372036854775807 AS replaced, true AS is_current
+        FROM "shoal".keys k
+        UNION ALL
+        SELECT key, previous, (previous).modified, revision, false FROM "shoal".history
+    ) versions
+    WHERE key >= low AND key < high AND modified <= rev AND replaced > rev
+        AND (is_current OR is_past)
 $$;
 
 -- Tells watchers what to read: [since, revision, time until `due`, changed keys or null for any].
@@ -414,36 +418,45 @@ BEGIN
         head.compacted := head.revision;
     END IF;
     head.timeline := timeline;
+    UPDATE "shoal".head SET version = version;  -- a commit that logs nothing waits for no standby
     DELETE FROM "shoal".recovered;
     INSERT INTO "shoal".recovered VALUES (pg_postmaster_start_time(), relation);
 END $$;
 
-CREATE FUNCTION "shoal".is_recovered() RETURNS boolean LANGUAGE plpgsql STABLE AS $$
-BEGIN
-    IF pg_is_in_recovery() THEN
-        RAISE read_only_sql_transaction USING MESSAGE = 'the server is a standby';
-    END IF;
-    PERFORM FROM "shoal".recovered
-    WHERE started = pg_postmaster_start_time() AND relation = '"shoal".head'::regclass;
-    RETURN FOUND;
-END $$;
+CREATE VIEW "shoal".status AS SELECT head, EXISTS (
+    SELECT FROM "shoal".recovered
+    WHERE started = pg_postmaster_start_time() AND relation = head.tableoid
+) AS is_recovered FROM "shoal".head;
 
 -- Executes reads in one snapshot. Returns null if they must go through `write` instead, because
 -- a recovery or an expiry is due.
 -- The settings keep a plan that was made for an empty table usable for a large one.
 CREATE FUNCTION "shoal".read(ops jsonb) RETURNS json LANGUAGE plpgsql STABLE
-SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
 SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     now bigint := "shoal".clock();
     head "shoal".head;
+    wanted bytea;
     op jsonb;
     taken int[];
     steps json[];
     results json[];
 BEGIN
-    SELECT * INTO STRICT head FROM "shoal".head;
-    IF NOT "shoal".is_recovered() OR head.due <= now THEN
+    IF pg_is_in_recovery() THEN
+        RAISE read_only_sql_transaction USING MESSAGE = 'the server is a standby';
+    END IF;
+    IF ops -> 1 IS NULL AND ops -> 0 ->> 'op' = 'get' AND NOT ops -> 0 ? 'revision' THEN
+        -- The most frequent request takes one query.
+        wanted := "shoal".bytes(ops -> 0, 'low');
+        RETURN (
+            SELECT json_build_array(json_build_array('ok',
+                (SELECT "shoal".entry(k, true) FROM "shoal".keys k WHERE key = wanted),
+                (s.head).revision, false))
+            FROM "shoal".status s WHERE is_recovered AND ((s.head).due <= now) IS NOT TRUE);
+    END IF;
+    SELECT (s.head).* INTO head FROM "shoal".status s WHERE is_recovered;
+    IF NOT FOUND OR head.due <= now THEN
         RETURN NULL;
     END IF;
     FOR n IN 0 .. jsonb_array_length(ops) - 1 LOOP
@@ -467,13 +480,14 @@ LANGUAGE plpgsql AS $$
 DECLARE
     taken int[] := "shoal".branches(op);
     draft "shoal".head := head;
+    all_steps jsonb := op -> 'steps';
     step jsonb;
     steps json[] := '{}';
     done record;
     is_refused boolean := false;
 BEGIN
-    FOR n IN 0 .. jsonb_array_length(op -> 'steps') - 1 LOOP
-        step := op -> 'steps' -> n;
+    FOR n IN 0 .. jsonb_array_length(all_steps) - 1 LOOP
+        step := all_steps -> n;
         CONTINUE WHEN (step -> 'branch')::int <> ALL (taken);
         IF step ->> 'op' IN ('put', 'delete') THEN
             done := "shoal".change(step, head.revision + 1, now);
@@ -497,29 +511,34 @@ END $$;
 
 -- The body of `write`. Returns null if it has only caught up on expiry, and must be called again.
 CREATE FUNCTION "shoal".apply(ops jsonb, caller uuid, call bigint) RETURNS json LANGUAGE plpgsql
-SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
 SET plan_cache_mode = force_generic_plan SET lock_timeout = '2s' AS $$
 DECLARE
-    is_recovered boolean := "shoal".is_recovered();
+    unused text;  -- an assignment is faster than PERFORM
+    state record;
     now bigint;
-    before "shoal".head;
     h "shoal".head;
     op jsonb;
     done record;
     outputs json[];
     response json;
 BEGIN
+    IF pg_is_in_recovery() THEN
+        RAISE read_only_sql_transaction USING MESSAGE = 'the server is a standby';
+    END IF;
     -- Held until the commit is visible, so revisions follow commit order.
-    PERFORM pg_advisory_xact_lock(1936224097, '"shoal".head'::regclass::oid::int);
+    unused := pg_advisory_xact_lock(1936224097, '"shoal".head'::regclass::oid::int);
     now := "shoal".clock();
-    SELECT * INTO STRICT before FROM "shoal".head;
-    h := before;
-    IF NOT is_recovered THEN h := "shoal".recover(h, now, false); END IF;
+    SELECT *, EXISTS (SELECT FROM "shoal".receipts WHERE sender = caller AND number >= call)
+        AS is_retry
+    INTO STRICT state FROM "shoal".status;
+    h := state.head;
+    IF NOT state.is_recovered THEN h := "shoal".recover(h, now, false); END IF;
     IF h.due <= now THEN h := "shoal".expire(h, now); END IF;
-    -- For a retry, this update is the replicated write that confirms the first attempt.
-    UPDATE "shoal".receipts SET at = now WHERE sender = caller AND number >= call
-    RETURNING results INTO response;
-    IF NOT FOUND AND (h.due <= now) IS NOT TRUE THEN
+    IF state.is_retry THEN
+        -- This is the replicated write that confirms the first attempt.
+        UPDATE "shoal".receipts SET at = now WHERE sender = caller RETURNING results INTO response;
+    ELSIF (h.due <= now) IS NOT TRUE THEN
         FOR n IN 0 .. jsonb_array_length(ops) - 1 LOOP
             op := ops -> n;
             CASE op ->> 'op'
@@ -560,13 +579,13 @@ BEGIN
         ON CONFLICT (sender) DO UPDATE SET number = call, at = now, results = response;
     END IF;
     IF h.changes >= 1000 THEN h := "shoal".compact(h, now); END IF;
-    IF h IS DISTINCT FROM before OR NOT is_recovered THEN
+    IF h IS DISTINCT FROM state.head THEN
         UPDATE "shoal".head SET revision = h.revision, compacted = h.compacted,
             changes = h.changes, due = h.due, timeline = h.timeline;
     END IF;
     -- A paused listener must not fill the server's notification queue, which would fail commits.
-    IF h.revision > before.revision AND pg_notification_queue_usage() < 0.1 THEN
-        PERFORM pg_notify(h.channel, "shoal".hint(before.revision, h, now)::text);
+    IF h.revision > (state.head).revision AND pg_notification_queue_usage() < 0.1 THEN
+        unused := pg_notify(h.channel, "shoal".hint((state.head).revision, h, now)::text);
     END IF;
     RETURN response;
 END $$;

@@ -24,7 +24,7 @@ from shoal.remote.postgresql.connection import Connection, Failure
 from shoal.remote.postgresql.requests import Op
 
 #: Seconds after which the client abandons a connection that has not responded. This exceeds
-#: `lock_timeout` in schema.sql, so that abandoned statements do not pile up. Each retry doubles it.
+#: `lock_timeout` in schema.sql, so that abandoned statements do not pile up. Each timeout doubles it.
 ATTEMPT_TIME = 3.0
 
 #: Seconds for which a write is retried at most. The database keeps a receipt for an hour.
@@ -148,7 +148,8 @@ class Sender:
     async def _work(self) -> None:
         try:
             while self._queue:
-                is_write, size, requests = next(iter(self._queue)).is_write, 0, []
+                is_write, size = next(iter(self._queue)).is_write, 0
+                requests: list[_Request] = []
                 for request in self._queue:
                     if len(requests) == BATCH_SIZE or size > BATCH_BYTES:
                         break
@@ -170,6 +171,7 @@ class Sender:
                     batch.requests, batch.started = waiting, boot_time()
                 elif boot_time() > batch.started + RETRY_TIME:
                     return
+                began = boot_time()
                 if (connection := self._connected(batch)) is None:
                     if await self._reconnect():
                         continue
@@ -178,8 +180,8 @@ class Sender:
                         assert request.outcome is not None
                         resolve(request.outcome, output)
                     return
-                else:
-                    patience = min(2 * patience, max(self._timeout, ATTEMPT_TIME))
+                elif boot_time() - began >= patience:  # the statement may just be slow
+                    patience *= 2
                 await asyncio.sleep(pause)
                 pause = min(2 * pause, PAUSES[1])
         except Refused as error:

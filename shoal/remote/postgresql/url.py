@@ -42,10 +42,13 @@ def parse(rest: str) -> PostgresqlUrl:
     assert match is not None
     credentials, location, query = match.groups("")
     # libpq would take a part of the password for a host or a database, and quote it in errors.
-    if re.search("[@\0]", location) or re.search(r"\?.*password=|\0", credentials + "\n" + query):
-        raise ValueError(_ESCAPE)
-    if "@" in query and not re.fullmatch(r"(?:(?:\[.*?\]|[^:/,]*)(?::\d*)?(?:,|/.*|$))+", location):
-        raise ValueError(_ESCAPE)
+    hosts = re.sub(r"\[[^]]*]", "", location.partition("/")[0])
+    is_misread = "@" in location or re.search(r":\d*[^\d,]", hosts)
+    if is_misread or "\0" in rest or ("?" in credentials and "password=" in credentials):
+        raise ValueError(
+            "invalid PostgreSQL URL: a port must be a number, and special characters in the user, "
+            "the password and the database must be percent-encoded (%40 for @, %2F for /)"
+        )
     schema, kept = DEFAULT_SCHEMA, []
     for parameter in filter(None, query.split("&")):
         name, _, value = parameter.partition("=")
@@ -55,12 +58,6 @@ def parse(rest: str) -> PostgresqlUrl:
             kept.append(parameter)
     base = rest[: match.end(2)] + ("?" if kept else "")
     return PostgresqlUrl(location, schema, f"postgresql://{base}{'&'.join(kept)}")
-
-
-_ESCAPE: Final = (
-    "invalid PostgreSQL URL: percent-encode special characters in the user, the password and the "
-    "database, such as %40 for @ and %2F for /"
-)
 
 
 def check_schema(name: str) -> str:

@@ -236,7 +236,11 @@ class SimulatedPostgresql(RemoteStore):
         del stale
         if isinstance(refusal := requests.encode(command, actor, is_read=True), Refusal):
             return refusal
-        return await self.run(self._call(partial(self._schema.store.read, command)))
+        return await self.run(self._read(command))
+
+    async def _read(self, command: Operation) -> Result:
+        result: Result = await self._call(lambda: self._schema.store.read(command))
+        return result
 
     async def write(self, command: Command, *, actor: str | None = None) -> Result:
         """Apply a command at most once; see `Backend.write`."""
@@ -246,7 +250,8 @@ class SimulatedPostgresql(RemoteStore):
 
     async def _write(self, command: Command) -> Result:
         schema, cluster = self._schema, self._cluster
-        return await self._call(lambda: schema.write(command, cluster.now), is_write=True)
+        result: Result = await self._call(lambda: schema.write(command, cluster.now), is_write=True)
+        return result
 
     async def changes(
         self, selection: Range, after: Position, timeout: float
