@@ -92,7 +92,8 @@ def _redact(text: str) -> str:
     match = re.match(r"[\w+.-]*://", text)
     scheme = match[0] if match else ""
     credentials, _, hosts = text.removeprefix(scheme).rpartition("@")
-    if re.search("[?#]", credentials):
-        # Either the password contains "?" or "#", or the query string contains "@".
+    if re.search("[?#]", credentials) or re.search(r"(?:^|\s)password\s*=", text):
+        # The password contains "?" or "#", the query string contains "@", or the text is in
+        # libpq's keyword format.
         return f"{scheme}..."
     return scheme + re.sub(r"(?s)([?#]).*", r"\1...", hosts)

@@ -329,6 +329,13 @@ def test_any_default_isolation_level_works(server, schema):
     assert "could not serialize" not in log.read_text()
 
 
+def test_a_statement_timeout_cannot_cancel_a_commit(store):
+    connection = store._original._backend._direct.connection
+    query = b"SELECT source FROM pg_settings WHERE name = 'statement_timeout' AND setting = '0'"
+
+    assert asyncio.run(connection.execute(query, (), 60)) == b"session"
+
+
 def test_libpqs_tls_parameters_work(monkeypatch):
     with closing(Postgres()) as server:
         authority = Authority(server.directory)

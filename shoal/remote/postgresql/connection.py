@@ -162,6 +162,8 @@ class Connection:
                 f"only version {schema.VERSION}"
             )
         self.is_direct = int(pid) == self._pq.backend_pid
+        if self.is_direct:  # the timeout would cancel a commit's wait for a standby
+            await self._run("SET statement_timeout = 0")
 
     async def _create_schema(self, name: str, query: str) -> bytes | None:
         try:

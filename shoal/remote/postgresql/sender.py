@@ -24,7 +24,7 @@ from shoal.remote.postgresql.connection import Connection, Failure
 from shoal.remote.postgresql.requests import Op
 
 #: Seconds after which the client abandons a connection that has not responded. This exceeds
-#: `lock_timeout` in schema.sql, so that abandoned statements do not pile up. Each timeout doubles it.
+#: `lock_timeout` in schema.sql, so that abandoned statements do not pile up. A timeout doubles it.
 ATTEMPT_TIME = 3.0
 
 #: Seconds for which a write is retried at most. The database keeps a receipt for an hour.
@@ -54,6 +54,11 @@ class _Batch:
     number: int | None  # None for reads
     started: float
     is_in_doubt: bool = False
+
+    def finish(self, outputs: list[Any]) -> None:
+        for request, output in zip(self.requests, outputs, strict=True):
+            assert request.outcome is not None
+            resolve(request.outcome, output)
 
 
 class Sender:
@@ -176,9 +181,7 @@ class Sender:
                     if await self._reconnect():
                         continue
                 elif (outputs := await self._attempt(connection, batch, patience)) is not None:
-                    for request, output in zip(batch.requests, outputs, strict=True):
-                        assert request.outcome is not None
-                        resolve(request.outcome, output)
+                    batch.finish(outputs)
                     return
                 elif boot_time() - began >= patience:  # the statement may just be slow
                     patience *= 2
