@@ -102,8 +102,8 @@ class Queue(PublicObject):
 
     async def put(
         self, value: bytes, *, delay: float = 0.0, deduplication_key: str | None = None
-    ) -> bool:
-        """Add a job at the end of the queue; return False if it is a duplicate.
+    ) -> None:
+        """Add a job at the end of the queue.
 
         Args:
             value: The job's value.
@@ -120,14 +120,14 @@ class Queue(PublicObject):
         await self._track()
         if not due and marker is None:
             await store.append(keys.ready, value)
-            return True
+            return
         id_ = await store.next_id()
         add = Put(keys.delayed_key(Slot(id_, due, 0)) if due else keys.ready + id_, value)
         if marker is None:
             txn = Txn(then=(add,))
         else:
             txn = Txn((Check(marker, operand=False),), (add, Put(marker, ttl=self._window)))
-        return expect(await store.write(txn), TxnOk).branch
+        expect(await store.write(txn), TxnOk)
 
     def _marker(self, key: str) -> str:
         if not check_text("deduplication_key", key):

@@ -99,8 +99,8 @@ class Queue(_Blocking[queue.Queue]):
 
     def put(
         self, value: bytes, *, delay: float = 0.0, deduplication_key: str | None = None
-    ) -> bool:
-        """Add a job at the end of the queue; return False if it is a duplicate.
+    ) -> None:
+        """Add a job at the end of the queue.
 
         Args:
             value: The job's value.
@@ -110,7 +110,7 @@ class Queue(_Blocking[queue.Queue]):
                 `deduplication_window`, add nothing. The call is then safe to repeat after
                 `OutcomeUnknown`.
         """
-        return self._wrapper._run(
+        self._wrapper._run(
             self._original.put(value, delay=delay, deduplication_key=deduplication_key)
         )
 

@@ -314,17 +314,16 @@ async def a_repeated_put_adds_one_job(rig, p):
     async with rig.connect() as store:
         queue = store.queue(f"{p}queue", ttl=20)
         await queue.put(b"before")
-        added = await asyncio.gather(*(queue.put(b"a", deduplication_key="é/a") for _ in range(3)))
+        await asyncio.gather(*(queue.put(b"a", deduplication_key="é/a") for _ in range(3)))
         await queue.put(b"after")
-        assert sorted(added) == [False, False, True]
         assert [(await finish_next(queue)).value for _ in range(3)] == [b"before", b"a", b"after"]
-        assert not await queue.put(b"a", deduplication_key="é/a")
+        await queue.put(b"a", deduplication_key="é/a")
+        assert await queue.size() == 0
 
         brief = store.queue(f"{p}brief", deduplication_window=1)
-        assert await brief.put(b"", deduplication_key="é/a")
-        while not await brief.put(b"", deduplication_key="é/a"):  # noqa: ASYNC110
+        while await brief.size() < 2:
+            await brief.put(b"", deduplication_key="é/a")
             await asyncio.sleep(0.2)
-        assert await brief.size() == 2
 
 
 @scenario
