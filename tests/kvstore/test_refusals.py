@@ -36,6 +36,7 @@ from kvstore.refusals import (
     Unsupported,
     VersionMismatch,
 )
+from tests.manual import page
 
 ENTRY = Entry("a", b"1", 0, 3, 7, 2)
 
@@ -92,9 +93,9 @@ def test_every_refusal_has_a_code_of_its_own() -> None:
     assert QuotaExceeded("a", "keys", 5, 7).over_by == 2
 
 
-def test_the_readme_names_every_command_and_what_to_do_about_every_refusal() -> None:
+def test_the_manual_names_every_command_and_what_to_do_about_every_refusal() -> None:
     text = Path(refusals.__file__).with_name("README.md").read_text(encoding="utf-8")
-    table = text[text.index("## Refusals") :]
+    table = page("reference/kvstore.md").partition("## Refusals")[2]
 
     kinds = [one for one in Refusal.__subclasses__() if one.__module__ == refusals.__name__]
 

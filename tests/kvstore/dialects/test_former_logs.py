@@ -4,18 +4,17 @@ from __future__ import annotations
 
 import re
 from ast import literal_eval
-from pathlib import Path
 
 import attrs
 import pytest
 
-import kvstore
 from kvstore import Put, Store, decode_command, encode_command
 from kvstore.config import Config
 from kvstore.dialects import consul, etcd, zookeeper
 from kvstore.dialects.consul import Consul
+from tests.manual import page
 
-MANUAL = (Path(kvstore.__file__).parent / "README.md").read_text()
+MANUAL = page("reference/kvstore.md")
 
 #: Entries of commit 320344f: a key is written, locked, written by a non-holder, and unlocked.
 LOCKED = """

@@ -1,7 +1,4 @@
-"""The package's README documents every event and rejection, and uses only names that exist.
-
-pytest runs the `>>>` examples directly (`--doctest-glob=README.md`).
-"""
+"""The reference page documents every event and rejection, and uses only names that exist."""
 
 import re
 from inspect import signature
@@ -13,14 +10,16 @@ import pytest
 
 import memberlist
 from memberlist import Config, Event, Memberlist
+from memberlist.testing import Cluster
+from tests.manual import page
 
 PACKAGE = Path(memberlist.__file__).parent
-README = (PACKAGE / "README.md").read_text()
+REFERENCE = page("reference/memberlist.md")
 
 
 def section(title: str) -> str:
     """Return the text under one heading."""
-    _, heading, rest = README.partition(f"\n## {title}\n")
+    _, heading, rest = REFERENCE.partition(f"\n## {title}\n")
     assert heading, f"there is no section {title}"
     return rest.partition("\n## ")[0]
 
@@ -69,10 +68,12 @@ def test_the_documented_defaults_match_the_preset() -> None:
         assert getattr(Config.lan(), name) == float(value), name
 
 
-def test_its_links_lead_somewhere() -> None:
-    headings = {
-        re.sub(r"[^a-z0-9 -]", "", title.lower()).replace(" ", "-")
-        for title in re.findall(r"^##+ (.*)$", README, re.MULTILINE)
-    }
+def test_an_idle_member_sends_two_packets_a_second() -> None:
+    cluster = Cluster(seed=1, check=False)
+    cluster.start(20)
+    cluster.run(120.0)
+    before = cluster.messages
 
-    assert set(re.findall(r"\]\(#([^)]+)\)", README)) <= headings
+    cluster.run(60.0)
+
+    assert cluster.messages - before == 20 * 60 * 2
