@@ -23,5 +23,6 @@ Raft and the store keep running during a slow command.
 | `catch_up` | unblocks a copy that lacks the code for logged calls |
 | `clean_stop` | the record that a server's snapshot contains all that it has acknowledged |
 | `watches` | reads that wait for a change |
+| `interfaces` | what the service needs from the node |
 | `service` | runs the objects' threads, and serves requests |
 """

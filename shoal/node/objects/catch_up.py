@@ -21,11 +21,11 @@ import msgspec
 from msgspec.msgpack import decode, encode
 
 from raft import Role
-from shoal.node.client.client import StoreClient
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import name_in
 from shoal.node.objects import messages
 from shoal.node.objects.instance import CommandId, Header, Instance
+from shoal.node.objects.interfaces import Client
 from shoal.node.objects.messages import Body, Resolution
 from shoal.node.objects.replica import ObjectReplica, control_name
 from shoal.node.wire.responses import Done
@@ -90,7 +90,7 @@ class CatchUp:
         self,
         machine: NodeMachine,
         replica: ObjectReplica,
-        client: StoreClient,
+        client: Client,
         on_thread: OnThread,
         propose: Callable[[bytes], bool],
         stopped_cleanly: set[str],

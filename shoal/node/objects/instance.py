@@ -249,8 +249,9 @@ class Instance:
         if differ(body.fingerprints.get(highest, ""), method.signature.fingerprint):
             self.is_edited = True
             self.problem = (
-                f"the log has a call of {method.title} from before its source changed: run the old"
-                " code once and stop it cleanly, or call `accept_replay()`"
+                f"the log has a call of {method.title} from before its source changed: start a"
+                " server that has executed it, run the old code once and stop it cleanly, or call"
+                " `accept_replay()`"
             )
             return False
         exact = bool(body.fingerprints)  # the entries of Shoal 0.3 replay as they did

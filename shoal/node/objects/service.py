@@ -12,7 +12,7 @@ from functools import partial
 from math import inf
 from pathlib import Path
 from random import Random, SystemRandom
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import Any, Final, TypeVar
 
 from msgspec.msgpack import encode
 
@@ -22,7 +22,6 @@ from raft import ProposalDropped, Role
 from raft.sessions import Command, decode_request, encode_request
 from shoal.errors import ShoalError
 from shoal.metrics import Family, gauge
-from shoal.node.client.client import StoreClient
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.objects import messages
 from shoal.node.objects.admission import Admission
@@ -30,6 +29,7 @@ from shoal.node.objects.catch_up import CatchUp
 from shoal.node.objects.clean_stop import CleanStopFile
 from shoal.node.objects.definition import ServerDefinition
 from shoal.node.objects.instance import CommandId, Instance
+from shoal.node.objects.interfaces import Client, Server
 from shoal.node.objects.manifests import IN_USE, MANIFESTS, keys_under
 from shoal.node.objects.messages import Body
 from shoal.node.objects.replica import ObjectReplica, Task, control_name
@@ -38,9 +38,6 @@ from shoal.node.server.log_writer import Worker
 from shoal.node.server.watches import Reply
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Retry
-
-if TYPE_CHECKING:
-    from shoal.node.server.server import StoreServer
 
 LOGGER = logging.getLogger("shoal.node")
 
@@ -71,8 +68,8 @@ class ObjectService:
         self,
         machine: NodeMachine,
         definitions: Mapping[str, ServerDefinition],
-        server: StoreServer,
-        client: StoreClient,
+        server: Server,
+        client: Client,
         directory: Path,
     ) -> None:
         assert machine.store is not None

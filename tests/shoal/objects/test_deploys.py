@@ -235,17 +235,19 @@ def test_a_lagging_server_and_a_new_one_take_a_peers_snapshot(monkeypatch):
 
 
 @pytest.mark.parametrize("hosts", [HOSTS[:1], HOSTS])
-def test_servers_that_stop_cleanly_with_calls_in_flight_need_no_extra_step(hosts):
+def test_servers_that_stop_cleanly_with_calls_in_flight_need_no_extra_step(hosts, caplog):
     async def test(cluster):
         await cluster.run(release(Old, pause=0.05), virtual_minutes=0.05)
         order = sorted(hosts, key=leader(cluster).__eq__)
         # The leader stops last and starts first, with a call that it could not commit.
-        await cluster.deploy(lambda: None, virtual_minutes=0, hosts=order)
+        await cluster.deploy(lambda: None, virtual_minutes=0, hosts=order[:-1])
+        await asyncio.sleep(0.3)
+        await cluster.deploy(lambda: None, virtual_minutes=0, hosts=order[-1:])
         await cluster.deploy(release(Edited), virtual_minutes=0.4, hosts=order[::-1])
         await check_history(cluster, 2)
 
-    story = simulate(test, hosts=hosts).story
-    assert any("discarded calls of 'shop'" in line for *_, line in story) == (len(hosts) > 1)
+    simulate(test, hosts=hosts)
+    assert ("discarded calls of 'shop'" in caplog.text) == (len(hosts) > 1)
 
 
 @pytest.mark.parametrize("hosts", [HOSTS[:1], HOSTS])
