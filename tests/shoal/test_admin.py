@@ -68,6 +68,10 @@ def test_status_lists_the_servers_and_the_failure_tolerance(tmp_path, capsys):
             assert (code, servers[found["leader"]]["role"]) == (0, "leader")
             assert [each["release"] for each in servers.values()] == [shoal.__version__] * 3
 
+            await first.put("large", bytes(100_000))
+            sizes = (await status(second, bool))[2][first.name]["sizes"]
+            assert 100_000 < sizes["data"] < sizes["quota"]
+
             await third.close()
             for number in range(5):
                 await first.put("key", bytes(number))

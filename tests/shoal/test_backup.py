@@ -129,7 +129,7 @@ def test_a_backup_streams_through_pipes_and_shows_progress_on_a_terminal(tmp_pat
             )
             words = [sys.executable, "-c", program, "store", "backup", "-", "--at", where(one)]
             data = await asyncio.to_thread(subprocess.check_output, words, stderr=terminal)
-            assert b"\rbackup: 0.0 MB of 0.0 MB" in os.read(primary, 4096)
+            assert b"\rbackup: 0.0 MiB of 0.0 MiB" in os.read(primary, 4096)
             os.close(primary)
             os.close(terminal)
 

@@ -11,6 +11,7 @@ from contextlib import contextmanager, nullcontext
 from pathlib import Path
 from typing import BinaryIO
 
+from shoal.command.store.cluster import mebibytes
 from shoal.command.store.connection import add_cluster, operate
 from shoal.node import recovery
 from shoal.node.admin.backup_file import Header, read_backup
@@ -35,7 +36,7 @@ def backup(parser: Parser, arguments: Sequence[str]) -> int:
     progress = Progress("backup")
 
     def report(done: int, size: int) -> None:
-        progress.tell(f"{_megabytes(done)} of {_megabytes(size)}")
+        progress.tell(f"{mebibytes(done)} of {mebibytes(size)}")
 
     try:
         with _output(options.file) as file:
@@ -94,10 +95,6 @@ def _output(name: str) -> Iterator[BinaryIO]:
         Path(partial).unlink(missing_ok=True)
 
 
-def _megabytes(size: int) -> str:
-    return f"{size / 1e6:.1f} MB"
-
-
 def _describe(header: Header) -> str:
     state = f"cluster {header.cluster} at index {header.index}"
-    return printable(f"{state}, as of {header.created} ({_megabytes(header.size)})")
+    return printable(f"{state}, as of {header.created} ({mebibytes(header.size)})")

@@ -29,7 +29,7 @@ def status(parser: Parser, arguments: Sequence[str]) -> int:
     else:
         heads = ("name", "address", "role", "version", "lag", "last contact", "state")
         print(table(heads, [_row(server) for server in overview.servers], terminal_width()))
-        print(f"\n{_tolerance(overview)}")
+        print("", *_usage(overview), _tolerance(overview), sep="\n")
     return 0 if overview.has_quorum else 1
 
 
@@ -82,6 +82,21 @@ def _row(server: ServerStatus) -> list[str]:
     cells = server.name, server.address, server.role, server.release, server.lag, contact
     shown = ["-" if cell is None else printable(str(cell)) for cell in cells]
     return [*shown, printable(server.problem) or "healthy"]
+
+
+def _usage(overview: Overview) -> list[str]:
+    """Describe the sizes on the leader, or else on another voter."""
+    voters = (each for each in overview.servers if each.role in ("leader", "follower"))
+    for server in sorted(voters, key=lambda each: each.role != "leader"):
+        if (sizes := server.sizes) is not None:
+            quota = "no quota" if sizes.quota is None else f"a quota of {mebibytes(sizes.quota)}"
+            others = f"history {mebibytes(sizes.history)}, log {mebibytes(sizes.log)}"
+            return [f"Data: {mebibytes(sizes.data)}, with {quota}; {others}."]
+    return []
+
+
+def mebibytes(size: int) -> str:
+    return f"{size / (1 << 20):.1f} MiB"
 
 
 def _tolerance(overview: Overview) -> str:

@@ -22,6 +22,7 @@ from shoal.node.admin.messages import (
     Command,
     EndBackup,
     GetStatus,
+    Locate,
     Overview,
     ReadBackup,
     Remove,
@@ -41,6 +42,9 @@ _T = TypeVar("_T")
 
 #: Seconds for which a client tries to release the snapshot of a backup.
 END_TIMEOUT: Final = 2.0
+
+#: How often a command without a timeout is tried.
+ATTEMPTS: Final = 5
 
 
 class AdminClient:
@@ -101,12 +105,12 @@ class AdminClient:
     async def take_snapshot(self, name: str | None) -> dict[str, int]:
         """Request snapshots; see `Node.take_snapshot`."""
         command = TakeSnapshots(None if name is None else _checked(name))
-        return await self.call(ANY, command, dict[str, int])
+        return (await self._call_slow(command, dict[str, int], catch_up=False))[1]
 
     async def backup(self, file: BinaryIO, progress: Callable[[int, int], None]) -> Header:
         """Write a backup to `file`, calling `progress` with the bytes done and their total."""
         backup = uuid4().hex
-        server, header = await self.call(ANY, BeginBackup(backup), tuple[str, Header])
+        server, header = await self._call_slow(BeginBackup(backup), Header, catch_up=True)
         try:
             writer, done, is_direct = BackupWriter(file, header), 0, True
             while done < header.size:
@@ -129,6 +133,21 @@ class AdminClient:
                 async with asyncio.timeout(END_TIMEOUT):
                     await self.call(server, EndBackup(backup), object)
         return header
+
+    async def _call_slow(
+        self, command: Command, result: type[_T], *, catch_up: bool
+    ) -> tuple[str, _T]:
+        """Run a command on any server, for as long as it responds to pings; also return its ID.
+
+        A snapshot takes time in proportion to the store, so the request timeout does not apply.
+        """
+        for _ in range(ATTEMPTS):
+            server = await self.call(ANY, Locate(catch_up), str)
+            try:
+                return server, await self.ask(server, command, result)
+            except TryAgain as error:
+                reason = str(error)
+        raise NoAnswer(reason, sent=True)
 
     async def _change(self, command: Command) -> str:
         try:

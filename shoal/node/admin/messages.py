@@ -54,6 +54,12 @@ class Transfer(Command, frozen=True):
     server: str | None
 
 
+class Locate(Command, frozen=True):
+    """Return the target's ID, once it is a member and, if requested, has caught up."""
+
+    catch_up: bool
+
+
 class TakeSnapshots(Command, frozen=True):
     """Make the named server, or every member, take a snapshot; return the indexes by name."""
 
@@ -65,7 +71,7 @@ class TakeSnapshot(Command, frozen=True):
 
 
 class BeginBackup(Command, frozen=True):
-    """Hold a snapshot with all acknowledged writes; return the target's ID and `Header`."""
+    """Hold a snapshot with all acknowledged writes, and return its `Header`."""
 
     backup: Annotated[str, Meta(max_length=64)]
 
@@ -84,7 +90,9 @@ class EndBackup(Command, frozen=True):
 
 
 _BackupCommand: TypeAlias = TakeSnapshots | TakeSnapshot | BeginBackup | ReadBackup | EndBackup
-AnyCommand: TypeAlias = _BackupCommand | GetStatus | GetReport | IsRemoved | Remove | Transfer
+AnyCommand: TypeAlias = (
+    _BackupCommand | Locate | GetStatus | GetReport | IsRemoved | Remove | Transfer
+)
 
 
 #: The lowest and highest version of replicated behaviour that a server supports, by name.
@@ -99,6 +107,16 @@ class Follower(Struct, frozen=True):
     is_reachable: bool
 
 
+class Sizes(Struct, frozen=True):
+    """A server's sizes in bytes: its live data, the quota on it (None if none), and its log."""
+
+    data: int
+    quota: int | None
+    history: int
+    log: int
+    snapshot: int
+
+
 class Report(Struct, frozen=True, kw_only=True):
     """A server's own state. Servers are identified by ID; only a leader lists `followers`."""
 
@@ -110,6 +128,7 @@ class Report(Struct, frozen=True, kw_only=True):
     voters: tuple[str, ...]
     learners: tuple[str, ...]
     problem: str
+    sizes: Sizes
     followers: dict[str, Follower] = {}
     active_versions: dict[str, int] = {}
     supported_versions: dict[str, Ranges] = {}
@@ -133,6 +152,7 @@ class ServerStatus(Struct, frozen=True, kw_only=True):
     supported_versions: Ranges
     lag: int | None
     last_contact: float | None
+    sizes: Sizes | None
     problem: str
 
 

@@ -71,7 +71,9 @@ def _server(
         release, problem = report, ""
     else:
         problem = report
-    if id_ == leader:
+    if role == "none":
+        problem = problem or "is not a member"
+    elif id_ == leader:
         role, lag, last_contact = "leader", 0, 0.0
     elif (seen := view.followers.get(id_)) is not None:
         lag, last_contact = max(0, view.commit_index - seen.match), round(seen.silent_for, 3)
@@ -86,5 +88,6 @@ def _server(
         supported_versions=view.supported_versions.get(id_, {}),
         lag=lag,
         last_contact=last_contact,
+        sizes=report.sizes if isinstance(report, Report) else None,
         problem=problem,
     )

@@ -102,7 +102,7 @@ class AdminService:
             return await self._peers.ask(server, command, object)
         return await self._run(command)
 
-    async def _run(self, command: AnyCommand) -> object:  # noqa: C901, PLR0911 - a dispatch
+    async def _run(self, command: AnyCommand) -> object:  # noqa: C901, PLR0911, PLR0912
         match command:
             case messages.GetStatus():
                 return await self._overview()
@@ -114,12 +114,18 @@ class AdminService:
                 return await self._leader.remove(name)
             case messages.Transfer(to):
                 return await self._leader.transfer(to)
+            case messages.Locate(catch_up):
+                self._check_member()
+                if catch_up:
+                    await self._catch_up()
+                    self._check_agreement()
+                return self._raft.id
             case messages.TakeSnapshots(which):
                 return await self._take_snapshots(which)
             case messages.TakeSnapshot():
                 return (await self._take_snapshot()).index
             case messages.BeginBackup(backup):
-                return self._raft.id, await self._begin_backup(backup)
+                return await self._begin_backup(backup)
             case messages.ReadBackup(backup, offset):
                 return self._backups.read(backup, offset)
             case messages.EndBackup(backup):
@@ -156,8 +162,6 @@ class AdminService:
     async def _take_snapshots(self, name: str | None) -> dict[str, int]:
         """Take one snapshot at a time, so that a quorum is never slowed down together."""
         members = self._raft.configuration.members
-        if not members:
-            raise TryAgain(f"{self._machine.name} does not belong to a cluster yet")
         indexes, failures = {}, []
         for server in sorted(members) if name is None else [self._leader.find(name, members)]:
             try:
@@ -174,15 +178,22 @@ class AdminService:
             raise Refused("back up an etcd or ZooKeeper server with that system's own commands")
         await self._catch_up()
         snapshot = await self._take_snapshot()
+        self._check_agreement()
+        return self._backups.begin(backup, self._machine.cluster, snapshot)
+
+    def _check_member(self) -> None:
+        if not self._raft.configuration.voters:
+            raise TryAgain(f"{self._machine.name} does not belong to a cluster yet")
+
+    def _check_agreement(self) -> None:
         for name, servers in self._store.machine.control.diverged.items():
             if self._raft.id in servers:
                 raise TryAgain(f"{self._machine.name}'s copy of {name} has diverged")
-        return self._backups.begin(backup, self._machine.cluster, snapshot)
 
     # --- status
 
     def _report(self) -> Report:
-        status, control = self._raft.status(), self._store.machine.control
+        status, control, sizes = self._raft.status(), self._store.machine.control, self._store.sizes
         problem = "" if self.is_caught_up else "is catching up"
         if status.leader is None:
             problem = "has no leader"
@@ -197,6 +208,7 @@ class AdminService:
             voters=tuple(status.configuration.all_voters),
             learners=tuple(status.configuration.learners),
             problem=self._store.machine.problem or problem,
+            sizes=messages.Sizes(sizes.data, sizes.quota, sizes.history, sizes.log, sizes.snapshot),
             active_versions=dict(control.active),
             supported_versions={id_: dict(ranges) for id_, ranges in control.ranges.items()},
             followers=followers(status, self._raft.config.election_timeout),
@@ -204,8 +216,7 @@ class AdminService:
 
     async def _overview(self) -> Overview:
         machine = self._machine
-        if not self._raft.configuration.voters:
-            raise TryAgain(f"{machine.name} does not belong to a cluster yet")
+        self._check_member()
         running = (id_ for id_, known in machine.servers.items() if known.is_alive)
         others = sorted({*self._raft.configuration.members, *running} - {self._raft.id})
         reports = await asyncio.gather(*map(self._report_of, others))
