@@ -1,4 +1,4 @@
-"""The package's README names every rejection; pytest runs its examples unchanged."""
+"""The README and the reference page name every error and rejection."""
 
 from __future__ import annotations
 
@@ -12,7 +12,10 @@ import raft.sessions
 import raft.wal
 
 FOLDER = Path(raft.errors.__file__).parent
-PAGE = (FOLDER / "README.md").read_text(encoding="utf-8")
+PAGE = "".join(
+    path.read_text(encoding="utf-8")
+    for path in (FOLDER / "README.md", FOLDER.parent / "docs/reference/raft.md")
+)
 
 
 def test_every_error_is_in_the_table() -> None:
