@@ -6,7 +6,7 @@ response is stored until the client acknowledges the response or the session end
 the command returns the stored response instead of being executed. The session table is replicated
 state: only log entries change it, and snapshots include it.
 
-`Session` is the client side, and `Sessions` is a replica's table. Neither class depends on `Raft`:
+`ClientSession` is the client side, and `Sessions` is a replica's table. Neither depends on `Raft`:
 a session request is an ordinary payload of a log entry.
 
 The table's size is bounded. When `sessions_max` or `retained_bytes_max` is exceeded, the least
@@ -22,7 +22,7 @@ error for expired sessions; dragonboat's client sessions.
 >>> sessions = Sessions()
 >>> sessions.apply(5, encode_request(Register()))
 SessionRegistered(session=5, expired=())
->>> session = Session(5)
+>>> session = ClientSession(5)
 >>> serial, command = session.command(b"add 1")
 >>> sessions.apply(6, command)
 Execute(session=5, serial=1, payload=b'add 1')
@@ -37,7 +37,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from raft.sessions.client import Session, SessionFull
+from raft.sessions.client import ClientSession, Session, SessionFull
 from raft.sessions.requests import (
     OUTSTANDING_MAX,
     Close,
@@ -66,6 +66,7 @@ __all__ = [
     "OUTSTANDING_MAX",
     "RETAINED_BYTES_MAX",
     "SESSIONS_MAX",
+    "ClientSession",
     "Close",
     "Command",
     "Duplicate",

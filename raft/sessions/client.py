@@ -24,7 +24,7 @@ class SessionFull(RaftError):
         self.oldest = oldest
 
 
-class Session:
+class ClientSession:
     """A client's session, which numbers commands and stores them until they have a response.
 
     Args:
@@ -35,7 +35,7 @@ class Session:
             servers' `Sessions` table.
 
     >>> from raft.sessions.requests import decode_request
-    >>> session = Session(5)
+    >>> session = ClientSession(5)
     >>> first, data = session.command(b"add 1")
     >>> decode_request(data)
     Command(session=5, serial=1, acknowledged=1, payload=b'add 1')
@@ -113,3 +113,6 @@ class Session:
         If no command is in flight, the value is the next unused serial number.
         """
         return next(iter(self._outstanding), self._next)
+
+
+Session = ClientSession  # the name before version 0.4

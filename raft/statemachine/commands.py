@@ -19,7 +19,7 @@ from typing import Any
 
 from attrs import define
 
-from raft.sessions.client import Session, SessionFull
+from raft.sessions.client import ClientSession, SessionFull
 from raft.sessions.outcomes import SessionRegistered
 from raft.sessions.requests import Register, encode_request
 from raft.statemachine.outbox import Outbox
@@ -43,7 +43,7 @@ class _Command:
     payload: bytes
     context: Any
     deadline: float
-    session: Session | None = None
+    session: ClientSession | None = None
     serial: int = 0
     entry: bytes = b""
     maybe_skipped: bool = False
@@ -73,7 +73,7 @@ class Commands:
         # Commands that wait for a session, or for the session to have fewer commands in flight.
         self._queued: OrderedDict[int, _Command] = OrderedDict()
         self._sent: dict[bytes, _Command] = {}
-        self._session: Session | None = None
+        self._session: ClientSession | None = None
         self.registration: bytes | None = None
         self.is_paused = False
 
@@ -115,7 +115,7 @@ class Commands:
         command = self._sent.get(entry)
         if command is None:
             if entry == self.registration and isinstance(result, SessionRegistered):
-                self._session = Session(result.session)
+                self._session = ClientSession(result.session)
                 self._end_registration()
         elif isinstance(result, bytes):
             self._remove(command)

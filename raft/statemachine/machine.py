@@ -491,7 +491,7 @@ class ReplicatedStateMachine:
         return number
 
     def execute(self, request: bytes, now: float, *, context: Any = None) -> int:
-        """Propose a request from a client that has its own `raft.sessions.Session`.
+        """Propose a request from a client that has its own `raft.sessions.ClientSession`.
 
         Only the leader accepts this call, and the request is neither forwarded nor retried. The
         client may resend the request to the same leader or a later leader, and the command is still

@@ -1,7 +1,7 @@
 """An asyncio server for Serf's RPC protocol, with one task per connection.
 
 This module handles sockets and back-pressure, and does not interpret requests. Each connection has
-a `Session`, which decodes its requests and encodes its responses.
+a `RpcSession`, which decodes its requests and encodes its responses.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import Any
 
 from memberlist import Address
 from shoal.serf.journal import Journal
-from shoal.serf.session import Asked, Session
+from shoal.serf.session import Asked, RpcSession
 
 #: The maximum number of concurrent clients. Further clients are disconnected.
 CLIENTS_MAX = 256
@@ -40,7 +40,7 @@ class Client:
             the `monitor` command; otherwise None.
     """
 
-    def __init__(self, session: Session, writer: asyncio.StreamWriter, name: str) -> None:
+    def __init__(self, session: RpcSession, writer: asyncio.StreamWriter, name: str) -> None:
         self.session = session
         self.name = name
         self.monitor: int | None = None
@@ -69,7 +69,7 @@ class Client:
         return True
 
     def flush(self) -> None:
-        """Send the client the encoded responses that its RPC `Session` has buffered."""
+        """Send the client the encoded responses that its RPC `RpcSession` has buffered."""
         data = self.session.take()
         if data and not self._writer.is_closing():
             self._writer.write(data)
@@ -123,7 +123,7 @@ class RpcServer:
             )
             writer.close()
             return
-        client = Client(Session(self._key), writer, f"{peer[0]}:{peer[1]}")
+        client = Client(RpcSession(self._key), writer, f"{peer[0]}:{peer[1]}")
         self.clients[client] = None
         self._journal.info("agent.ipc", f"Accepted client: {client.name}")
         task = asyncio.get_running_loop().create_task(self._run(client, reader, writer))
@@ -167,7 +167,7 @@ class RpcServer:
             await writer.drain()
 
     @staticmethod
-    async def _read(session: Session, reader: asyncio.StreamReader, begun: float) -> bytes:
+    async def _read(session: RpcSession, reader: asyncio.StreamReader, begun: float) -> bytes:
         """Return the next bytes; b"" at the end of the stream, or if the handshake times out."""
         try:
             async with asyncio.timeout_at(None if session.is_trusted else begun + HANDSHAKE_MAX):

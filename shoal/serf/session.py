@@ -1,6 +1,6 @@
 """Decodes the requests and encodes the responses of one Serf RPC connection, without I/O.
 
-This module implements the framing, the handshake and the authentication. A `Session` also tracks
+This module implements the framing, the handshake and the authentication. A `RpcSession` also tracks
 the client's event subscriptions (streams), its log subscription (monitor), and the queries to which
 the client may respond. The caller executes the requests that `next_request` returns, in order, and
 passes each response to `answer` together with the request's sequence number.
@@ -10,7 +10,7 @@ an unknown command with Serf's error messages. As in Serf, the session ends afte
 request, a command before the handshake, or an unknown command from an authenticated client. The
 session also ends if the undecoded input exceeds `REQUEST_SIZE_MAX` bytes. Until the handshake and
 authentication are complete, an incomplete request is limited to `STRANGERS_SIZE_MAX` bytes.
-`Session.over` holds the reason why the session ended. The client can respond only to the latest
+`RpcSession.over` holds the reason why the session ended. The client can respond only to the latest
 `PENDING_MAX` Serf queries that it has received. The caller limits the number of streams to
 `STREAMS_MAX`.
 
@@ -73,7 +73,7 @@ class Asked:
     fields: Mapping[str, Any]
 
 
-class Session:
+class RpcSession:
     """The protocol state of one Serf RPC connection, without I/O.
 
     Args:
@@ -300,3 +300,6 @@ def pack(value: Mapping[str, Any]) -> bytes:
     """
     packed: bytes = msgpack.packb(value, use_bin_type=True, unicode_errors="surrogateescape")
     return packed
+
+
+Session = RpcSession  # the name before version 0.4

@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 import shoal
-from raft.sessions import OUTSTANDING_MAX, Register, Session, decode_request
+from raft.sessions import OUTSTANDING_MAX, ClientSession, Register, decode_request
 from shoal.node.client import connection
 from shoal.node.client.client import StoreClient
 from shoal.node.client.connection import ClientConnection
@@ -21,7 +21,7 @@ UNSENT, LOST, DEPOSED = Unsent("refused"), ConnectionError("lost"), Retry("leade
 
 def prepared(*earlier):
     sessions = ClientSessions()
-    sessions.open += [Session(1), Session(2)]
+    sessions.open += [ClientSession(1), ClientSession(2)]
     write = Write(sessions, b"payload", 10.0)
     assert write.prepare()
     for response in earlier:

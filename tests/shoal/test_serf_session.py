@@ -25,7 +25,7 @@ from shoal.serf.session import (
     PENDING_MAX,
     REQUEST_SIZE_MAX,
     Asked,
-    Session,
+    RpcSession,
     pack,
 )
 from vivaldi import Coordinate
@@ -45,15 +45,15 @@ def ask(command: str, number: int, body: object = None) -> bytes:
     return header if body is None else header + msgpack.packb(body)
 
 
-def greeted(key: str = "") -> Session:
-    session = Session(key)
+def greeted(key: str = "") -> RpcSession:
+    session = RpcSession(key)
     session.receive(ask("handshake", 0, {"Version": 1}))
     assert session.next_request() is None
     session.take()
     return session
 
 
-def all_of(session: Session) -> list[Asked]:
+def all_of(session: RpcSession) -> list[Asked]:
     found = []
     while (asked := session.next_request()) is not None:
         found.append(asked)
@@ -64,7 +64,7 @@ def all_of(session: Session) -> list[Asked]:
 
 
 def test_nothing_is_done_before_the_handshake() -> None:
-    session = Session()
+    session = RpcSession()
 
     session.receive(ask("members", 0))
 
@@ -74,7 +74,7 @@ def test_nothing_is_done_before_the_handshake() -> None:
 
 
 def test_a_handshake_is_made_once_in_version_1() -> None:
-    session = Session()
+    session = RpcSession()
 
     for number, version in enumerate((2, 1, 1)):
         session.receive(ask("handshake", number, {"Version": version}))
@@ -288,7 +288,7 @@ def test_an_endless_request_ends_the_session() -> None:
     "header", [b"\xdc\x10\x00", b"\xdd\x00\x00\x10\x00", b"\x81\x01\xdc\x10\x00"]
 )
 def test_the_declared_size_of_an_unfinished_request_allocates_nothing(header: bytes) -> None:
-    sessions = [Session("secret") for _ in range(16)]
+    sessions = [RpcSession("secret") for _ in range(16)]
     tracemalloc.start()
     for session in sessions:
         for _ in range(500):
@@ -353,7 +353,7 @@ FAILED = Member("b", ("127.0.0.1", 24002), {}, Status.FAILED, VERSIONS)
 
 
 def answered(*parts: tuple[int, str, dict[str, Any] | None]) -> bytes:
-    session = Session()
+    session = RpcSession()
     for number, error, body in parts:
         session.answer(number, error, body)
     return session.take()

@@ -1,12 +1,12 @@
 """ZooKeeper's API on top of the key-value store: znodes, transactions, sessions and watches.
 
-The class `Zookeeper` is the server, and `Session` is one client's session. The module `values`
+`Zookeeper` is the server, and `ZookeeperSession` is one client's session. The module `values`
 defines the request and response types.
 
 The main differences between this package (the ZooKeeper dialect) and ZooKeeper 3.8 are:
 
 - "/zookeeper" does not exist by default;
-- a `Session` enforces only the quotas that are set with the store's `SetQuota` command, and not
+- a session enforces only the quotas that are set with the store's `SetQuota` command, and not
   the quotas under "/zookeeper/quota";
 - there are no access control lists, `reconfig` or `whoAmI`;
 - only pings renew a session, whereas in ZooKeeper any request renews the session;
@@ -25,6 +25,12 @@ The main differences between this package (the ZooKeeper dialect) and ZooKeeper 
 
 from __future__ import annotations
 
-from kvstore.dialects.zookeeper.server import CONFIG, TICK_TIME, Session, Zookeeper
+from kvstore.dialects.zookeeper.server import (
+    CONFIG,
+    TICK_TIME,
+    Session,
+    Zookeeper,
+    ZookeeperSession,
+)
 
-__all__ = ["CONFIG", "TICK_TIME", "Session", "Zookeeper"]
+__all__ = ["CONFIG", "TICK_TIME", "Session", "Zookeeper", "ZookeeperSession"]

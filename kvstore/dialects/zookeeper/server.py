@@ -145,7 +145,7 @@ class Zookeeper:
         *,
         now: int | None = None,
         limits: tuple[int, int] | None = None,
-    ) -> Session:
+    ) -> ZookeeperSession:
         """Open a session.
 
         Args:
@@ -162,15 +162,15 @@ class Zookeeper:
             # index gives a different ID.
             pass
         assert isinstance(result, SessionOk), result
-        return Session(self, session_number(result.session.id))
+        return ZookeeperSession(self, session_number(result.session.id))
 
-    def session(self, id: int) -> Session:  # noqa: A002 (ZooKeeper's name)
+    def session(self, id: int) -> ZookeeperSession:  # noqa: A002 (ZooKeeper's name)
         """Return a handle for an existing session, for example in a restored store.
 
         Raises:
             ZookeeperError: The session has ended.
         """
-        session = Session(self, id)
+        session = ZookeeperSession(self, id)
         session.check()
         return session
 
@@ -341,7 +341,7 @@ class Zookeeper:
         return stat
 
 
-class Session:
+class ZookeeperSession:
     """One client's session.
 
     Once the session ends, all methods except `poll` raise `ZookeeperError` (SessionExpired). A
@@ -573,3 +573,6 @@ def _refused(refusal: Refusal) -> ZookeeperError:
     if isinstance(reason, QuotaExceeded):
         return ZookeeperError(Code.QUOTA_EXCEEDED, reason.prefix)
     return ZookeeperError(Code.CONNECTION_LOSS)
+
+
+Session = ZookeeperSession  # the name before version 0.4

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from raft.sessions import Register, Session, SessionFull, encode_request
+from raft.sessions import ClientSession, Register, SessionFull, encode_request
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
 from shoal.errors import ShoalError
 from shoal.node.wire.messages import RequestKind
@@ -99,7 +99,7 @@ class Registration(Request):
 
     def _conclude(self, answer: Answer) -> Outcome:
         if type(answer) is Opened:
-            self._sessions.open.append(Session(answer.session))
+            self._sessions.open.append(ClientSession(answer.session))
             return b""
         return outcome_of(answer)
 
@@ -113,7 +113,7 @@ class Write(Request):
         super().__init__(RequestKind.WRITE, b"", deadline)
         self._sessions = sessions
         self._payload = payload
-        self._session: Session | None = None
+        self._session: ClientSession | None = None
         self._serial = 0
 
     def prepare(self) -> bool:
@@ -161,11 +161,11 @@ class ClientSessions:
     """
 
     def __init__(self) -> None:
-        self.open: list[Session] = []
+        self.open: list[ClientSession] = []
         self._in_flight = 0
         self._current = 0  # the index of the session that most recently had room
 
-    def assign(self, payload: bytes) -> tuple[Session, int, bytes] | None:
+    def assign(self, payload: bytes) -> tuple[ClientSession, int, bytes] | None:
         """Return a session, a serial number and the encoded write; None if no session has room."""
         sessions = self.open
         first = self._current if self._in_flight else 0
@@ -180,11 +180,11 @@ class ClientSessions:
             return session, serial, data
         return None
 
-    def release(self, session: Session, serial: int) -> None:
+    def release(self, session: ClientSession, serial: int) -> None:
         """Free a serial number that `assign` returned."""
         self._in_flight -= 1
         session.answered(serial)
 
-    def discard(self, session: Session | None) -> None:
+    def discard(self, session: ClientSession | None) -> None:
         """Stop using a session that has ended."""
         self.open = [each for each in self.open if each is not session]

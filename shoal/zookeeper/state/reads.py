@@ -8,7 +8,7 @@ from typing import Final, TypeAlias
 
 from attrs import frozen
 
-from kvstore.dialects.zookeeper import Session
+from kvstore.dialects.zookeeper import ZookeeperSession
 from kvstore.dialects.zookeeper.nodes import Node, read_node
 from kvstore.dialects.zookeeper.values import (
     AddWatchMode,
@@ -51,7 +51,7 @@ class Asker:
     """
 
     replica: ZookeeperReplica
-    session: Session
+    session: ZookeeperSession
     identities: Identities
     notify: Callable[[WatchedEvent], None]
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from raft.sessions import Command, Session, SessionFull, decode_request
+from raft.sessions import ClientSession, Command, SessionFull, decode_request
 
 
 def test_a_client_may_have_commands_in_flight_together() -> None:
-    session = Session(5)
+    session = ClientSession(5)
     serials = [session.command(b"x")[0] for _ in range(3)]
 
     session.answered(2)
@@ -19,7 +19,7 @@ def test_a_client_may_have_commands_in_flight_together() -> None:
 
 
 def test_a_client_acknowledges_the_responses_that_it_has_received() -> None:
-    session = Session(5)
+    session = ClientSession(5)
     for _ in range(3):
         session.command(b"x")
     for serial in (1, 2, 2):
@@ -31,7 +31,7 @@ def test_a_client_acknowledges_the_responses_that_it_has_received() -> None:
 
 
 def test_a_client_waits_for_the_oldest_command() -> None:
-    session = Session(5, outstanding_max=2)
+    session = ClientSession(5, outstanding_max=2)
     session.command(b"x")
     session.command(b"y")
     session.answered(2)
@@ -45,17 +45,17 @@ def test_a_client_waits_for_the_oldest_command() -> None:
 
 def test_only_commands_in_flight_are_proposed_again() -> None:
     with pytest.raises(ValueError, match="command 1 is not in flight"):
-        Session(5).again(1)
+        ClientSession(5).again(1)
 
 
 @pytest.mark.parametrize(("id_", "limit"), [(0, 1), (1, 0)])
 def test_a_session_has_an_id_and_a_limit(id_: int, limit: int) -> None:
     with pytest.raises(ValueError, match="id and outstanding_max must be at least 1"):
-        Session(id_, outstanding_max=limit)
+        ClientSession(id_, outstanding_max=limit)
 
 
 def test_a_session_may_have_one_command_in_flight() -> None:
-    session = Session(1, outstanding_max=1)
+    session = ClientSession(1, outstanding_max=1)
     session.command(b"x")
 
     with pytest.raises(SessionFull):
@@ -63,7 +63,7 @@ def test_a_session_may_have_one_command_in_flight() -> None:
 
 
 def test_a_serial_that_the_session_has_not_issued_is_rejected() -> None:
-    session = Session(5)
+    session = ClientSession(5)
     serial, _ = session.command(b"a")
 
     with pytest.raises(ValueError, match="has not issued the serial number 2"):
