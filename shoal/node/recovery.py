@@ -30,6 +30,7 @@ from shoal.node.objects.replica import without_objects
 from shoal.node.server.bootstrap_file import BootstrapFile, id_suffix, read_bootstrap_state
 from shoal.node.server.skipping import last_configuration, request_skip
 from shoal.node.server.store_directory import (
+    VOTERS_TO_REPAIR,
     check_bootstrap_state,
     damaged_directories,
     finish_replacement,
@@ -82,6 +83,28 @@ def inspect(directory: Path) -> LogSummary:
     """
     with _using(directory) as path, closing(Directory(path)) as files:
         return _read(files, path)[0]
+
+
+def repair(directory: Path) -> Path:
+    """Give a stopped server an empty log in the same cluster; return where its old data is kept.
+
+    Raises:
+        CannotStart: The directory has no store, its server is running, or the other voters are
+            too few to elect a leader.
+    """
+    with _using(directory) as path, closing(Directory(path)) as files:
+        summary = _summarise(files, path)[0]
+        if not (summary.cluster and summary.index):
+            raise CannotStart(f"{directory} has no data to replace: start the server")
+        if summary.id in summary.voters and len(summary.voters) < VOTERS_TO_REPAIR:
+            raise CannotStart(
+                f"the cluster has fewer than {VOTERS_TO_REPAIR} voters, so it cannot elect a leader"
+                " without this server: run `shoal store recover` on the directory with the right"
+                " data, or restore a backup"
+            )
+        with replacing(path, name_in(summary.id), summary.cluster):
+            pass
+        return damaged_directories(path)[-1]
 
 
 def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:

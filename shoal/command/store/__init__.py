@@ -15,9 +15,11 @@ _COMMANDS = {
     "remove": ("cluster", "remove a server from the cluster"),
     "transfer": ("cluster", "make another server the leader"),
     "snapshot": ("cluster", "make servers take a snapshot and compact their logs"),
+    "versions": ("versions", "show the active versions, or hold back their activation"),
     "backup": ("backups", "write a running cluster's whole state to a file"),
     "restore": ("backups", "create the data directory of a new cluster from a backup"),
     "show": ("directory", "verify a stopped server's data directory, and print its last log index"),
+    "repair": ("directory", "make a stopped server copy its data from the other servers"),
     "recover": ("directory", "recover from one data directory, after a majority is lost"),
 }
 COMMANDS = {name: summary for name, (_, summary) in _COMMANDS.items()}

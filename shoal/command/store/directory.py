@@ -21,6 +21,21 @@ def show(parser: Parser, arguments: Sequence[str]) -> int:
     return _show(parser.parse_args(arguments).directory)
 
 
+def repair(parser: Parser, arguments: Sequence[str]) -> int:
+    """Run `shoal store repair`."""
+    parser.description = (
+        "Set aside the data of a stopped server that has diverged. At its next start, the server "
+        "copies the store and all objects from the leader, and votes again once it has caught up. "
+        "A majority can be wrong, so first make sure that the other servers have the right data. "
+        "Repair one server at a time."
+    )
+    _add_directory(parser)
+    kept = recovery.repair(parser.parse_args(arguments).directory)
+    print(f"The old data is kept in {kept}.")
+    print("Start this server as before; it will replicate the store from the other servers.")
+    return 0
+
+
 def recover(parser: Parser, arguments: Sequence[str]) -> int:
     """Run `shoal store recover`."""
     parser.description = (

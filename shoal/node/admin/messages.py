@@ -89,9 +89,15 @@ class EndBackup(Command, frozen=True):
     backup: str
 
 
+class HoldVersions(Command, frozen=True):
+    """Hold back the activation of versions, or allow it. The target must be the leader."""
+
+    held: bool
+
+
 _BackupCommand: TypeAlias = TakeSnapshots | TakeSnapshot | BeginBackup | ReadBackup | EndBackup
 AnyCommand: TypeAlias = (
-    _BackupCommand | Locate | GetStatus | GetReport | IsRemoved | Remove | Transfer
+    _BackupCommand | Locate | GetStatus | GetReport | IsRemoved | Remove | Transfer | HoldVersions
 )
 
 
@@ -131,6 +137,7 @@ class Report(Struct, frozen=True, kw_only=True):
     sizes: Sizes
     followers: dict[str, Follower] = {}
     active_versions: dict[str, int] = {}
+    versions_held: bool = False
     supported_versions: dict[str, Ranges] = {}
 
 
@@ -168,6 +175,7 @@ class Overview(Struct, frozen=True, kw_only=True):
     has_quorum: bool
     failure_tolerance: int
     active_versions: dict[str, int]
+    versions_held: bool
     servers: tuple[ServerStatus, ...]
 
 

@@ -50,6 +50,7 @@ def combine(
         has_quorum=has_quorum,
         failure_tolerance=spare if has_quorum else 0,
         active_versions=view.active_versions,
+        versions_held=view.versions_held,
         servers=tuple(each for each in servers if each.role != "none" or _is_running(each, known)),
     )
 

@@ -120,6 +120,9 @@ class AdminService:
                     await self._catch_up()
                     self._check_agreement()
                 return self._raft.id
+            case messages.HoldVersions(held):
+                await self._perform(lambda now: self._store.hold_versions(held, now))
+                return None
             case messages.TakeSnapshots(which):
                 return await self._take_snapshots(which)
             case messages.TakeSnapshot():
@@ -210,6 +213,7 @@ class AdminService:
             problem=self._store.machine.problem or problem,
             sizes=messages.Sizes(sizes.data, sizes.quota, sizes.history, sizes.log, sizes.snapshot),
             active_versions=dict(control.active),
+            versions_held=control.is_held,
             supported_versions={id_: dict(ranges) for id_, ranges in control.ranges.items()},
             followers=followers(status, self._raft.config.election_timeout),
         )
