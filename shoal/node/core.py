@@ -26,6 +26,7 @@ import serfevents
 import vivaldi
 from memberlist import Address
 from raft import LeaderChanged, Persist, RaftError, RoleChanged, SendMessage
+from raft.statemachine import DigestMismatch, Halted, VersionActivated
 from serfevents import MembersChanged
 from shoal.coordination.api import CoordinationAPI
 from shoal.drivers.shared import find_own
@@ -95,7 +96,17 @@ _TEMPORARY_ERRORS = frozenset(
 #: The types of state machine output that belong to `StoreServer`. The gossip driver may also poll
 #: such an output, for example after a timer has fired, and the output is then passed on to
 #: `StoreServer`.
-_FOR_SERVICE: Final = SendMessage, Persist, Answered, SaveBootstrapState, RoleChanged, LeaderChanged
+_FOR_SERVICE: Final = (
+    SendMessage,
+    Persist,
+    Answered,
+    SaveBootstrapState,
+    RoleChanged,
+    LeaderChanged,
+    VersionActivated,
+    Halted,
+    DigestMismatch,
+)
 
 
 class NodeCore(CoordinationAPI, MemberCore):

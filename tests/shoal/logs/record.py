@@ -1,0 +1,205 @@
+"""Records the log of each kind of server, with the store's digest after every entry.
+
+Run this once for each release, with that release's code first on the path:
+
+    PYTHONPATH=RELEASE python tests/shoal/logs/record.py tests/shoal/logs/VERSION
+
+Never record a published release again: `test_replay.py` holds later code to these files.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import lzma
+import sys
+import tempfile
+import time
+from contextlib import suppress
+from pathlib import Path
+from urllib.error import HTTPError
+from urllib.request import Request, urlopen
+
+import msgpack
+from kazoo.client import KazooClient
+from kazoo.exceptions import KazooException
+from kazoo.security import make_digest_acl
+
+import kvstore as kv
+import shoal
+import shoal.consul.testing
+import shoal.etcd
+import shoal.sync
+import shoal.zookeeper
+from shoal.node.state.replica import Replica
+
+#: Seconds for the shortest TTLs to run out, so that the log has expiries too.
+EXPIRY = 4.0
+
+
+def call(method, url, body=None, **headers):
+    data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
+    try:
+        with urlopen(Request(url, data, headers, method=method), timeout=60) as response:
+            text = response.read()
+    except HTTPError:  # a rejected command is in the log too
+        return {}
+    try:
+        return json.loads(text)
+    except ValueError:
+        return text
+
+
+def node():
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        shoal.sync.Node("n1", directory=directory, bind="127.0.0.1:0") as store,
+    ):
+        for number in range(20):
+            entry = store.put(f"keys/{number % 7}/é", b"%d" % number)
+            store.increment("count", number - 3)
+        store.put("keys/5/é", b"swapped", if_revision=entry.mod_revision)
+        store.put("brief", b"", ttl=1)
+        store.delete("keys/0/é")
+        with store.lock("lock"), store.semaphore("semaphore", 2):
+            queue = store.queue("jobs")
+            queue.put(b"first")
+            queue.put(b"second")
+            with queue.take():
+                pass
+        for command in (
+            kv.SessionOpen("s", ttl=60_000, on_end="delete", bindings=("host",)),
+            kv.Lock("held", "s"),
+            kv.Put("owned", b"", owner="s", flags=7),
+            kv.Create("ticket-", sequence="tickets"),
+            kv.Txn((kv.Check("owned"),), (kv.Put("then", b""),), (kv.Put("otherwise", b""),)),
+            kv.Txn(then=(kv.Put("undone", b""), kv.Put("owned", b"", cas=1))),
+            kv.Touch(("brief",)),
+            kv.SetQuota("limited/", max_keys=1),
+            kv.Put("limited/a", b""),
+            kv.Put("limited/b", b""),
+            kv.DeleteRange("keys/3"),
+            kv.Compact(entry.mod_revision),
+            kv.Configure(kv.Config(value_size_max=1000)),
+            kv.Put("large", bytes(1001)),
+            kv.Invalidate(("host",)),
+            kv.SessionOpen("kept", ttl=60_000),
+        ):
+            with suppress(shoal.ShoalError):
+                store.execute(command)
+        time.sleep(EXPIRY)
+
+
+def etcd():
+    def text(value):
+        return base64.b64encode(value.encode()).decode()
+
+    with shoal.etcd.server(bcrypt_cost=4) as server:
+
+        def post(path, **body):
+            return call("POST", f"{server.url}/v3/{path}", body)
+
+        for lease, ttl in ((1, 1), (2, 600), (3, 600)):
+            post("lease/grant", ID=lease, TTL=ttl)
+            post("kv/put", key=text(f"leased/{lease}"), lease=lease)
+        for number in range(20):
+            post("kv/put", key=text(f"keys/{number % 7}"), value=text(str(number)))
+        post("kv/put", key=text("keys/1"), ignore_value=True, lease=2)
+        post("kv/put", key=text("keys/2"), lease=99)
+        post("kv/deleterange", key=text("keys/3"), range_end=text("keys/5"))
+        for version in (0, 1):
+            post(
+                "kv/txn",
+                compare=[{"key": text("new"), "target": "VERSION", "version": version * 5}],
+                success=[{"request_put": {"key": text("new")}}],
+                failure=[{"request_delete_range": {"key": text("keys/6")}}],
+            )
+        post("lock/lock", name=text("lock"), lease=3)
+        post("lease/revoke", ID=2)
+        post("kv/compaction", revision=10)
+        post("auth/user/add", name="root", password="secret")
+        post("auth/role/add", name="root")
+        post("auth/user/grant", user="root", role="root")
+        time.sleep(EXPIRY)
+        post("auth/enable")
+        post("kv/put", key=text("denied"))
+
+
+def zookeeper():
+    with shoal.zookeeper.server() as server:
+        client, other = KazooClient(str(server)), KazooClient(str(server))
+        client.start(60)
+        other.start(60)
+        client.create("/tree/a/b", b"first", makepath=True)
+        for number in range(10):
+            client.create("/tree/item-", b"%d" % number, sequence=True, ephemeral=number % 2 == 0)
+            other.set("/tree/a", b"%d" % number)
+        other.create("/tree/owned", ephemeral=True)
+        client.create("/private", acl=[make_digest_acl("user", "secret", all=True)])
+        for version in (0, 0):
+            transaction = client.transaction()
+            transaction.check("/tree/a/b", version)
+            transaction.set_data("/tree/a/b", b"second")
+            transaction.create("/tree/made-", sequence=True)
+            transaction.commit()
+        for rejected, *arguments in ((other.set, "/private", b""), (other.delete, "/tree")):
+            with suppress(KazooException):
+                rejected(*arguments)
+        client.delete("/tree/a/b")
+        for each in (other, client):
+            each.stop()
+            each.close()
+
+
+def consul():
+    with shoal.consul.testing.server(acl_enabled=True, acl_tokens={"master": "root"}) as server:
+
+        def send(path, body=None, method="PUT"):
+            return call(method, f"{server.url}/v1/{path}", body, **{"X-Consul-Token": "root"})
+
+        for number in range(20):
+            send(f"kv/keys/{number % 7}?flags={number}", b"%d" % number)
+        send("kv/keys/1?cas=1", b"rejected")
+        send("kv/keys/2?recurse", method="DELETE")
+        check = {"Name": "alive", "Status": "passing", "ServiceID": "web"}
+        service = {"Service": "web", "Port": 80, "Tags": ["a"]}
+        send(
+            "catalog/register", {"Node": "n", "Address": "::1", "Service": service, "Check": check}
+        )
+        sessions = [send("session/create", {"Behavior": it})["ID"] for it in ("release", "delete")]
+        for session in sessions:
+            send(f"kv/locks/{session}?acquire={session}", b"")
+        query = {"Name": "q", "Service": {"Service": "web"}}
+        id_ = send("query", {**query, "Session": sessions[0]}, "POST")["ID"]
+        send(f"query/{id_}", query)
+        policy = send("acl/policy", {"Name": "p", "Rules": 'key_prefix "" { policy = "read" }'})
+        send("acl/token", {"Policies": [{"ID": policy["ID"]}]})
+        send("txn", [{"KV": {"Verb": "set", "Key": key, "Value": ""}} for key in "ab"])
+        snapshot = send("snapshot", method="GET")
+        for session in sessions:
+            send(f"session/destroy/{session}")
+        send("catalog/deregister", {"Node": "n"})
+        for _ in range(2):
+            send("snapshot", snapshot)
+            send("kv/after", b"restored")
+
+
+def record(directory):
+    directory.mkdir(exist_ok=True)
+    rows, apply = [], Replica.apply
+
+    def recorded(replica, index, entry):
+        result = apply(replica, index, entry)
+        rows.append((index, entry, replica.store.digest()))
+        return result
+
+    Replica.apply = recorded
+    for workload in (node, etcd, zookeeper, consul):
+        rows.clear()
+        workload()
+        (directory / f"{workload.__name__}.xz").write_bytes(lzma.compress(msgpack.packb(rows)))
+        print(workload.__name__, len(rows), "entries of", Path(shoal.__file__).parent)
+
+
+if __name__ == "__main__":
+    record(Path(sys.argv[1]))

@@ -1,0 +1,73 @@
+"""The logs that each release has recorded replay to the digests that it recorded; see `record`."""
+
+from __future__ import annotations
+
+import lzma
+from pathlib import Path
+
+import msgpack
+import pytest
+
+import shoal
+from raft.statemachine.control import ACTIVATE, control_entry
+from shoal.consul.state.replica import ConsulReplica
+from shoal.etcd.state.replica import EtcdReplica
+from shoal.node.objects.replica import ObjectReplica
+from shoal.node.state.replica import STORE, VERSIONS
+from shoal.zookeeper.state.replica import ZookeeperReplica
+
+REPLICAS = {
+    "node": ObjectReplica,
+    "etcd": EtcdReplica,
+    "zookeeper": ZookeeperReplica,
+    "consul": ConsulReplica,
+}
+HERE = Path(__file__).parent
+logs = pytest.mark.parametrize(
+    "path", sorted(HERE.glob("*/*.xz")), ids=lambda path: f"{path.parent.name}-{path.stem}"
+)
+
+
+def rows(path):
+    return msgpack.unpackb(lzma.decompress(path.read_bytes()))
+
+
+def compared(replica):
+    """Return the digest that servers compare."""
+    replica.start_digest(STORE, replica.index)
+    while (digest := replica.pending_digest.step()) is None:
+        pass
+    replica.drop_digest()
+    return digest.hex()
+
+
+@logs
+def test_a_recorded_log_replays_to_its_digests(path):
+    replica = REPLICAS[path.stem]()
+
+    for index, entry, digest in rows(path):
+        replica.apply(index, entry)
+        assert replica.store.digest() == digest, f"entry {index} has another effect: {entry[:200]}"
+
+
+@logs
+@pytest.mark.slow
+def test_a_server_that_restores_snapshots_agrees_with_one_that_replays(path):
+    make = REPLICAS[path.stem]
+    replayed, restored = make(), make()
+    entries = [(index, entry) for index, entry, _ in rows(path)]
+    entries.append((entries[-1][0] + 1, control_entry(ACTIVATE, STORE, max(VERSIONS))))
+
+    for index, entry in entries:
+        replayed.apply(index, entry)
+        restored.apply(index, entry)
+        snapshot, restored = restored.snapshot(), make()
+        restored.restore(snapshot)
+        assert compared(restored) == compared(replayed), f"after entry {index}"
+
+
+def test_the_current_release_and_store_version_have_recorded_logs():
+    release = ".".join(shoal.__version__.split(".")[:3])
+    assert {path.stem for path in HERE.glob(f"{release}/*.xz")} == set(REPLICAS)
+    activation = control_entry(ACTIVATE, STORE, max(VERSIONS))
+    assert any(entry == activation for path in HERE.glob("*/node.xz") for _, entry, _ in rows(path))
