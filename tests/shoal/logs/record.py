@@ -184,13 +184,24 @@ def consul():
             send("kv/after", b"restored")
 
 
+def compared(replica):
+    """Return the digest that servers compare, which later releases must compute identically."""
+    from shoal.node.state.digests import PendingDigest  # noqa: PLC0415 - 0.3.3 lacks it
+
+    pending = PendingDigest(replica.index, replica.store.view(), replica.digest_extra())
+    while (digest := pending.step()) is None:
+        pass
+    return digest
+
+
 def record(directory):
     directory.mkdir(exist_ok=True)
     rows, apply = [], Replica.apply
 
     def recorded(replica, index, entry):
         result = apply(replica, index, entry)
-        rows.append((index, entry, replica.store.digest()))
+        more = [compared(replica)] if hasattr(replica, "digest_extra") else []
+        rows.append((index, entry, replica.store.digest(), *more))
         return result
 
     Replica.apply = recorded

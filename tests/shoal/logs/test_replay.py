@@ -15,6 +15,7 @@ from shoal.etcd.state.replica import EtcdReplica
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.state.replica import STORE, VERSIONS
 from shoal.zookeeper.state.replica import ZookeeperReplica
+from tests.shoal.logs.record import compared
 
 REPLICAS = {
     "node": ObjectReplica,
@@ -32,22 +33,14 @@ def rows(path):
     return msgpack.unpackb(lzma.decompress(path.read_bytes()))
 
 
-def compared(replica):
-    """Return the digest that servers compare."""
-    replica.start_digest(STORE, replica.index)
-    while (digest := replica.pending_digest.step()) is None:
-        pass
-    replica.drop_digest()
-    return digest.hex()
-
-
 @logs
 def test_a_recorded_log_replays_to_its_digests(path):
     replica = REPLICAS[path.stem]()
 
-    for index, entry, digest in rows(path):
+    for index, entry, digest, *more in rows(path):
         replica.apply(index, entry)
         assert replica.store.digest() == digest, f"entry {index} has another effect: {entry[:200]}"
+        assert more in ([], [compared(replica)]), f"the digest after entry {index} has changed"
 
 
 @logs
@@ -55,7 +48,7 @@ def test_a_recorded_log_replays_to_its_digests(path):
 def test_a_server_that_restores_snapshots_agrees_with_one_that_replays(path):
     make = REPLICAS[path.stem]
     replayed, restored = make(), make()
-    entries = [(index, entry) for index, entry, _ in rows(path)]
+    entries = [(index, entry) for index, entry, *_ in rows(path)]
     entries.append((entries[-1][0] + 1, control_entry(ACTIVATE, STORE, max(VERSIONS))))
 
     for index, entry in entries:
@@ -67,7 +60,7 @@ def test_a_server_that_restores_snapshots_agrees_with_one_that_replays(path):
 
 
 def test_the_current_release_and_store_version_have_recorded_logs():
-    release = ".".join(shoal.__version__.split(".")[:3])
+    release = shoal.__version__
     assert {path.stem for path in HERE.glob(f"{release}/*.xz")} == set(REPLICAS)
     activation = control_entry(ACTIVATE, STORE, max(VERSIONS))
-    assert any(entry == activation for path in HERE.glob("*/node.xz") for _, entry, _ in rows(path))
+    assert any(row[1] == activation for path in HERE.glob("*/node.xz") for row in rows(path))
