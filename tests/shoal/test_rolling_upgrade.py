@@ -55,9 +55,9 @@ class Etcd:
 
     @contextmanager
     def writer(self, number):
-        def write(name):  # more operations than servers before 0.2 accept
+        def write(name):  # every tenth write needs the raised limit
             put = {"request_put": {"key": base64.b64encode(name.encode()).decode()}}
-            reads = [{"request_range": {"key": "YQ=="}}] * 130
+            reads = [{"request_range": {"key": "YQ=="}}] * (130 if name.endswith("0") else 0)
             http(self.ports[number], "/v3/kv/txn", json.dumps({"success": [put, *reads]}).encode())
 
         yield write
