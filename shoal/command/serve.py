@@ -317,7 +317,7 @@ def status(node: NodeCore, expect: int) -> str:
     if raft.id not in voters.voters or (voters.is_joint and raft.id not in voters.voters_outgoing):
         return "catching up with the leader; not a voter yet"
     if not node.is_caught_up:
-        return "catching up with the leader"
+        return node.object_problem or "catching up with the leader"
     return f"{READY}, and {names.get(raft.leader, raft.leader)} leads"
 
 

@@ -529,11 +529,15 @@ class NodeCore(CoordinationAPI, MemberCore):
         return figures + render(store_metrics(self.machine.store, self._service.timings))
 
     @property
+    def object_problem(self) -> str:
+        """Why this server does not serve one of its replicated objects, or ""."""
+        objects = None if self._service is None else self._service.objects
+        return "" if objects is None else objects.problem
+
+    @property
     def is_caught_up(self) -> bool:
         """Whether this server has applied the writes that it missed while it had no leader."""
-        objects = self._service and self._service.objects
-        is_blocked = objects is not None and bool(objects.problem)
-        return self._admin is not None and self._admin.is_caught_up and not is_blocked
+        return self._admin is not None and self._admin.is_caught_up and not self.object_problem
 
     def _store_client(self) -> StoreClient:
         self._running()

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import threading
 from contextlib import AsyncExitStack
+from dataclasses import dataclass
 
 import pytest
 
@@ -174,6 +176,47 @@ def test_a_restarted_server_is_ready_only_once_it_has_caught_up(tmp_path):
             async with node(third.name, tmp_path, join=[where(first)]) as again:
                 await until(lambda: is_ready(again), pause=0.001)
                 assert again.machine.store.replica.store.revision >= last.mod_revision
+
+    play(story)
+
+
+OPEN = threading.Event()
+
+
+@dataclass
+class Gate:
+    """A replicated object whose command waits for `OPEN`."""
+
+    entered: int = 0
+
+    @shoal.writes
+    def enter(self) -> None:
+        OPEN.wait()
+        self.entered += 1
+
+
+def test_a_restarted_server_is_ready_only_once_its_objects_have_caught_up(tmp_path):
+    objects = {"replicated": {"gate": Gate}}
+
+    async def story():
+        async with AsyncExitStack() as stack:
+            OPEN.set()
+            stack.callback(OPEN.set)
+            first, second, third = await cluster(stack, tmp_path, 3, **objects)
+            await first.replicated("gate", Gate).call(Gate.enter)
+            await third.close()
+            await first.replicated("gate", Gate).call(Gate.enter)
+            OPEN.clear()
+
+            async with node(third.name, tmp_path, join=[where(second)], **objects) as again:
+                try:
+                    for number in range(50):  # time enough for several checks of readiness
+                        await again.put("key", bytes(number))
+                        await asyncio.sleep(0.01)
+                        assert not is_ready(again)
+                finally:
+                    OPEN.set()
+                await until(lambda: is_ready(again))
 
     play(story)
 

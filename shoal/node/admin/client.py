@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, Final, TypeVar
 from uuid import uuid4
 
@@ -32,6 +33,7 @@ from shoal.node.admin.messages import (
 )
 from shoal.node.client.client import data_of
 from shoal.node.cluster.server_tag import name_in
+from shoal.node.wire.framing import WireError
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Retry
 
@@ -43,8 +45,9 @@ _T = TypeVar("_T")
 #: Seconds for which a client tries to release the snapshot of a backup.
 END_TIMEOUT: Final = 2.0
 
-#: How often a command without a timeout is tried.
-ATTEMPTS: Final = 5
+#: A command without a timeout is tried this often on each of this many servers.
+ATTEMPTS: Final = 3
+RETRY_PAUSE: Final = 0.2
 
 
 class AdminClient:
@@ -86,7 +89,11 @@ class AdminClient:
             raise TryAgain(f"{name_in(server)} does not respond") from error
         if isinstance(answer, Retry):
             raise TryAgain(answer.reason)
-        if not (response := data_of(answer)).startswith(PREFIX):
+        try:
+            response = data_of(answer)
+        except WireError as error:
+            raise Refused(f"{name_in(server)} sent an invalid response") from error
+        if not response.startswith(PREFIX):
             raise Unsupported(name_in(server))
         return _decode(response, result)
 
@@ -105,12 +112,12 @@ class AdminClient:
     async def take_snapshot(self, name: str | None) -> dict[str, int]:
         """Request snapshots; see `Node.take_snapshot`."""
         command = TakeSnapshots(None if name is None else _checked(name))
-        return (await self._call_slow(command, dict[str, int], catch_up=False))[1]
+        return (await self._call_slow(lambda _: command, dict[str, int], catch_up=False))[1]
 
     async def backup(self, file: BinaryIO, progress: Callable[[int, int], None]) -> Header:
         """Write a backup to `file`, calling `progress` with the bytes done and their total."""
         backup = uuid4().hex
-        server, header = await self._call_slow(BeginBackup(backup), Header, catch_up=True)
+        server, header = await self._call_slow(partial(BeginBackup, backup), Header, catch_up=True)
         try:
             writer, done, is_direct = BackupWriter(file, header), 0, True
             while done < header.size:
@@ -135,18 +142,22 @@ class AdminClient:
         return header
 
     async def _call_slow(
-        self, command: Command, result: type[_T], *, catch_up: bool
+        self, make: Callable[[int], Command], result: type[_T], *, catch_up: bool
     ) -> tuple[str, _T]:
-        """Run a command on any server, for as long as it responds to pings; also return its ID.
+        """Run `make(applied_index)` on any server, while it responds to pings; also return its ID.
 
         A snapshot takes time in proportion to the store, so the request timeout does not apply.
         """
+        command = None
         for _ in range(ATTEMPTS):
-            server = await self.call(ANY, Locate(catch_up), str)
-            try:
-                return server, await self.ask(server, command, result)
-            except TryAgain as error:
-                reason = str(error)
+            server, index = await self.call(ANY, Locate(catch_up), tuple[str, int])
+            command = command or make(index)
+            for _ in range(ATTEMPTS):  # after a lost connection, its snapshot is still under way
+                try:
+                    return server, await self.ask(server, command, result)
+                except TryAgain as error:
+                    reason = str(error)
+                await asyncio.sleep(RETRY_PAUSE)
         raise NoAnswer(reason, sent=True)
 
     async def _change(self, command: Command) -> str:

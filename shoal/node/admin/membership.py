@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 from typing import Final
 
+from memberlist import MemberlistError
 from raft import RaftError, Role
 from serfevents import SerfEventsError
 from serfevents.status import Status
@@ -72,7 +73,9 @@ class LeaderCommands:
         """Mark the failed members that were removed as left, so that nothing waits for them."""
         for id_, known in list(self._machine.servers.items()):
             if known.status is Status.FAILED and self.is_removed(id_):
-                with suppress(SerfEventsError):  # this member is leaving, or its queue is full
+                with suppress(
+                    MemberlistError, SerfEventsError
+                ):  # this member is leaving, or its queue is full
                     self._machine.force_leave(known.name, self._time())
                 self._schedule_flush()
 

@@ -55,7 +55,7 @@ class Transfer(Command, frozen=True):
 
 
 class Locate(Command, frozen=True):
-    """Return the target's ID, once it is a member and, if requested, has caught up."""
+    """Return the target's ID and applied index; if requested, after a linearizable read."""
 
     catch_up: bool
 
@@ -71,9 +71,10 @@ class TakeSnapshot(Command, frozen=True):
 
 
 class BeginBackup(Command, frozen=True):
-    """Hold a snapshot with all acknowledged writes, and return its `Header`."""
+    """Hold a snapshot with the entries up to `index`, and return its `Header`."""
 
     backup: Annotated[str, Meta(max_length=64)]
+    index: int
 
 
 class ReadBackup(Command, frozen=True):

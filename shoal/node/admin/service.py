@@ -119,7 +119,7 @@ class AdminService:
                 if catch_up:
                     await self._catch_up()
                     self._check_agreement()
-                return self._raft.id
+                return self._raft.id, self._store.machine.applied_index
             case messages.HoldVersions(held):
                 await self._perform(lambda now: self._store.hold_versions(held, now))
                 return None
@@ -127,8 +127,8 @@ class AdminService:
                 return await self._take_snapshots(which)
             case messages.TakeSnapshot():
                 return (await self._take_snapshot()).index
-            case messages.BeginBackup(backup):
-                return await self._begin_backup(backup)
+            case messages.BeginBackup(backup, index):
+                return await self._begin_backup(backup, index)
             case messages.ReadBackup(backup, offset):
                 return self._backups.read(backup, offset)
             case messages.EndBackup(backup):
@@ -176,11 +176,22 @@ class AdminService:
             raise Refused("; ".join(failures))
         return indexes
 
-    async def _begin_backup(self, backup: str) -> Header:
+    async def _begin_backup(self, backup: str, index: int) -> Header:
         if self._machine.has_roster:
             raise Refused("back up an etcd or ZooKeeper server with that system's own commands")
         await self._catch_up()
-        snapshot = await self._take_snapshot()
+        # A snapshot that is already under way may cover `index`, and finish sooner.
+        taking = None
+        try:
+            while (snapshot := self._raft.snapshot) is None or snapshot.index < index:
+                if taking is not None and taking.done():
+                    taking.result()
+                    raise TryAgain(f"{self._machine.name} has not reached index {index}")
+                taking = taking or self._loop.create_task(self._take_snapshot())
+                await asyncio.wait([taking], timeout=STARTUP_INTERVAL)
+        finally:
+            if taking is not None and not taking.cancel() and not taking.cancelled():
+                taking.exception()  # a failure no longer matters
         self._check_agreement()
         return self._backups.begin(backup, self._machine.cluster, snapshot)
 
@@ -260,14 +271,15 @@ class AdminService:
                 if not self.is_caught_up and self._machine.takes_part:
                     with suppress(TryAgain, Refused):
                         await self._catch_up()
+                        if self._server.objects is not None:
+                            await self._server.objects.wait_applied()
                         self.is_caught_up = True
                 continue
             self.is_caught_up = False
             if now >= ask_at and self._machine.cluster and not self._machine.has_roster:
                 if await self._was_removed():
                     LOGGER.error("%s: %s", self._machine.name, REMOVED)
-                    self._machine.retire(self._loop.time())
-                    self._server.schedule_member()
+                    self._server.retire()
                     return
                 ask_at = self._loop.time() + REMOVAL_INTERVAL
 

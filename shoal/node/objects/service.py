@@ -126,6 +126,11 @@ class ObjectService:
             (f"cannot serve the object {name!r}: {why}" for name, why in reasons if why), ""
         )
 
+    async def wait_applied(self) -> None:
+        """Wait until each object's thread has executed the entries that are queued for it."""
+        for name in self._definitions:
+            await self._on_thread(name, lambda: None)
+
     def _problem(self, name: str) -> str:
         if (definition := self._definitions.get(name)) is None:
             return f"{name!r} is not in `replicated=`"

@@ -160,6 +160,12 @@ class StoreServer:
         self._is_member_due = True
         self._flush()
 
+    def retire(self) -> None:
+        """Stop serving, because an operator has removed this server; send its watches elsewhere."""
+        self._machine.retire(self._loop.time())
+        self._watches.refuse(self._absence())
+        self.schedule_member()
+
     def halt(self) -> None:
         """Close all connections, and send and receive nothing from now on."""
         self.is_over = True
