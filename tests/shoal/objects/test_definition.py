@@ -371,3 +371,22 @@ def test_a_failing_constructor_is_named_with_its_line(has_snapshot):
 def test_a_truncated_snapshot_is_rejected():
     with pytest.raises(CannotRestore, match="the data is truncated"):
         ObjectReplica().restore(b"\x01" + (1).to_bytes(8, "big") + (99).to_bytes(8, "big"))
+
+
+def test_a_blocked_leaders_snapshot_does_not_replace_a_copy_that_is_ahead():
+    follower, leader = Instance(), Instance()
+    for each in follower, leader:
+        each.define(ServerDefinition(Shop))
+        each.load()
+    add = messages.decode(request(Shop.add, "pen"))
+    edited = msgspec.structs.replace(add, fingerprints={1: "source:other"})
+    follower.apply(Entry(1, (9, 1), messages.stamp(add, 0.0, 0)), add)
+    for serial, body in (1, edited), (2, add):
+        leader.apply(Entry(serial, (9, serial), messages.stamp(body, 0.0, 0)), body)
+    assert leader.blocked_at == 1
+
+    header, pieces = leader.save(set())
+    follower.restore(header, memoryview(b"".join(pieces)), 2)
+
+    assert follower.response((9, 2)) == messages.RETURNED + b"\x02"
+    assert follower.saved < follower.executed

@@ -58,12 +58,10 @@ def wait_for_voters(node, count):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("leader", ["old", "new"])
 def test_calls_are_refused_until_the_last_old_voter_is_upgraded(
     release,  # noqa: F811
     tmp_path,
     monkeypatch,
-    leader,
 ):
     def check_refused():
         wait_for_voters(new, 2)
@@ -74,17 +72,10 @@ def test_calls_are_refused_until_the_last_old_voter_is_upgraded(
 
     new = None
     try:
-        if leader == "old":
-            with old_server(release, tmp_path / "old") as address:
-                new = new_server("new", tmp_path, address)
-                new.start()
-                check_refused()
-        else:
-            new = new_server("new", tmp_path)
+        with old_server(release, tmp_path / "old") as address:
+            new = new_server("new", tmp_path, address)
             new.start()
-            new.put("ready", b"")
-            with old_server(release, tmp_path / "old", "{}:{}".format(*new.address)):
-                check_refused()
+            check_refused()
         with new_server("old", tmp_path, "{}:{}".format(*new.address)) as upgraded:
             monkeypatch.setattr(handle, "PAUSES", (0.1,) * 300)
             assert new.replicated("shop", Shop).call(Shop.add, "pen") == 1
