@@ -109,7 +109,9 @@ class Call(PendingRequest[T]):
             return
         self._channel = None
         outcome = self.request.handle(response)
-        self._client.tracker.observe(self.request.kind, self.server, response, self.began)
+        tracker = self._client.tracker
+        if outcome is None or self.server != tracker.leader:
+            tracker.observe(self.request.kind, self.server, response, self.began)
         if outcome is None:
             self._retry(response)
         else:

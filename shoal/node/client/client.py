@@ -21,7 +21,7 @@ from shoal.engine.deadlines import DeadlineClock
 from shoal.errors import describe_os_error
 from shoal.net.addresses import format_address
 from shoal.node.client.call import Call
-from shoal.node.client.connection import Channel, ConnectionPool, Dial, OnResponse, resolve
+from shoal.node.client.connection import Channel, ConnectionPool, Dial, resolve
 from shoal.node.client.leader import LeaderTracker
 from shoal.node.client.pending import Decode, PendingRequest, plain
 from shoal.node.client.request import (
@@ -71,10 +71,7 @@ class LocalChannel:
 
     def __init__(self, server: StoreServer) -> None:
         self._server = server
-
-    def submit(self, kind: RequestKind, data: bytes, on_response: OnResponse) -> int:
-        """Start a request; see `Channel.submit`."""
-        return self._server.submit(kind, data, on_response)
+        self.submit = server.submit
 
     def cancel(self, number: int) -> bool:
         """Abandon a request, which the server has always received."""
@@ -311,7 +308,7 @@ class StoreClient:
     def route(self, request: Request, last: str) -> tuple[str, Channel | None]:
         """Return the server for the next attempt and its channel, given the previous server."""
         server = self.tracker.choose(request.kind, last)
-        return server, self._channel(server)
+        return server, self._local if server == self._local_id else self._channel(server)
 
     def await_session(self, call: Call[Any]) -> None:
         """Attempt a write again once a session has room for it."""

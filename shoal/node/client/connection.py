@@ -40,7 +40,7 @@ Dial: TypeAlias = Callable[[ServerInfo], Awaitable[socket]]
 class Channel(Protocol):
     """A way to send requests to one server."""
 
-    def submit(self, kind: RequestKind, data: bytes, on_response: OnResponse) -> int:
+    def submit(self, kind: RequestKind, data: bytes, on_response: OnResponse, /) -> int:
         """Start a request, and return its number. `on_response` is called later, at most once."""
 
     def cancel(self, number: int) -> bool:

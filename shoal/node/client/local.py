@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TypeAlias, TypeVar
 
 from shoal.node.client.client import StoreClient, data_of
-from shoal.node.client.pending import Decode, PendingRequest
+from shoal.node.client.pending import PendingRequest
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.wire.messages import RequestKind
 
@@ -16,7 +16,12 @@ Pending: TypeAlias = PendingRequest[T]
 
 
 class LocalClient:
-    """Adds the local server's knowledge to a `StoreClient`: the leader, and the replica's state."""
+    """Adds the local server's knowledge to a `StoreClient`: the leader, and the replica's state.
+
+    Attributes:
+        write: Starts a write; see `StoreClient.begin_write`.
+        read: Starts a read; see `StoreClient.begin_read`.
+    """
 
     def __init__(self, client: StoreClient, machine: NodeMachine) -> None:
         assert machine.store is not None
@@ -25,16 +30,8 @@ class LocalClient:
         self._store = store = machine.store
         self._is_over = False
         client.tracker.local_leader = lambda: store.raft.leader
-
-    def write(self, request: bytes, decode: Decode[T]) -> Pending[T]:
-        """Start a write; see `StoreClient.begin_write`."""
-        return self._client.begin_write(request, decode)
-
-    def read(
-        self, request: bytes, decode: Decode[T], kind: RequestKind = RequestKind.READ
-    ) -> Pending[T]:
-        """Start a read; see `StoreClient.begin_read`."""
-        return self._client.begin_read(request, decode, kind)
+        self.write = client.begin_write
+        self.read = client.begin_read
 
     def can_read_now(self, kind: RequestKind) -> bool:
         """Return whether the local replica can serve this kind of read without waiting."""

@@ -1,9 +1,8 @@
 """An inbound connection from a server or a client, with its resource limits.
 
 A new connection must complete the handshake within `HANDSHAKE_TIMEOUT` seconds. A peer that
-connects with TLS needs the cluster's encryption key or a trusted certificate. `TlsPolicy` decides
-whether a peer may connect in plaintext instead. `ConnectionLimiter` enforces the limits that apply
-across connections.
+connects with TLS needs the cluster's encryption key or a trusted certificate. `ConnectionLimiter`
+enforces the limits that apply across connections.
 """
 
 from __future__ import annotations
@@ -140,7 +139,7 @@ class InboundConnection(FramedConnection):
                 self.malformed(error)
                 self.close()
                 return
-        elif self._is_outdated():
+        elif self.session is not None and self._is_outdated():
             self.close()  # a peer that has a current key reconnects
             return
         self._server.take_in(super().data_received, data)

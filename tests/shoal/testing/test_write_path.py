@@ -10,7 +10,7 @@ import pytest
 
 import shoal
 from raft.sessions import Sessions
-from shoal.node.client.client import LocalChannel, StoreClient
+from shoal.node.client.client import StoreClient
 from shoal.node.client.connection import ClientConnection
 from shoal.node.client.local import LocalClient
 from shoal.node.client.request import Request, Write
@@ -30,7 +30,7 @@ PATH = (
     Write.prepare,
     Request.handle,
     LocalClient.read_now,
-    LocalChannel.submit,
+    StoreServer.submit,
     ClientConnection.submit,
     ClientConnection.received,
     ClientConnection._watch,
