@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from functools import partial
 
-from memberlist import Node
+from memberlist.node import Address, Node
+from shoal.errors import Unreachable
 from shoal.member.list_remote import list_remote_members
 from shoal.member.remote_member import decode_member
 from shoal.net.addresses import format_address
+from shoal.net.race import AllFailed, addresses_of, race
 from shoal.node.cluster.server_tag import TAG, parse_server
 from shoal.parsing.text import printable
 from shoal.process.arguments import Parser, add_place
@@ -24,7 +27,7 @@ def main(arguments: Sequence[str], program: str) -> int:
     )
     add_place(parser)
     options = parser.parse_args(arguments)
-    nodes = asyncio.run(list_remote_members(options.at, key=options.key))
+    nodes = asyncio.run(_list_members(options.at, options.key))
     rows = [describe(node) for node in sorted(nodes, key=lambda node: node.name)]
     print(table(("name", "address", "state", "store", "tags"), rows, terminal_width()))
     return 0
@@ -41,3 +44,13 @@ def describe(node: Node) -> tuple[str, ...]:
     tags = " ".join(f"{name}={value}" for name, value in known.items())
     state = node.state.name.lower()
     return printable(node.name), format_address(node.address), state, store, printable(tags)
+
+
+async def _list_members(name: Address, key: bytes | None) -> tuple[Node, ...]:
+    addresses = await addresses_of(name)
+    addresses = addresses if len(addresses) > 1 else [name]
+    try:
+        attempts = [partial(list_remote_members, each, key=key) for each in addresses]
+        return await race(attempts, Unreachable)
+    except AllFailed as failed:
+        raise Unreachable(str(failed)) from failed.errors[0].__cause__

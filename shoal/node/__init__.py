@@ -4,7 +4,8 @@
 |---|---|
 | `node` | `Node`, the public class, which passes calls to the background thread |
 | `core` | `NodeCore`, which runs on that thread and owns the sockets and files |
-| `client` | leader discovery, retries and sessions |
+| `embedded` | the hooks and services for a server that embeds a node |
+| `client` | requests (sans-I/O), their retries, and connections to the servers |
 | `server` | the listener, peer connections and the log writer |
 | `cluster` | bootstrap, autopilot and detection of copied data directories (sans-I/O) |
 | `state` | Raft and the store, snapshots, and the expiry of keys and sessions (sans-I/O) |

@@ -18,7 +18,7 @@ from ipaddress import ip_address
 from os import PathLike
 from pathlib import Path
 from random import Random, SystemRandom
-from typing import Final, cast
+from typing import Any, Final, cast
 
 import memberlist
 import raft
@@ -29,6 +29,7 @@ from raft import LeaderChanged, Persist, RaftError, RoleChanged, SendMessage
 from raft.statemachine import DigestMismatch, Halted, VersionActivated
 from serfevents import MembersChanged
 from shoal.coordination.api import CoordinationAPI
+from shoal.drivers.asyncio_driver import Driver
 from shoal.drivers.shared import find_own
 from shoal.engine.executor import in_thread
 from shoal.engine.public import renamed_argument
@@ -133,7 +134,7 @@ class NodeCore(CoordinationAPI, MemberCore):
             cluster.
     """
 
-    driver_class = GatewayDriver
+    driver_class: type[Driver[Any]] = GatewayDriver
     replica: type[Replica] = ObjectReplica
     object_service: type[ObjectService] = ObjectService
     service: type[StoreServer] = StoreServer
