@@ -695,6 +695,9 @@ class ReplicatedStateMachine:
     @property
     def _is_overloaded(self) -> bool:
         """Whether the committed entries that wait to be applied exceed the limits."""
+        if self._monitor.status.halted is not None:
+            # Nothing compacts the log any more, except a snapshot from the leader.
+            return self.raft.log_size > self.settings.unapplied_bytes_max
         if self._unapplied_size > self.settings.unapplied_bytes_max:
             return True
         limit = self.settings.unapplied_max

@@ -203,11 +203,11 @@ class Monitor:
     def _is_current(self, applied: int) -> bool:
         """Return whether no unapplied entry of another server changes the record or the members."""
         raft = self._raft
-        if applied + 1 < raft.first_index:
-            return False
         own = self._sent.values()
         unapplied = raft.entries(applied + 1, raft.last_index)
-        if any(members and index > raft.configuration_index for index, members in unapplied.marks):
+        if applied + 1 < raft.first_index or any(
+            members and index > raft.configuration_index for index, members in unapplied.marks
+        ):
             return False
         return not any(entry[:1] == CONTROL and entry not in own for entry in unapplied.payloads)
 

@@ -39,11 +39,9 @@ class FrontendReplica(Replica):
             restored.
         size: The approximate total size of the last snapshot and all later log entries, in bytes.
         size_since: The size of the entries since the last snapshot, in bytes.
-        is_snapshot_wanted: Whether a snapshot has been requested regardless of the log size. The
-            snapshot is written after the next log entry is applied.
     """
 
-    __slots__ = ("changed", "is_snapshot_wanted", "size", "size_since")
+    __slots__ = ("changed", "size", "size_since")
 
     config = Config()
     is_bounded = False
@@ -53,7 +51,6 @@ class FrontendReplica(Replica):
         self.store = Store(self.config)
         self.changed: Callable[[], None] = _nothing
         self.size = self.size_since = 0
-        self.is_snapshot_wanted = False
 
     # --- for subclasses
 
@@ -106,11 +103,10 @@ class FrontendReplica(Replica):
     def has_grown(self) -> bool:
         """Whether a snapshot is due even if few entries were appended since the last snapshot.
 
-        True if `is_snapshot_wanted` is set, or if the total size of the entries since the last
-        snapshot exceeds both `LOG_SIZE` and the size of the last snapshot.
+        True if the entries since then are larger than both `LOG_SIZE` and the last snapshot.
         """
         size_before = self.size - self.size_since
-        return self.is_snapshot_wanted or self.size_since > max(LOG_SIZE, size_before)
+        return self.size_since > max(LOG_SIZE, size_before)
 
     def restore(self, data: bytes) -> None:
         """Replace the state with the snapshot `data`, and then call the `changed` callback."""
@@ -123,15 +119,13 @@ class FrontendReplica(Replica):
 
         The caller may apply log entries while it iterates over the chunks.
         """
-        return self._measured(super().snapshot_pieces(), self.size_since, self.is_snapshot_wanted)
+        return self._measured(super().snapshot_pieces(), self.size_since)
 
-    def _measured(self, pieces: Iterator[bytes], before: int, was_wanted: bool) -> Iterator[bytes]:
+    def _measured(self, pieces: Iterator[bytes], before: int) -> Iterator[bytes]:
         size = 0
         for piece in pieces:
             size += len(piece)
             yield piece
-        if was_wanted:  # a request after the start of this snapshot needs another snapshot
-            self.is_snapshot_wanted = False
         self.size_since -= before
         self.size = size + self.size_since
 

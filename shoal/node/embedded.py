@@ -22,7 +22,7 @@ from shoal.node.core import NodeCore
 from shoal.node.server.metrics import Timings
 from shoal.node.server.server import Answering
 from shoal.node.wire.certificates import Certificates
-from shoal.node.wire.responses import Answer
+from shoal.node.wire.responses import Answer, Done
 
 __all__ = ["EmbeddedMember", "EmbeddedNode"]
 
@@ -169,6 +169,18 @@ class EmbeddedNode(EmbeddedMember, NodeCore):
             async with asyncio.timeout(ACTIVATION_TIMEOUT):
                 while self.is_activating:  # noqa: ASYNC110 - the wait ends within milliseconds
                     await asyncio.sleep(0.005)
+
+    async def take_snapshot(self) -> bool:
+        """Take a snapshot of the local replica; return whether it has become durable."""
+        store, loop = self.machine.store, asyncio.get_running_loop()
+        if store is None or self._service is None:
+            return False
+        done: asyncio.Future[Answer] = loop.create_future()
+        self._service.track(
+            store.take_snapshot(loop.time()),
+            lambda it: None if done.done() else done.set_result(it),
+        )
+        return isinstance(await done, Done)
 
     def defer(self, callback: Callable[[], None]) -> bool:
         """Run `callback` after the committed entries are applied, and before responses are sent.

@@ -24,7 +24,7 @@ from shoal.node.cluster.server_tag import ServerInfo, Stage, known_servers
 from shoal.node.revisions import above_lost_numbers
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Done
-from shoal.node.wire.skip import SKIP, encode_skip
+from shoal.node.wire.skip import SKIP, SKIP_EVERYWHERE, encode_skip
 from shoal.node.wire.tls import TlsStream
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.gateways import Gateways
@@ -132,9 +132,10 @@ class ShoalServers(ShoalBackend, RemoteStore):
             list is empty.
         """
         client = self._running_client()
-        await client.read(SKIP)  # waits for a leader
-        await self._discover()  # servers may have joined during the wait
-        servers = {id_: it for id_, it in self._servers.items() if it.status is not Status.LEFT}
+        servers = {}
+        if await client.read(SKIP_EVERYWHERE) != SKIP_EVERYWHERE:  # also waits for a leader
+            await self._discover()  # servers may have joined during the wait
+            servers = {id_: it for id_, it in self._servers.items() if it.status is not Status.LEFT}
         for id_ in tuple(servers):
             with suppress(ConnectionError):
                 if await client.read_from(id_, SKIP) == Done(SKIP):

@@ -19,9 +19,6 @@ from shoal.etcd.web.calls import Caller, Exchange, Method
 #: The maximum number of snapshot bytes per message.
 SNAPSHOT_PART: Final = 64 << 10
 
-#: Seconds between two checks of whether the snapshot for `Defragment` has been encoded.
-PAUSE: Final = 0.05
-
 
 class Maintenance:
     """The Maintenance service of one server.
@@ -77,15 +74,13 @@ class Maintenance:
         return b"\x08\x01" if self._backend.node.raft.leader else b"\x08\x02"
 
     async def defragment(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002
-        """Request a Raft snapshot, and respond once the snapshot has been encoded.
+        """Take a Raft snapshot, and respond once it is durable.
 
         The snapshot rewrites the state on disk, and omits the history that has been compacted.
         """
-        copy = self._backend.copy
-        copy.is_snapshot_wanted = True
-        while copy.is_snapshot_wanted:  # the snapshot starts after the next entry
-            await self._backend.do("LeaseTimeToLive", caller)
-            await asyncio.sleep(PAUSE)  # each entry costs all servers a write
+        await self._backend.catch_up()  # include a compaction that another server has acknowledged
+        if not await self._backend.node.take_snapshot():
+            raise EtcdError(Code.UNAVAILABLE, "etcdserver: the snapshot could not be taken")
         return encoded(pb.DefragmentResponse())
 
     async def hash(self, message: bytes, caller: Caller) -> bytes:  # noqa: ARG002

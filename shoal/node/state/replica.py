@@ -53,7 +53,7 @@ from shoal.node.state.cached_responses import LARGE, completed, shortened
 from shoal.node.state.digests import PendingDigest
 from shoal.node.state.limits import HISTORY_BYTES, RESPONSE_BYTES
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
-from shoal.node.wire.skip import SKIP, decode_skip
+from shoal.node.wire.skip import SKIP, SKIP_EVERYWHERE, decode_skip
 
 #: The name of the store's version and digest. The compatible servers use it for their whole state.
 STORE: Final = "store"
@@ -189,7 +189,7 @@ class Replica(SessionState):
     def query(self, data: bytes) -> Answer:
         """Execute a read against the current state."""
         if data.startswith(SKIP):
-            return Done(SKIP)
+            return Done(data if data == SKIP_EVERYWHERE and self.version > 1 else SKIP)
         command, _, actor = _read(data)
         # The store rejects commands that would modify it.
         largest = answer_max(self.store, data)

@@ -1,10 +1,8 @@
 """The request that makes a running store skip revisions, for example after an import.
 
 A skip request contains a revision, and can be sent as a write or as a read. The write form makes
-all later revisions greater than that revision. The read form only checks whether a server supports
-skip requests. A client must check every server in this way before sending the write form. An older
-server would ignore the write form, and its revisions would then differ from the other servers'
-revisions.
+all later revisions greater than that revision. Shoal 0.1 would ignore the write, so a client first
+sends the read form: to any server as `SKIP_EVERYWHERE`, or else to each server as `SKIP`.
 """
 
 from __future__ import annotations
@@ -14,6 +12,9 @@ from typing import Final
 #: The prefix of the request, which is also the whole response. No `kvstore` command begins with
 #: these bytes.
 SKIP: Final = b"\xc1skip"
+
+#: A read that is answered with the same bytes from store version 2, which every server supports.
+SKIP_EVERYWHERE: Final = SKIP + b"2"
 
 #: The size in bytes of the revision in the request. Seven bytes limit the requested revision to
 #: less than 2**56, so later writes cannot overflow a 64-bit revision.

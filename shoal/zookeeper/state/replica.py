@@ -255,10 +255,6 @@ class ZookeeperReplica(FrontendReplica):
         if self.format == 1:
             config = evolve(self.store.config, value_size_max=REQUEST_SIZE_LIMIT)
             self.store.apply(Configure(config), now=now)
-        if self.format < 3 <= version:
-            # A release without version 3 would silently skip `BATCH` entries in the log. Take a
-            # snapshot, which such a release rejects, so that a downgrade fails instead.
-            self.is_snapshot_wanted = True
         self.format = max(self.format, version)
         for path in SYSTEM_NODES:
             if self.store.get(path) is None:

@@ -2,23 +2,31 @@
 
 from __future__ import annotations
 
+from math import inf
 from random import Random
 
 import pytest
+from attrs import evolve
 
-from raft import NotLeader, ProposalDropped
+from raft import AddLearner, Config, Entries, Entry, NotLeader, Persist, ProposalDropped
 from raft.statemachine import (
     Applier,
+    Apply,
     DigestMismatch,
     Halted,
     InlineStateMachine,
+    Query,
+    ReplicatedStateMachine,
     RequestCompleted,
     RequestFailed,
     Settings,
+    TakeSnapshot,
+    Task,
     VersionActivated,
     pump,
 )
-from raft.statemachine.control import CHECK, CONTROL, control_entry
+from raft.statemachine.control import ACTIVATE, CHECK, CONTROL, control_entry
+from raft.statemachine.state import CannotApply, request_entry
 from raft.testing import Cluster
 from tests.raft.statemachine.support import Ledger
 
@@ -412,3 +420,208 @@ def test_a_requested_snapshot_completes_once_it_is_durable():
         RequestCompleted(first, index, "c"),
         RequestCompleted(second, index),
     ]
+
+
+def tasks(server, applier):
+    """Run every task except `TakeSnapshot`; return the other outputs."""
+    outputs = []
+    for output in iter(server.poll, None):
+        if isinstance(output, Persist):
+            server.persisted(output.seq, server.now)
+        elif isinstance(output, Task) and not isinstance(output, TakeSnapshot):
+            server.finished(output, applier.run(output), server.now)
+        elif isinstance(output, TakeSnapshot | RequestCompleted | RequestFailed):
+            outputs.append(output)
+    return outputs
+
+
+def threaded(application):
+    applier = Applier(application)
+    server = ReplicatedStateMachine(
+        "n1", rng=Random(1), now=0.0, initial=["n1"], status=applier.status()
+    )
+    tasks(server, applier)
+    server.handle_timeout(2.0)
+    return server, applier
+
+
+def test_a_request_during_a_snapshot_gets_a_later_snapshot():
+    server, applier = threaded(Ledger())
+    tasks(server, applier)
+    first = server.take_snapshot(2.0)
+    (running,) = tasks(server, applier)
+    server.submit(b"a", 2.0)
+    tasks(server, applier)
+    second = server.take_snapshot(2.0)
+
+    server.finished(running, None, 2.0)
+    (later,) = tasks(server, applier)
+    server.finished(later, applier.run(later), 2.0)
+
+    assert later.index > running.index
+    assert tasks(server, applier) == [RequestCompleted(it, later.index) for it in (first, second)]
+
+
+def test_a_request_fails_if_the_application_skips_the_snapshot():
+    server, applier = threaded(Ledger())
+    tasks(server, applier)
+    request = server.take_snapshot(2.0)
+
+    server.finished(*tasks(server, applier), None, 2.0)
+
+    reason = "the application did not take the snapshot"
+    assert tasks(server, applier) == [RequestFailed(request, reason, False)]
+
+
+def test_tasks_that_were_queued_before_a_halt_fail_their_requests():
+    server, applier = threaded(Ledger())
+    tasks(server, applier)
+    server.raft.propose(b"\x71", 2.0)
+    executed = server.execute(b"", 2.0)
+    queued = []
+    for step in (lambda: None, lambda: server.query(b"", 2.0), lambda: server.take_snapshot(2.0)):
+        step()
+        for output in iter(server.poll, None):
+            if isinstance(output, Persist):
+                server.persisted(output.seq, 2.0)
+            queued += [output] * isinstance(output, Task)
+
+    for task in queued:
+        server.finished(task, applier.run(task), 2.0)
+
+    failed = tasks(server, applier)
+    assert [type(task) for task in queued] == [Apply, Query, TakeSnapshot]
+    assert [each.reason for each in failed] == [server.problem] * 3
+    assert (failed[0].request, server.raft.snapshot) == (executed, None)
+
+
+def test_nothing_is_proposed_before_the_first_activation():
+    server, applier = threaded(Versioned(2, 2))
+    with pytest.raises(ProposalDropped, match="no supported version has been activated yet"):
+        server.execute(b"", 2.0)
+
+    applier.apply(1, request_entry(b"malformed", 0))  # not a command, so no reason to halt
+
+
+def test_a_checkpoint_of_an_unsupported_version_halts_the_server():
+    class Durable(Versioned):
+        checkpoint = None
+
+        def save_checkpoint(self, checkpoint):
+            Durable.checkpoint = checkpoint
+
+        def load_checkpoint(self):
+            return self.checkpoint
+
+    alone(Durable(1, 2))
+
+    assert Applier(Durable(2, 3)).halted is None
+    assert "needs application version 2" in Applier(Durable(3, 3)).halted.reason
+
+
+def test_a_halted_server_bounds_its_log():
+    config = Config(trailing_entries=0)
+    cluster = Deployment(
+        release(1, 2), config=config, snapshot_bytes=1000, unapplied_bytes_max=2000
+    )
+    cluster.run(5)
+    cluster.deploy(Versioned, "n3")
+
+    for _ in range(50):
+        cluster.request("n1", "submit", b"x" * 200)
+    cluster.run(5)
+
+    assert cluster.server("n3").raft.log_size < 3000
+    assert cluster.state("n3").commands == []
+
+
+def test_a_background_digest_is_compared_and_its_cost_spaces_the_checks():
+    cluster = Deployment(Digested, count=2)
+    started = {}
+    for name in ("n1", "n2"):
+        applier = cluster.server(name).applier
+        applier.__class__ = type(
+            "Background",
+            (Applier,),
+            {"__slots__": (), "start_digest": lambda _, __, at: started.update({at: None})},
+        )
+    cluster.call("n1", "set_digest_interval", 1.0)
+    assert cluster.run_until(lambda: bool(started), 5, every=0.05)
+    cluster.run(2)
+
+    for name in ("n1", "n2"):
+        cluster.call(name, "report_digest", NAME, *started, name.encode())
+    cluster.run(30)
+
+    assert [event.server for event in cluster.events(DigestMismatch, at="n2")] == [None]
+    assert len(started) == 1
+    assert cluster.run_until(lambda: len(started) == 2, 20)
+
+
+def test_a_replayed_activation_halts_a_release_that_lacks_the_version():
+    applier = Applier(Versioned(1, 2))
+
+    with pytest.raises(CannotApply, match="needs application version 3"):
+        applier.apply(1, control_entry(ACTIVATE, NAME, 3))
+
+    assert (applier.index, applier.application.commands) == (0, [])
+
+
+def test_a_halted_replica_applies_no_later_task():
+    applier = Applier(Ledger())
+    applier.halt(1, CannotApply("unknown"))
+
+    results = applier.apply_entries(Entries.of([Entry(1, 1, b"\x01a")]))
+
+    assert (results.values, applier.application.commands) == ([], [])
+
+
+def test_a_server_cannot_be_promoted_before_it_has_published():
+    cluster = Deployment(release(1, 2))
+    cluster.run(5)
+
+    assert cluster.server("n1").may_promote("n2")
+    assert not cluster.server("n1").may_promote("n4")
+
+
+def test_a_removed_server_stops_reporting():
+    cluster = Deployment(Digested, digest_interval=100)
+    server = cluster.server("n3")
+    leader = cluster.server("n1").raft
+    leader.reload(evolve(leader.config, forwarding=False), cluster.server("n1").now)
+    cluster.call("n3", "report_digest", NAME, 1, b"")
+    assert server._monitor.due < inf
+
+    cluster.request("n1", "remove_server", "n3")
+    cluster.run(5)
+
+    assert server._monitor.due == inf
+
+
+def test_an_activation_waits_for_a_transfer_and_for_a_new_member():
+    cluster = Deployment(release(1, 2), count=2)
+    cluster.run(5)
+    leader, follower = cluster.server("n1"), cluster.server("n2")
+
+    def support(server, high):
+        server.applier.supported[NAME] = (1, high)
+        cluster.call(server.raft.id, "update", server.applier.status())
+
+    support(follower, 4)
+    cluster.run(1)
+    cluster.crash("n2")
+    cluster.call("n1", "transfer", "n2")
+    support(leader, 3)
+    assert leader.next_timeout() <= leader.now + leader.raft.config.heartbeat_interval
+    cluster.releases["n2"] = release(1, 4)
+    cluster.restart("n2")
+    cluster.run(10)
+    assert cluster.version("n1") == 3
+
+    if cluster.leading() != "n1":
+        cluster.call("n2", "transfer", "n1")
+    cluster.run(2)
+    leader.change([AddLearner("n3")], leader.now)
+    support(leader, 4)
+    cluster.run(5)
+    assert cluster.version("n1") == 3

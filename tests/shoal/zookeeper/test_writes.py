@@ -266,13 +266,11 @@ def test_the_upgrade_to_version_3_requests_a_snapshot_that_version_2_cannot_read
     def header():
         return msgpack.unpackb(next(replica.snapshot_pieces())[8:], strict_map_key=False)
 
-    assert (len(header()), replica.is_snapshot_wanted) == (5, False)
-    in_progress = replica.snapshot_pieces()
+    assert len(header()) == 5
     run(replica, kinds.CONFIGURE, b"", 3)
-    list(in_progress)
-    assert (len(header()), replica.is_snapshot_wanted) == (6, True)
+    assert len(header()) == 6
     run(replica, kinds.CONFIGURE, b"")
-    assert (restored(replica).format, replica.is_snapshot_wanted) == (3, False)
+    assert restored(replica).format == 3
 
 
 def test_a_snapshot_of_a_later_version_is_rejected():
