@@ -48,7 +48,7 @@ class LogBudget:
         touched = [group] if share.index and self._compact(group, share, now) else []
         counted = max(0, group.raft.log_size - share.released)
         self._total += counted - share.counted
-        share.counted = counted
+        share.counted, group.needs_measuring = counted, share.index > 0
         return touched + self._choose() if self._total > self._limit else touched
 
     def _choose(self) -> list[Group[Any]]:
@@ -60,6 +60,7 @@ class LogBudget:
             self._total -= share.counted
             share.released += share.counted
             share.counted, share.index = 0, share.index or group.raft.last_index
+            group.needs_measuring = True
             chosen.append(group)
         return chosen
 

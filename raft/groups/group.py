@@ -65,6 +65,10 @@ class Group(Generic[M]):
         self.due = inf  # the deadline that is valid in the timer heap
         self.configuration: Configuration | None = None  # the last one that the host handled
         self.is_removed = False  # but kept until the application calls `Groups.remove`
+        # A founder is not polled until its first state is durable, so that an application with
+        # durable state is never ahead of the log.
+        self.is_founding = False
+        self.needs_measuring = True  # Its log has changed, or is being compacted.
         self._batches = batches
         self._invited: list[str] = []
         self._is_moving = self._needs_probes = False
@@ -127,7 +131,9 @@ class Group(Generic[M]):
     def next_timeout(self) -> float:
         """Return the next deadline; infinite if there is none."""
         due = self.machine.next_timeout()
-        return min(inf if due is None else due, self._requests_due, self._probe_due())
+        if self.requests or self._needs_probes or due is None:
+            return min(inf if due is None else due, self._requests_due, self._probe_due())
+        return due  # the common case
 
     def handle_timeout(self, now: float, idle_timeout: float | None) -> None:
         """Fire the timers that are due, and quiesce the group if it is idle."""

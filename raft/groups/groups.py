@@ -300,11 +300,12 @@ class Groups(Generic[M]):
         while unpolled and not outputs:
             group = next(iter(unpolled.values()))
             replicas.unarmed[group.name] = group
-            while (output := group.machine.poll()) is not None:
+            while not group.is_founding and (output := group.machine.poll()) is not None:
                 if type(output) is SendMessage:
                     group.send(output.message)
                 elif type(output) is Persist:
                     batches.persist(group.name, group, output)
+                    group.needs_measuring = True
                 elif self._is_for_application(group, output):
                     # Not queued, so that `Raft.applied_index` is not ahead of the application.
                     return GroupOutput(group.name, output, machine=group.machine)
@@ -312,7 +313,7 @@ class Groups(Generic[M]):
                 replicas.on_configuration(group, self._now)  # The group is then polled again.
                 continue
             del unpolled[group.name]
-            if self._budget is not None:
+            if group.needs_measuring and self._budget is not None:
                 for each in self._budget.update(group, self._now):
                     replicas.touch(each)
         if not outputs:
@@ -409,9 +410,13 @@ class Groups(Generic[M]):
         now = self._clock(now)
         writers, deleted = self._batches.confirm(seq)
         for writer, writer_seq in writers.items():
-            is_running = self._groups.get(writer.name) is writer
-            if is_running and writer_seq:  # A founder's first write is not its state machine's.
-                self._replicas.touch(writer).persisted(writer_seq, now)
+            if self._groups.get(writer.name) is not writer:
+                continue
+            machine = self._replicas.touch(writer)
+            if writer.is_founding:
+                writer.is_founding = False
+            else:
+                machine.persisted(writer_seq, now)
         for name in deleted:
             self._replicas.on_deleted(name, now)
 

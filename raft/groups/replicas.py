@@ -155,6 +155,7 @@ class Replicas(Generic[M]):
         self.host = self.host if may_differ else host_of(raft.id)
         if record != _EMPTY:
             self._records[name] = record
+            self._batches.store(name, record)  # tells the storage that the tombstones were checked
         self._run(name, machine, record, now)
 
     def create(self, founding: Founding, request: Request, now: float) -> None:
@@ -203,6 +204,7 @@ class Replicas(Generic[M]):
         _check_same(founding, cluster_id, record.cluster_id or cluster_id)
         record = evolve(record, replica=founding.replica(self.host), cluster_id=cluster_id)
         group = self._start(name, record, stored, now)
+        group.is_founding = True
         self._batches.persist(
             name, group, Persist(0, stored.hard_state, stored.entries, stored.snapshot)
         )

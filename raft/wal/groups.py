@@ -211,7 +211,8 @@ class GroupStorage:
         Pass the returned sequence number to `Groups.persisted`.
 
         Raises:
-            ValueError: `writes` is empty.
+            ValueError: `writes` is empty, or comes from a removed replica that was added again
+                without its `stored` state. Nothing is written.
             WalFailed: An earlier write failed.
         """
         writes = tuple(writes)
@@ -219,6 +220,7 @@ class GroupStorage:
             raise ValueError("writes is empty: there is nothing to write")
         if self._has_failed:
             raise WalFailed("an earlier write failed: open the storage again")
+        self._check_tombstones(writes)
         self._has_failed = True
         first, position, records = self._index + 1, self._position, []
         with_files = [
@@ -246,6 +248,17 @@ class GroupStorage:
                     self.snapshots(group).delete_all_but(())
         self._has_failed = False
         return writes[-1].seq
+
+    def _check_tombstones(self, writes: tuple[PersistGroups, ...]) -> None:
+        """After a restart, `Groups.add` sees a tombstone only through `Stored.group_record`."""
+        checked = {group for write in writes for group, _ in write.records}
+        for group in (group for write in writes for group, _ in write.persists):
+            state = self._states.get(group)
+            if state is not None and state.is_deleted and group not in checked:
+                raise ValueError(
+                    f"the group {group!r} was removed from this host: build its state machine with"
+                    " `stored=storage.stored(group)`, so that `Groups.add` can check the tombstone"
+                )
 
     # --- records
 
@@ -317,10 +330,9 @@ class GroupStorage:
 
     def _change(self, group: str, persist: Persist) -> bytes:
         state = self._states.get(group)
-        is_base = state is None or state.is_deleted or persist.snapshot is not None
+        is_base = state is None or persist.snapshot is not None
         if state is None:
             state = self._states[group] = _State()
-        state.is_deleted = False
         state.apply(persist)
         if is_base:
             return self._base(group, state)

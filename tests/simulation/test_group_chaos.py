@@ -1,5 +1,7 @@
 """Replicas are added, moved and removed under random faults. `--seeds N` runs N seeds."""
 
+import re
+
 import pytest
 
 from raft.groups.identity import Record
@@ -21,7 +23,7 @@ def test_two_leaders_are_found_without_tombstones(monkeypatch):
             try:
                 GroupChaos(seed).play()
             except InvariantBroken as error:
-                if "two leaders" in str(error):
+                if re.search(r"two leaders in term \d+: (\S+) and (?!\1)", str(error)):
                     raise
 
     with pytest.raises(InvariantBroken, match="two leaders"):

@@ -56,6 +56,18 @@ def test_the_initial_state_keeps_its_version():
     assert hosts.do("b", "query", b"") == [b"new"]
 
 
+def test_the_application_gets_the_initial_state_only_once_it_is_durable():
+    groups = Lone().groups
+    groups.create("g", ["a"], 0.0, state=b"data")
+    [write] = of(PersistGroups, drain(groups))
+    assert groups["g"].applier.application.commands == []
+
+    groups.persisted(write.seq, 0.0)
+    drain(groups)
+
+    assert groups["g"].applier.application.commands == [b"data"]
+
+
 def test_an_invited_host_supplies_the_state_if_the_inviter_dies():
     hosts = Hosts("")
     hosts.cut("b", "a")

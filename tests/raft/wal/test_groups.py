@@ -170,7 +170,10 @@ def test_records_outlive_their_groups_and_the_rewriting_of_the_log():
     )
     tombstones = (("gone", b"tombstone"), ("back", b"tombstone"))
     storage.write([PersistGroups(2, (), ("gone", "back"), tombstones)])
-    write(storage, ("back", Persist(1, HardState(2), NO_ENTRIES)))
+    back = ("back", Persist(1, HardState(2), NO_ENTRIES))
+    with pytest.raises(ValueError, match="was removed from this host"):
+        write(storage, back)
+    storage.write([PersistGroups(3, (back,), (), tombstones[1:])])
     first_segment = disk.names()[0]
 
     for term in range(1, 300):
