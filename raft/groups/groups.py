@@ -410,7 +410,8 @@ class Groups(Generic[M]):
         now = self._clock(now)
         writers, deleted = self._batches.confirm(seq)
         for writer, writer_seq in writers.items():
-            if self._groups.get(writer.name) is not writer:
+            is_replaced = self._groups.get(writer.name) is not writer
+            if is_replaced:
                 continue
             machine = self._replicas.touch(writer)
             if writer.is_founding:

@@ -1,6 +1,7 @@
 """Raft at scale: many idle groups, and a snapshot that is larger than the processes' memory.
 
 python -m tests.benchmarks.raft_scale groups [COUNT]      10,000 groups on three simulated hosts
+python -m tests.benchmarks.raft_scale logs                the memory of 200 groups' logs
 python -m tests.benchmarks.raft_scale snapshot [MIB]      2,048 MiB; needs four times that on disk
 """
 
@@ -17,9 +18,10 @@ from zlib import crc32
 
 from raft import Config
 from raft.statemachine import InlineStateMachine, RequestCompleted, Settings, pump
-from raft.wal import StreamingStorage
+from raft.wal import GroupStorage, StreamingStorage
 from shoal.disk import Directory, LogDirectory
 from tests.raft.group_hosts import Hosts
+from tests.raft.groups.support import Lone
 
 MIB = 1 << 20
 
@@ -171,8 +173,43 @@ def groups(count):
     report("idle for an hour, one host dead", 3600.0)
 
 
+class Byte:
+    def apply(self, index, command):
+        pass
+
+    def snapshot(self):
+        return b"x"
+
+    def restore(self, data):
+        pass
+
+
+def logs(directory):
+    """Submit 500 commands of 4 KiB to each of 200 groups that have one byte of state."""
+
+    def make(_group, server, stored, now):
+        config = Config(quiescence=True)
+        return InlineStateMachine(Byte(), server, config, rng=Random(1), now=now, stored=stored)
+
+    host = Lone(storage=GroupStorage(LogDirectory(directory)), make=make)
+    for number in range(200):
+        host.groups.create(f"group {number}", ["a"], 0.0)
+    for now in range(5):
+        host.pump(now)
+    before = peak_memory()
+    for _ in range(100):
+        for name in list(host.groups) * 5:
+            host.groups[name].submit(bytes(4096), 5.0)
+        host.pump(5.0)
+    size = sum(host.groups[name].raft.log_size for name in host.groups) / MIB
+    print(f"logs {size:.0f} MiB; peak resident memory grew by {peak_memory() - before:.0f} MiB")
+
+
 if __name__ == "__main__":
     match sys.argv[1:]:
+        case ["logs"]:
+            with tempfile.TemporaryDirectory() as directory:
+                logs(Path(directory))
         case ["groups", *count]:
             groups(int(count[0]) if count else 10_000)
         case ["snapshot", *size]:

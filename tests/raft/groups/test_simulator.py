@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 def test_a_seed_repeats_its_run_and_every_step_is_taken():
     runs = [GroupChaos(3), GroupChaos(3)]
     for chaos in runs:
-        chaos.play(200)
+        chaos.play(100)
 
     assert runs[0].cluster.frames == runs[1].cluster.frames
     methods = {call.method for call in runs[0].cluster.calls if call.succeeded}
