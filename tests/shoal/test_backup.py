@@ -11,6 +11,7 @@ import subprocess
 import sys
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from hashlib import sha256
 
 import pytest
 
@@ -18,7 +19,7 @@ import shoal
 from raft import Configuration, Snapshot
 from shoal.command.main import main
 from shoal.node.admin import backups
-from shoal.node.admin.backup_file import BackupWriter, Header, read_backup
+from shoal.node.admin.backup_file import read_backup
 from shoal.node.admin.errors import TryAgain
 from shoal.node.state.replica import Replica
 from tests.shoal.test_admin import _no_signal_handlers, cluster, is_ready, store, until  # noqa: F401
@@ -43,12 +44,11 @@ OBJECTS = {"replicated": {"ledger": Ledger}}
 
 
 def small_backup():
-    data, file = Replica().snapshot(), io.BytesIO()
-    header = Header(format=1, cluster="c", release="0", created="", index=3, term=2, size=len(data))
-    writer = BackupWriter(file, header)
-    writer.write(data)
-    writer.finish()
-    return file.getvalue()
+    """Return a backup of format 1, which every later release must read."""
+    data = Replica().snapshot()
+    header = b'{"format":1,"cluster":"c","release":"0","created":"","index":3,"term":2,"size":%d}'
+    body = b"shoal backup\n" + header % len(data) + b"\n" + data
+    return body + sha256(body).digest()
 
 
 async def run(*words, **options):
@@ -69,7 +69,8 @@ def test_a_restored_cluster_has_all_state_and_higher_fencing_tokens(tmp_path):
             for number in range(4):
                 await first.put(f"large/{number}", large)
             assert await store(second, "backup", file) == 0
-            await first.put("late", b"lost")
+            for _ in range(100):
+                await first.put("late", b"lost")
             async with first.lock("lock") as hold:
                 fencing = hold.fencing
 
