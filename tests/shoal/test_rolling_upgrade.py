@@ -115,7 +115,6 @@ class Consul:
             "performance": {"raft_multiplier": 1},
             "data_dir": str(directory),
             "retry_join": [f"127.0.0.1:{port}" for port in self.gossip],
-            "retry_interval": "1s",
             "ports": {**ports, "dns": -1, "serf_wan": -1},
         }
         (path := directory.with_suffix(".json")).write_text(json.dumps(configuration))
