@@ -23,7 +23,7 @@ from shoal.node.cluster.server_tag import ServerInfo, name_in
 from shoal.node.core import NodeCore, is_disk_full
 from shoal.node.node import Node
 from shoal.process.arguments import Parser, byte_size, natural, seconds, secret, text, utf8
-from shoal.process.garbage import collect_less_often
+from shoal.process.garbage import collect_less_often, return_large_blocks
 from shoal.process.logs import printed_log
 from shoal.process.run import run
 
@@ -72,6 +72,7 @@ def main(arguments: Sequence[str], program: str) -> int:
         parser.error(with_flags(str(error)))
     with printed_log(options.log_level.upper()):
         collect_less_often()
+        return_large_blocks()
         return run(serve(node, options.expect or 0, port))
 
 

@@ -1,8 +1,12 @@
-"""Configures the garbage collector for a server that runs in a dedicated process."""
+"""Configures the garbage collector and the allocator of a dedicated server process."""
 
 from __future__ import annotations
 
 import gc
+import platform
+
+# The parameters of glibc's `mallopt`.
+_M_TRIM_THRESHOLD, _M_MMAP_THRESHOLD = -1, -3
 
 
 def collect_less_often() -> None:
@@ -18,3 +22,20 @@ def collect_less_often() -> None:
     gc.collect()
     gc.freeze()
     gc.set_threshold(10_000)
+
+
+def return_large_blocks() -> None:
+    """Make glibc return freed blocks of 1 MiB or more to the operating system.
+
+    By default, glibc raises that threshold to the size of each such block that is freed, up to
+    32 MiB. Later snapshots then fragment the heap, which does not shrink again.
+    """
+    if platform.libc_ver()[0] != "glibc":
+        return
+    try:
+        from ctypes import CDLL  # noqa: PLC0415 - some builds of Python lack it
+    except ImportError:
+        return
+    mallopt = CDLL(None).mallopt
+    mallopt(_M_MMAP_THRESHOLD, 1 << 20)
+    mallopt(_M_TRIM_THRESHOLD, 4 << 20)

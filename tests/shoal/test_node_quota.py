@@ -5,6 +5,9 @@ from __future__ import annotations
 import argparse
 import asyncio
 import gc
+import platform
+import subprocess
+import sys
 from random import Random
 
 import pytest
@@ -188,6 +191,31 @@ def test_invalid_sizes_on_the_command_line(text):
 def test_invalid_settings_are_refused(tmp_path, name, value, is_server):
     with pytest.raises((TypeError, ValueError), match=name):
         node("n1", tmp_path if is_server else None, **{name: value})
+
+
+_FREE_BLOCKS = """
+from pathlib import Path
+from shoal.process.garbage import return_large_blocks
+
+def resident():
+    return int(Path("/proc/self/statm").read_text().split()[1])
+
+return_large_blocks()
+size = 16 << 20
+block = b"x" * size
+del block
+before = resident()
+block, pinned = b"x" * (size // 2), b"x" * 500_000
+grown = resident() - before
+del block
+assert resident() - before < grown / 2
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="needs glibc")
+def test_a_server_returns_freed_snapshots_to_the_operating_system():
+    subprocess.run([sys.executable, "-c", _FREE_BLOCKS], check=True)
 
 
 # --- real nodes

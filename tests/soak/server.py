@@ -10,7 +10,7 @@ from dataclasses import dataclass
 
 import shoal
 from shoal.command import serve
-from shoal.process.garbage import collect_less_often
+from shoal.process.garbage import collect_less_often, return_large_blocks
 from shoal.process.run import run
 
 
@@ -32,6 +32,7 @@ def main(name, directory, bind, page, expect, *seeds):
     threading.Thread(target=exit_with_parent, daemon=True).start()
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     collect_less_often()
+    return_large_blocks()
     options = {"bind": bind, "join": seeds, "expect": int(expect), "replicated": {"ledger": Ledger}}
     node = shoal.Node(name, directory=directory, **options)
     return run(serve.serve(node, int(expect), ("127.0.0.1", int(page))))
