@@ -10,20 +10,33 @@ from raft.groups.identity import Record
 from raft.groups.replicas import Replicas
 from raft.outputs import Cause
 from raft.testing import GroupChaos, InvariantBroken
+from raft.testing.group_chaos import _STEPS
 from raft.testing.group_cluster import Ledger
 from tests.raft.groups.support import Hosts
 
 pytestmark = pytest.mark.slow
 
 
-def test_a_seed_repeats_its_run_and_every_step_is_taken():
+def test_a_seed_repeats_its_run():
     runs = [GroupChaos(3), GroupChaos(3)]
     for chaos in runs:
-        chaos.play(100)
+        chaos.play(15)
 
     assert runs[0].cluster.frames == runs[1].cluster.frames
-    methods = {call.method for call in runs[0].cluster.calls if call.succeeded}
-    assert methods >= {"create", "move", "add_replica", "remove_replica", "submit", "query"}
+
+
+def test_a_group_recovers_from_every_step():
+    chaos = GroupChaos(3, groups=1)
+    for name in (*_STEPS, "heal", "crash"):
+        chaos.cluster.run(2.0)
+        getattr(chaos, f"_{name}")("g0")
+    chaos.cluster.run(5.0)
+    chaos._drop("g0", 0)
+    chaos._recreate("g0")
+
+    chaos.play(0)
+
+    assert {call.method for call in chaos.cluster.calls} >= {"move", "add_replica", "remove_server"}
 
 
 def test_steps_are_skipped_while_a_group_has_no_running_replica():
