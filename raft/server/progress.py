@@ -51,7 +51,6 @@ class Progress:
             the follower has lost entries; see `regressed`.
         round_due: The round number of the next heartbeat to this follower; 0 if no heartbeat is
             waiting to be sent.
-        is_empty: Whether the follower's last rejection showed that it lacks the log's first entry.
         is_witness: Whether the follower is a witness, which receives no commands.
         ends: The index of the last entry in each unacknowledged `AppendEntries`, in the order sent.
             Used only in the REPLICATE state. Messages without entries are not listed.
@@ -80,7 +79,6 @@ class Progress:
         "id",
         "inflight_size",
         "intent",
-        "is_empty",
         "is_regressed",
         "is_witness",
         "match",
@@ -109,7 +107,6 @@ class Progress:
         self.heard_at = now
         self.round = 0
         self.round_due = 0
-        self.is_empty = False
         self.is_witness = False
         self.queued = False
         self.gone = False

@@ -324,13 +324,9 @@ class Replication:
         entries = self._next_batch(peer) if first <= last else NO_ENTRIES
         return self._append_message(peer, entries)
 
-    def _instead_of_replay(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
-        """Return the next message for a follower that must not be sent the log's first entry."""
+    def _instead_of_replay(self, peer: Progress) -> InstallSnapshot | None:
+        """Send a snapshot to a follower with an empty log, or request one if there is none."""
         core = self._core
-        if not peer.is_empty:
-            # The leader has only lost track of the follower, which may have the first entry.
-            peer.next = 2
-            return self._append_message(peer)
         if core.snapshot is not None:
             return self._begin_snapshot(peer)
         core.emit(SnapshotNeeded(peer.id))
@@ -575,7 +571,6 @@ class Replication:
         if message.hint_term:
             hint, _ = log.last_not_above(hint, message.hint_term)
         if peer.state is not SNAPSHOT and peer.rejected(message.index, hint):
-            peer.is_empty = message.index == 1 or hint == 0
             self.nudge(peer)
 
     def set_regressed(self, peer: Progress, *, is_regressed: bool) -> None:

@@ -19,7 +19,7 @@ from raft.statemachine import (
 )
 from raft.testing import SimulatedDisk
 from raft.wal import StreamingStorage, WalStorage
-from tests.raft.statemachine.support import Ledger, Service
+from tests.raft.statemachine.support import Lagging, Ledger, Service
 
 
 class Network:
@@ -173,6 +173,21 @@ def test_voters_that_were_not_bootstrapped_get_the_founders_data():
     assert network.ledger("b") == [b"old", b"new"]
 
 
+def test_new_servers_wait_for_one_slow_snapshot():
+    service = Service(Lagging)
+    leader = service.server("n1")
+    service.run(1.0)
+    leader.is_stalled = True
+    service.add("n4")
+    service.call("n1", "change", [AddLearner("n4")])
+    service.run(0.5)
+
+    assert [type(task) for task in leader.tasks].count(TakeSnapshot) == 1
+    assert service.machine("n4").last_index == 0
+    leader.is_stalled = False
+    assert service.run_until(lambda: service.machine("n4").snapshot is not None, 10.0)
+
+
 def test_an_application_that_starts_empty_needs_no_snapshot_for_a_new_server():
     service = Service(starts_empty=True)
     service.add("n4")
@@ -271,6 +286,16 @@ def test_of_two_removals_only_the_one_that_keeps_a_majority_succeeds():
 
     assert outcomes == [RequestCompleted, RequestCompleted, RequestFailed]
     assert service.request("n1", "submit", b"a").result == b"1"
+
+
+def test_a_refusal_does_not_fail_other_requests():
+    service = Service()
+    service.crash("n3")
+    addition = service.call("n1", "add_server", "n4")
+
+    assert isinstance(service.request("n1", "remove_server", "n2"), RequestFailed)
+    service.add("n4")
+    assert isinstance(service.outcome("n1", addition), RequestCompleted)
 
 
 def test_a_refusal_waits_until_the_log_has_room():
