@@ -14,7 +14,7 @@ from collections.abc import Hashable, Iterator, Sequence
 from datetime import datetime, time
 from decimal import Decimal
 from enum import Enum
-from functools import cached_property, lru_cache
+from functools import cached_property
 from itertools import chain
 from typing import Any, Final
 
@@ -160,7 +160,6 @@ class _Comparison:
             self.columns(old, new, where)
 
 
-@lru_cache(maxsize=1024)
 def _fields(cls: type) -> tuple[str, ...] | None:
     if issubclass(cls, msgspec.Struct):
         return cls.__struct_fields__
