@@ -239,6 +239,8 @@ class ReplicatedStateMachine:
             self._stored = None
         elif type(output) is not Persist:
             self._translate(output)
+            if type(output) is SnapshotNeeded:  # Handled here; the driver gets only the task.
+                return ReplicatedStateMachine.poll(self)
         elif output.snapshot is not None:
             self._snapshots.writes.append((output.seq, output.snapshot.index))
         return output

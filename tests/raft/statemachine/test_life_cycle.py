@@ -6,7 +6,7 @@ from random import Random
 
 import pytest
 
-from raft import AddLearner, Config, Configuration, ProposalDropped, SnapshotDamaged
+from raft import AddLearner, Config, Configuration, ProposalDropped, SnapshotDamaged, SnapshotNeeded
 from raft.statemachine import (
     InlineStateMachine,
     ReplicatedStateMachine,
@@ -162,6 +162,7 @@ def test_data_that_the_founder_had_replaces_that_of_a_new_server(method, argumen
     network.run(2.0)
 
     assert network.ledger("b") == [b"old", b"new"]
+    assert SnapshotNeeded("b") not in network.events
 
 
 def test_voters_that_were_not_bootstrapped_get_the_founders_data():
