@@ -152,7 +152,7 @@ class FrontendNode(EmbeddedNode):
         while self.leads:  # noqa: ASYNC110 - the wait ends within milliseconds
             await asyncio.sleep(TRANSFER_PAUSE)
 
-    def begin_change(self, request: bytes, read: Decode[T]) -> Pending[T]:
+    def begin_write(self, request: bytes, read: Decode[T]) -> Pending[T]:
         """Start a write, which is replicated and applied at most once.
 
         Args:
@@ -172,18 +172,18 @@ class FrontendNode(EmbeddedNode):
         """
         return self.local_client.read(request, read)
 
-    async def change(self, request: bytes) -> bytes:
+    async def send_write(self, request: bytes) -> bytes:
         """Apply a write at most once; raise the same exceptions as `StoreClient.write`."""
-        return await self.begin_change(request, plain)
+        return await self.begin_write(request, plain)
 
-    async def ask_servers(self, request: bytes) -> bytes:
+    async def send_read(self, request: bytes) -> bytes:
         """Send the encoded `request` to the servers as a linearizable read; return the response."""
         return await self.begin_read(request, plain)
 
     async def catch_up(self) -> None:
         """Wait until the local replica has applied every write acknowledged before the call."""
         # Another server may respond if this server currently has no known leader.
-        index = int.from_bytes(await self.ask_servers(b""), "big")
+        index = int.from_bytes(await self.send_read(b""), "big")
         await self.until(lambda: self.copy.index >= index)
 
     async def until(self, holds: Callable[[], bool]) -> None:

@@ -140,7 +140,7 @@ class FrontendReplica(Replica):
             return Done(self.read(data[1:]))
         return super().query(data)
 
-    def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:  # noqa: ARG002
+    def _apply_write(self, index: int, data: bytes, milliseconds: int | None) -> bytes:  # noqa: ARG002
         now = milliseconds if milliseconds is None or milliseconds <= TIME_MAX else None
         if data.startswith(REQUEST):
             return self.run(data[1:], self.store.clock if now is None else now)

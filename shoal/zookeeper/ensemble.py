@@ -47,7 +47,7 @@ class ZookeeperNode(FrontendNode):
 
         Return the request's zxid and its result.
         """
-        response = await self.change(encode_request(kind, *fields))
+        response = await self.send_write(encode_request(kind, *fields))
         zxid, result = msgpack.unpackb(response, use_list=False)
         await self.until(lambda: self.copy.store.applied_index >= zxid)
         return zxid, result

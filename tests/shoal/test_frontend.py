@@ -23,7 +23,7 @@ def test_catch_up_waits_for_the_local_replica_whichever_server_responds() -> Non
             self.index = 5
             self._moved = asyncio.Event()
 
-        async def ask_servers(self, _: bytes) -> bytes:
+        async def send_read(self, _: bytes) -> bytes:
             return (7).to_bytes(8, "big")
 
         def apply(self) -> None:

@@ -50,9 +50,9 @@ class Counting(Replica):
         super().__init__()
         self.executed: Counter[bytes] = Counter()
 
-    def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
+    def _apply_write(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         self.executed[data] += 1
-        return super()._change(index, data, milliseconds)
+        return super()._apply_write(index, data, milliseconds)
 
 
 class Backend:

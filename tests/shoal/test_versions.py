@@ -126,7 +126,7 @@ def test_a_configure_command_cannot_move_the_feature_level_away_from_the_version
 
     def configure(**fields):
         command = encode_command(Configure(Config(**fields)))
-        return decode_result(copy._change(copy.store.applied_index + 1, command, 0))
+        return decode_result(copy._apply_write(copy.store.applied_index + 1, command, 0))
 
     assert type(configure(feature_level=3)) is Unsupported
     copy.apply(5, control_entry(ACTIVATE, STORE, 2))

@@ -333,7 +333,7 @@ class ConsulReplica(Replica):
 
     # --- writes
 
-    def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
+    def _apply_write(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         """Apply the payload of the Raft log entry at `index`; return the encoded response."""
         now = milliseconds if milliseconds is None or milliseconds <= TIME_MAX else None
         largest = max(ANSWER_BYTES_MAX, 2 * len(data))  # responses are stored for retries

@@ -142,7 +142,7 @@ class Backend:
 
         The handler replicates each request through the Raft log.
         """
-        return lambda message, caller: self.change(name, message, caller)
+        return lambda message, caller: self.write(name, message, caller)
 
     def administering(self, name: str) -> Respond:
         """Return a handler for the gRPC method `name`.
@@ -153,7 +153,7 @@ class Backend:
         """
 
         async def respond(message: bytes, caller: Caller) -> bytes:
-            response = await self.change(name, message, caller)
+            response = await self.write(name, message, caller)
             if not self.node.leads:
                 with suppress(EtcdError):  # the request has succeeded in any case
                     await self.catch_up()
@@ -174,13 +174,13 @@ class Backend:
 
         return checked
 
-    def change(self, method: str, message: bytes, caller: Caller) -> Awaitable[bytes]:
+    def write(self, method: str, message: bytes, caller: Caller) -> Awaitable[bytes]:
         """Replicate a request through the log; return the response."""
         request = encode_request(method, self.user(caller), message)
         is_near = 0 < self.quota < self._known_size + QUOTA_MARGIN
         if is_near and method in _GROWING and self.quota < self.size + len(message):
             return self._change_beyond(request)
-        return self.node.begin_change(request, self._answer)
+        return self.node.begin_write(request, self._answer)
 
     async def _change_beyond(self, request: bytes) -> bytes:
         """Handle a request that exceeds the storage quota.
@@ -190,7 +190,7 @@ class Backend:
         lease.
         """
         await self._raise_nospace()
-        return await self.node.begin_change(request, self._answer)
+        return await self.node.begin_write(request, self._answer)
 
     async def monitor_quota(self) -> None:
         """Check the database size periodically, until cancelled.
@@ -209,7 +209,7 @@ class Backend:
         if (self.member_id, NOSPACE) not in self.copy.state.alarms:
             alarm = pb.AlarmRequest(action="ACTIVATE", memberID=self.member_id, alarm="NOSPACE")
             with suppress(ShoalError):
-                await self.node.change(encode_request("Alarm", ROOT, encoded(alarm)))
+                await self.node.send_write(encode_request("Alarm", ROOT, encoded(alarm)))
 
     def read(
         self, method: str, message: bytes, caller: Caller, *, is_local: bool = False
@@ -258,7 +258,7 @@ class Backend:
         `fields` are the fields of the request message. Return the parsed response message.
         """
         request, response = classes_of(f"/{method}")
-        return response.FromString(await self.change(method, encoded(request(**fields)), caller))
+        return response.FromString(await self.write(method, encoded(request(**fields)), caller))
 
     async def ask(self, method: str, request: Any, caller: Caller) -> Any:
         """Run a linearizable read with the permissions of `caller`; return the parsed response."""

@@ -167,7 +167,7 @@ class Cluster:
         request = encoded(pb.EnterRequest(raftID=raft_id, peerURLs=urls))
         while announced(state, raft_id, urls) is not None:
             with suppress(EtcdError):  # retried until the cluster responds
-                await backend.change("Enter", request, Caller({}, is_server=True))
+                await backend.write("Enter", request, Caller({}, is_server=True))
                 await backend.catch_up()
         backend.member_id = backend.number(raft_id)
         await self._publish(only_own=True)
@@ -198,7 +198,7 @@ class Cluster:
         id_ = number_of(f"{sorted(urls)} {time.time_ns()}")
         added = {"ID": id_, "peerURLs": urls, "isLearner": request.isLearner}
         awaited = pb.AwaitRequest(**added, learnersMax=self._backend.settings.learners_max)
-        await self._backend.change("Await", encoded(awaited), caller)
+        await self._backend.write("Await", encoded(awaited), caller)
         await self._backend.catch_up()
         return self._answer(pb.MemberAddResponse, member=pb.Member(**added))
 
@@ -215,7 +215,7 @@ class Cluster:
             server.raft_id
         ):
             raise refused("unhealthy cluster", Code.UNAVAILABLE)
-        await self._backend.change("MemberRemove", message, caller)
+        await self._backend.write("MemberRemove", message, caller)
         await self._backend.catch_up()
         return self._answer(pb.MemberRemoveResponse)
 
@@ -248,7 +248,7 @@ class Cluster:
         request = parsed(pb.MemberUpdateRequest, message)
         _check(request.peerURLs)
         await self._find(request.ID)
-        await self._backend.change("MemberUpdate", message, caller)
+        await self._backend.write("MemberUpdate", message, caller)
         await self._backend.catch_up()
         return self._answer(pb.MemberUpdateResponse)
 
@@ -262,11 +262,11 @@ class Cluster:
         server = await self._find(parsed(pb.MemberPromoteRequest, message).ID)
         if server.is_learner and not self._is_in_sync(server.raft_id):
             raise refused(_NOT_IN_SYNC)
-        await self._backend.change("MemberPromote", message, caller)
+        await self._backend.write("MemberPromote", message, caller)
         deadline = asyncio.get_running_loop().time() + PROMOTION
         while server.raft_id not in raft.configuration.voters:
             if asyncio.get_running_loop().time() > deadline:
-                await self._backend.change("Hold", message, caller)
+                await self._backend.write("Hold", message, caller)
                 raise refused(_NOT_IN_SYNC)
             await asyncio.sleep(PAUSE)
         return self._answer(pb.MemberPromoteResponse)
@@ -293,7 +293,7 @@ class Cluster:
                 )
                 # A leader at a lower feature level returns an error, but replicates the entry.
                 with suppress(EtcdError):
-                    await backend.change("Publish", encoded(request), Caller({}, is_server=True))
+                    await backend.write("Publish", encoded(request), Caller({}, is_server=True))
 
     def _is_in_sync(self, raft_id: str) -> bool:
         """Return whether a learner has replicated enough of the leader's log to be promoted.

@@ -66,7 +66,7 @@ class Keys:
     def _writing(self, name: str) -> Respond:
         if self._has_default_limits:
             return self._backend.changing(name)
-        return lambda message, caller: self._backend.change(
+        return lambda message, caller: self._backend.write(
             self._admit(name, len(message), 0), message, caller
         )
 
@@ -84,7 +84,7 @@ class Keys:
         if not self._has_default_limits:
             name = self._admit(name, len(message) if writes else 0, _operations(request))
         if writes:
-            return backend.change(name, message, caller)
+            return backend.write(name, message, caller)
         is_local = bool(operations) and all(op.request_range.serializable for op in operations)
         if any(large_reads.is_large(backend, each.request_range) for each in operations):
             return large_reads.read_txn(backend, name, request, caller, is_local=is_local)
@@ -120,7 +120,7 @@ class Keys:
                 return encoded(
                     pb.LeaseTimeToLiveResponse(header=backend.header(), ID=lease.id, TTL=-1)
                 )
-        return await backend.change("LeaseTimeToLive", message, caller)
+        return await backend.write("LeaseTimeToLive", message, caller)
 
     async def _keep_alive(self, call: Exchange) -> None:
         """Renew the leases of one keep-alive stream concurrently, and respond in request order."""
@@ -129,7 +129,7 @@ class Keys:
         async def begin_renewals() -> None:
             try:
                 async for message in call.messages():
-                    await renewals.put(self._backend.change("LeaseKeepAlive", message, call.caller))
+                    await renewals.put(self._backend.write("LeaseKeepAlive", message, call.caller))
             except (EtcdError, ShoalError) as error:
                 await renewals.put(error)
             await renewals.put(None)

@@ -235,6 +235,6 @@ async def _import(backend: Backend, exported: bytes) -> None:
         for part in parts(exported):
             if not _is_new(backend):
                 return
-            await backend.change("Import", encoded(part), Caller({}, is_server=True))
+            await backend.write("Import", encoded(part), Caller({}, is_server=True))
     except EtcdError:
         await asyncio.sleep(PAUSE)

@@ -136,7 +136,7 @@ class ObjectReplica(Replica):
         if (digest := instance.digest(index)) is not None:
             self.on_digest(name, index, *digest)
 
-    def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
+    def _apply_write(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         """Apply a command to the key-value store, and return the encoded response.
 
         This method also receives the commands for replicated objects. The key-value store would
@@ -144,7 +144,7 @@ class ObjectReplica(Replica):
         decoding the command.
         """
         if milliseconds is None or milliseconds > TIME_MAX or not data.startswith(messages.COMMAND):
-            return super()._change(index, data, milliseconds)
+            return super()._apply_write(index, data, milliseconds)
         store = self.store
         store.apply(_UNKNOWN, index=max(index, store.applied_index + 1), now=milliseconds)
         return _REJECTION

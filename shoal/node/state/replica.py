@@ -152,7 +152,7 @@ class Replica(SessionState):
         """
         outcome = self.begin(index, payload)
         if isinstance(outcome, Execute):
-            response = self._change(index, outcome.payload, entry_time(payload))
+            response = self._apply_write(index, outcome.payload, entry_time(payload))
             if self.version > 1 and self.is_bounded:
                 is_large = len(response) >= LARGE
                 self.sessions.executed(
@@ -163,7 +163,7 @@ class Replica(SessionState):
                 self.sessions.executed(response)
             return _done(response)
         if isinstance(outcome, bytes):
-            self._change(index, outcome, None)
+            self._apply_write(index, outcome, None)
             return None
         if isinstance(outcome, Duplicate):
             return _done(completed(outcome.response, payload))
@@ -314,7 +314,7 @@ class Replica(SessionState):
 
     # --- internals
 
-    def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
+    def _apply_write(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         """Execute a command, and return the encoded result, or b"" if the result is too large.
 
         The store uses `milliseconds`, the timestamp of the log entry, as the current time. If

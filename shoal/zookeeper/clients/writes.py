@@ -129,7 +129,7 @@ class Writes:
         queued, self._queued = list(self._queued), {}
         for writes in self._batches(queued):
             try:
-                proposal = self._node.begin_change(self._encode(writes), plain)
+                proposal = self._node.begin_write(self._encode(writes), plain)
             except ShoalError as error:
                 _fail(writes, error)
                 continue

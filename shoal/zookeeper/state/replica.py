@@ -223,9 +223,9 @@ class ZookeeperReplica(FrontendReplica):
         kind, *fields = msgpack.unpackb(request, use_list=False)
         return _HANDLERS[kind](self, now, *fields)
 
-    def _change(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
+    def _apply_write(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         if data.startswith(REQUEST):
-            return super()._change(index, data, milliseconds)
+            return super()._apply_write(index, data, milliseconds)
         command, own_time, _ = read_command(data)
         now = own_time if milliseconds is None else milliseconds
         if isinstance(command, Tick) and now is not None:

@@ -29,7 +29,7 @@ class State:
         """Apply a call, and return its result."""
         self.index += 1
         entry = CALL + encode_call(Call(name_of(function), arguments, self.token, 0.0))
-        return read_answer(self.replica._change(self.index, entry, 1000 * self.index))
+        return read_answer(self.replica._apply_write(self.index, entry, 1000 * self.index))
 
     def read(self, function: Callable[..., Found], *arguments: Any) -> Found:
         """Execute a read, and return its result."""

@@ -51,7 +51,7 @@ def test_sessions_of_a_node_are_forgotten_when_they_end() -> None:
     assert len([*lookups.keys("N1", "sessions")]) == 2
 
     state.write(sessions.destroy, "00000000-0000-4000-8000-000000000000")
-    state.replica._change(100, encode_command(Tick()), 100_000)
+    state.replica._apply_write(100, encode_command(Tick()), 100_000)
 
     assert [*lookups.keys("n1", "sessions")] == []
     assert state.read(sessions.sessions, "n1").value == []

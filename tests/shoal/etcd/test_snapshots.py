@@ -292,11 +292,11 @@ def test_an_import_stops_when_another_server_accepts_a_write(tmp_path: Path) -> 
     large.etcd.put(PutRequest(b"b", b"." * 1_000_000))
     (tmp_path / restoring.NAME).write_bytes(export_state(large))
 
-    async def change(*_: object) -> None:
+    async def write(*_: object) -> None:
         assert not state.etcd.lease_leases().leases, "the import continued"
         state.etcd.lease_grant(60, 7, now=0)
 
-    backend = Mock(etcd=state.etcd, users=state.users, catch_up=AsyncMock(), change=change)
+    backend = Mock(etcd=state.etcd, users=state.users, catch_up=AsyncMock(), write=write)
 
     with pytest.raises(CannotStart, match="without importing"):
         asyncio.run(restoring.restore(backend, tmp_path, Mock()))

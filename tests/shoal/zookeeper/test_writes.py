@@ -88,14 +88,14 @@ async def serving(directory, count, settings=None):
             client.connection.data_received(pack_buffer(head))
         for client in clients:
             await client.segment()
-        proposed, begin_change = [], server.node.begin_change
+        proposed, begin_write = [], server.node.begin_write
 
         def record(request, decode):
             if (kind := msgpack.unpackb(request[1:])[0]) in {kinds.WRITE, kinds.BATCH}:
                 proposed.append(kind)
-            return begin_change(request, decode)
+            return begin_write(request, decode)
 
-        server.node.begin_change = record
+        server.node.begin_write = record
         yield server, clients, proposed
 
 
@@ -177,7 +177,7 @@ def test_a_lost_connection_does_not_affect_the_other_writes_of_an_entry(tmp_path
 def test_a_failed_entry_closes_all_of_its_connections_without_a_response(tmp_path):
     async def main():
         async with serving(tmp_path, 2) as (server, clients, _):
-            server.node.begin_change = Mock(side_effect=NotRunning("stopped"))
+            server.node.begin_write = Mock(side_effect=NotRunning("stopped"))
             for client in clients:
                 client.send(set_data("/"), read(Op.EXISTS, "/"))
             await until(lambda: all(client.is_closed for client in clients))
@@ -194,9 +194,9 @@ def test_a_write_with_an_unknown_outcome_is_in_the_audit_log(tmp_path, caplog, c
     async def main():
         async with serving(tmp_path, 1, {"audit.enable": "true"}) as (server, (client,), _):
             proposal = asyncio.Future()
-            server.node.begin_change = begin_change = Mock(return_value=proposal)
+            server.node.begin_write = begin_write = Mock(return_value=proposal)
             client.send(create("/a"))
-            await until(lambda: begin_change.called)
+            await until(lambda: begin_write.called)
             if cause == "timeout":
                 proposal.set_exception(TimeoutError())
             else:
@@ -214,7 +214,7 @@ def test_a_write_completes_only_when_the_local_replica_has_applied_it():
     async def main():
         node, on_done, proposal = Mock(), Mock(), asyncio.Future()
         node.tree.format, node.copy.store.applied_index = 3, 6
-        node.begin_change.return_value = proposal
+        node.begin_write.return_value = proposal
         pending = writes.Writes(node, Mock())
         write = writes.Write(writes.Grant(1, 1, 1), (), [set_data("/")], 10, on_done)
         pending.submit(write)
