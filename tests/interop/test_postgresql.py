@@ -333,7 +333,7 @@ def test_a_statement_timeout_cannot_cancel_a_commit(store):
     connection = store._original._backend._direct.connection
     query = b"SELECT source FROM pg_settings WHERE name = 'statement_timeout' AND setting = '0'"
 
-    assert asyncio.run(connection.execute(query, (), 60)) == b"session"
+    assert asyncio.run(connection.execute(query, [], 60)) == b"session"
 
 
 def test_libpqs_tls_parameters_work(monkeypatch):

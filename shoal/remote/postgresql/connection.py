@@ -13,7 +13,7 @@ import re
 import select
 import shlex
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from typing import Any, Final
 
@@ -191,7 +191,7 @@ class Connection:
             self._watch_idle()
 
     async def execute(
-        self, statement: bytes, parameters: Sequence[bytes | None], timeout: float
+        self, statement: bytes, parameters: list[bytes | None], timeout: float
     ) -> bytes | None:
         """Run a statement that returns one value.
 

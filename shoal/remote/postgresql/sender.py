@@ -221,9 +221,9 @@ class Sender:
         try:
             if batch.number is not None:
                 receipt = self._id, b"%d" % batch.number
-                response = await connection.execute(self._write, (ops, *receipt), timeout)
-            elif (response := await connection.execute(self._read, (ops,), timeout)) is None:
-                response = await connection.execute(self._write, (ops, None, None), timeout)
+                response = await connection.execute(self._write, [ops, *receipt], timeout)
+            elif (response := await connection.execute(self._read, [ops], timeout)) is None:
+                response = await connection.execute(self._write, [ops, None, None], timeout)
         except Failure as error:
             if not error.is_transient:
                 raise StoreRefused(f"PostgreSQL rejects the request: {error}") from None
