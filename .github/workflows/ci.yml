@@ -48,6 +48,8 @@ jobs:
       SHOAL_FUZZ_SEED: ${{ github.run_number }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # tests of upgrades run earlier releases
       - uses: mamba-org/setup-micromamba@v2
         with:
           micromamba-binary-path: /usr/local/bin/micromamba

@@ -3,19 +3,17 @@
 import os
 import subprocess
 import sys
-import tarfile
 from contextlib import ExitStack
 
 import pytest
 
 import shoal
-from tests.conftest import ROOT
 from tests.interop.agents import text, until
+from tests.releases import unpack
 
 pytestmark = pytest.mark.interop
 
 LOCAL = {"bind": "127.0.0.1:0", "profile": "local"}
-RELEASE = ROOT.parent / "shared" / "released" / "last.tar.xz"
 
 OLD_MEMBER = """
 import logging, sys, shoal
@@ -64,10 +62,7 @@ def test_a_serf_agent_ignores_member_state(agent, key):
 
 @pytest.mark.slow
 def test_the_previous_release_ignores_member_state(tmp_path):
-    if not RELEASE.exists():
-        pytest.skip("the previous release is not in ../shared/released")
-    with tarfile.open(RELEASE) as archive:
-        archive.extractall(tmp_path, filter="data")
+    unpack(tmp_path)
     with (
         shoal.sync.Member("a", **LOCAL) as a,
         shoal.sync.Member("b", join=[a.address], **LOCAL) as b,

@@ -21,7 +21,8 @@ from kazoo.exceptions import KazooException
 from kazoo.handlers.threading import KazooTimeoutError
 
 from raft.statemachine.control import REPORT, control_entry
-from tests.shoal.coordination.test_upgrade import ROOT, unpack
+from tests.manual import ROOT
+from tests.releases import unpack
 from tests.shoal.ports import free_port
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -141,7 +142,7 @@ def wait_until(condition):
 
 @pytest.mark.parametrize("kind", [Etcd, Zookeeper, Consul])
 def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
-    old, servers = unpack("4f11e044", "shoal", tmp_path / "release"), kind()
+    old, servers = unpack(tmp_path / "release"), kind()
     processes, acknowledged, is_over = {}, [[], [], []], threading.Event()
 
     def start(number, code):

@@ -1,16 +1,15 @@
 """Locks and queues that are shared with processes of earlier releases."""
 
-import io
 import os
 import subprocess
 import sys
-import tarfile
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
 
 import shoal.sync
+from tests.releases import unpack
 
 pytestmark = pytest.mark.real_time
 
@@ -40,21 +39,9 @@ with shoal.sync.Node("old", directory=directory or None, bind="127.0.0.1:0", joi
 """
 
 
-def unpack(commit, runtime, folder):
-    packages = [runtime, "kvstore", "memberlist", "raft", "serfevents", "vivaldi"]
-    archive = subprocess.run(
-        ["git", "archive", commit, *packages], cwd=ROOT, capture_output=True, check=False
-    )
-    if archive.returncode:
-        pytest.skip(f"this checkout does not have commit {commit}")
-    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(folder, filter="data")
-    return folder
-
-
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
-    return unpack(RELEASE, "examples/shoal", tmp_path_factory.mktemp("release"))
+    return unpack(tmp_path_factory.mktemp("release"), RELEASE, "examples/shoal")
 
 
 @pytest.mark.slow
@@ -131,7 +118,7 @@ with shoal.sync.connect(sys.argv[1]) as store, suppress(shoal.LockTimeout):
 
 @pytest.mark.slow
 def test_a_worker_without_retries_loses_no_job(tmp_path):
-    release = unpack("4f11e044", "shoal", tmp_path)
+    release = unpack(tmp_path)
     with shoal.sync.Node("new", directory=tmp_path / "data", bind="127.0.0.1:0") as node:
         for value, attempts in ((b"dead", 1), (b"retried", 2)):
             retry = shoal.RetryPolicy(delay=0.001, max_attempts=attempts)

@@ -9,7 +9,8 @@ from contextlib import ExitStack
 import pytest
 
 import shoal.sync
-from tests.shoal.coordination.test_upgrade import ROOT, unpack
+from tests.manual import ROOT
+from tests.releases import unpack
 from tests.shoal.objects import seller
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -26,7 +27,7 @@ def wait_until(condition):
 
 
 def test_no_acknowledged_command_is_lost_or_changed(tmp_path):
-    old = unpack("4f11e044", "shoal", tmp_path / "release")
+    old = unpack(tmp_path / "release")
     processes, outputs, addresses = {}, {}, {}
 
     def lines(path):
