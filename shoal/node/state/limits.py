@@ -10,7 +10,6 @@ from attrs import evolve, frozen
 from kvstore.commands import Command, Configure, SetQuota
 from kvstore.config import INTEGER_MAX
 from kvstore.store import Store
-from shoal.parsing.arguments import check_count
 
 #: The quota of a new cluster, in bytes of keys and values.
 QUOTA: Final = 256 << 20
@@ -34,8 +33,10 @@ class Limits:
 
     def __attrs_post_init__(self) -> None:
         for name, size in (("quota", self.quota), ("history_size", self.history_size)):
-            if size is not None and check_count(name, size, 0) > INTEGER_MAX:
-                raise ValueError(f"{name} must be less than 2**63 bytes, not {size}")
+            if size is not None and type(size) is not int:
+                raise TypeError(f"{name} must be a whole number of bytes, not {size!r}")
+            if size is not None and not 0 <= size <= INTEGER_MAX:
+                raise ValueError(f"{name} must be from 0 to 2**63 - 1 bytes, not {size}")
 
     def commands(self, store: Store, *, is_founder: bool) -> Iterator[Command]:
         """Yield the commands that apply these settings to a store at version 2 or later."""
