@@ -96,6 +96,16 @@ def again(ended: NotRunning) -> NotRunning:
     return error
 
 
+#: On Windows, `strerror` does not know the numbers of socket errors.
+_WINSOCK_ERRORS = {
+    10048: "Address already in use",
+    10049: "Cannot assign requested address",
+    10053: "Software caused connection abort",
+    10054: "Connection reset by peer",
+    10061: "Connection refused",
+}
+
+
 def describe_os_error(error: BaseException) -> str:
     """Return an error's reason, usually without the error number, file name or address.
 
@@ -111,5 +121,5 @@ def describe_os_error(error: BaseException) -> str:
         return str(error) or silent
     is_asyncios = isinstance(error, ConnectionError) or "attempting to bind" in error.strerror
     if error.errno and is_asyncios:  # asyncio's message repeats the address
-        return strerror(error.errno)
+        return _WINSOCK_ERRORS.get(error.errno) or strerror(error.errno)
     return error.strerror

@@ -389,7 +389,7 @@ LAYERS = (
     *("__main__", "command", "demos", "consul", "etcd", "zookeeper", "frontend", "process"),
     *("testing", "visualise", "compat", "sync", "remote", "node", "coordination", "member", "serf"),
     *("etcd_api", "disk", "storage", "engine", "drivers", "metrics", "net", "parsing"),
-    "errors",
+    *("platforms", "errors"),
 )
 
 

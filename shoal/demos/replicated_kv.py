@@ -8,9 +8,10 @@ from __future__ import annotations
 import argparse
 import asyncio
 import logging
-import signal
+import os
 import socket
 import sys
+import threading
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
@@ -29,6 +30,7 @@ from shoal.net.addresses import format_address
 from shoal.net.sockets import tcp_socket
 from shoal.node.embedded import EmbeddedNode
 from shoal.node.wire.responses import Answer, Done
+from shoal.platforms import SHARES_RESERVED_PORTS, reuse_address
 
 SERVERS = ("n1", "n2", "n3")
 CLIENTS = 8
@@ -93,7 +95,8 @@ async def serve(options: argparse.Namespace) -> None:
     await server.start()
     over = asyncio.Event()
     if options.with_parent:
-        asyncio.get_running_loop().add_reader(sys.stdin, over.set)
+        loop = asyncio.get_running_loop()
+        threading.Thread(target=_wait_for_parent, args=(loop, over), daemon=True).start()
     try:
         while not over.is_set():
             _ = server.machine  # raises the cause if the server has stopped
@@ -101,6 +104,12 @@ async def serve(options: argparse.Namespace) -> None:
                 await asyncio.wait_for(over.wait(), 0.1)
     finally:
         await server.close()
+
+
+def _wait_for_parent(loop: asyncio.AbstractEventLoop, over: asyncio.Event) -> None:
+    os.read(sys.stdin.fileno(), 1)
+    with suppress(RuntimeError):  # the loop is closed
+        loop.call_soon_threadsafe(over.set)
 
 
 # --- the demonstration
@@ -126,7 +135,7 @@ class Process:
     async def kill(self) -> None:
         """Kill the process as `kill -9` does, so that it cannot flush any data."""
         if self._process is not None and self._process.returncode is None:
-            self._process.send_signal(signal.SIGKILL)
+            self._process.kill()
             await self._process.wait()
         if self._reader is not None:
             await self._reader
@@ -230,6 +239,9 @@ async def demonstrate(directory: Path, seed: int, script: str) -> int:
     # Bound, so that no other process gets these ports while a server is down.
     reserved = {name: _reserve() for name in SERVERS}
     places = {name: format_address(each.getsockname()) for name, each in reserved.items()}
+    if not SHARES_RESERVED_PORTS:
+        for each in reserved.values():
+            each.close()
     peers = ",".join(f"{name}={address}" for name, address in places.items())
     program = [sys.executable, script, "serve", "--with-parent", "--peers", peers]
     processes = {
@@ -324,7 +336,7 @@ def judge(recorder: Recorder, directory: Path, say: Callable[[str], None]) -> in
 def _reserve() -> socket.socket:
     """Return a socket that reserves a free loopback port for a server."""
     reserved = tcp_socket(socket.AF_INET)
-    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    reuse_address(reserved)
     reserved.bind(("127.0.0.1", 0))
     return reserved
 

@@ -2,7 +2,7 @@
 
 A driver connects a sans-I/O state machine to sockets and timers. This module is independent of any
 event loop. If you copy a driver into your own project, copy this module too. This module and some
-drivers also import socket helpers from `shoal.net.sockets`.
+drivers also import socket helpers from `shoal.net.sockets` and `shoal.platforms`.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from typing import Any, Protocol
 
 from memberlist import Address
 from shoal.net.sockets import tcp_socket
+from shoal.platforms import enlarge_receive_buffer, reuse_address, udp_socket
 
 #: The maximum number of bytes in one read from a socket.
 CHUNK = 1 << 16
@@ -76,11 +77,11 @@ def bind(host: str, port: int = 0) -> tuple[socket.socket, socket.socket]:
     family, target = find_own(host, port)
     for attempt in range(PORT_TRIES):
         tcp = tcp_socket(family)
-        udp = socket.socket(family, socket.SOCK_DGRAM)
+        udp = udp_socket(family)
         try:
             # A member that restarts on its port must not wait for old connections to expire.
-            tcp.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER)
+            reuse_address(tcp)
+            enlarge_receive_buffer(udp, RECEIVE_BUFFER)
             tcp.bind(target)
             udp.bind(tcp.getsockname())
             tcp.listen(128)

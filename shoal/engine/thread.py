@@ -23,9 +23,10 @@ from shoal.engine.executor import Threads
 from shoal.engine.fork import let_go_in_children
 from shoal.engine.mailbox import Mailbox, own_mailbox, resolve
 from shoal.errors import NotRunning
+from shoal.platforms import DefaultSelector
 
 
-class Selector(selectors.DefaultSelector):
+class Selector(DefaultSelector):
     """A selector that releases a lock while the loop waits for I/O.
 
     Args:

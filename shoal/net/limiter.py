@@ -1,6 +1,6 @@
 """Helpers for servers that limit their number of open connections.
 
-`Evictor` closes surplus connections. `files_max` and `files_reserved` determine how many file
+`Evictor` closes surplus connections. `files_reserved` determines how many file
 descriptors are available for connections.
 
 Each server has its own policy for which connections to close.
@@ -11,11 +11,6 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from typing import Final, Generic, TypeVar
-
-try:
-    import resource
-except ImportError:  # Windows
-    resource = None  # type: ignore[assignment]
 
 ConnectionT = TypeVar("ConnectionT")
 
@@ -66,11 +61,6 @@ class Evictor(Generic[ConnectionT]):
             if since <= scheduled_at:
                 self._close(connection)
         self.check()
-
-
-def files_max() -> int:
-    """Return how many file descriptors this process may have open."""
-    return 1 << 30 if resource is None else resource.getrlimit(resource.RLIMIT_NOFILE)[0]
 
 
 def files_reserved(files: int) -> int:

@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import os
-import signal
-from contextlib import suppress
+
+from shoal.platforms import kill_group
 
 
 async def kill(process: asyncio.subprocess.Process) -> None:
     """Kill the process group that `process` leads, close the pipes, and wait for the exit."""
-    with suppress(ProcessLookupError):
-        os.killpg(process.pid, signal.SIGKILL)
+    kill_group(process.pid)
     await close_pipes(process)
 
 

@@ -13,6 +13,8 @@ import socket
 from pathlib import Path
 from typing import Any
 
+from shoal.platforms import unix_socket
+
 
 def _configure(sock: socket.socket) -> socket.socket:
     try:
@@ -66,11 +68,11 @@ def unix_listener(path: str, *, backlog: int) -> socket.socket:
         OSError: The path is in use or cannot be created.
     """
     if Path(path).is_socket():
-        with socket.socket(socket.AF_UNIX) as probe:
+        with unix_socket() as probe:
             probe.setblocking(False)
             if probe.connect_ex(path) == errno.ECONNREFUSED:
                 Path(path).unlink()
-    listener = socket.socket(socket.AF_UNIX)
+    listener = unix_socket()
     try:
         listener.bind(path)
         listener.listen(backlog)

@@ -37,8 +37,9 @@ from shoal.node.server.store_directory import (
     replacing,
 )
 from shoal.node.state.replica import CannotRestore, Replica
+from shoal.platforms import sync_path
 from shoal.storage.directory_lock import DirectoryInUse
-from shoal.storage.log_directory import Directory, LogDirectory, sync_path
+from shoal.storage.log_directory import Directory, LogDirectory
 
 #: The size in bytes of the length field at the start of an etcd or ZooKeeper server's snapshot.
 _LENGTH_BYTES: Final = 8
@@ -102,7 +103,7 @@ def repair(directory: Path) -> Path:
                 " without this server: run `shoal store recover` on the directory with the right"
                 " data, or restore a backup"
             )
-        with replacing(path, name_in(summary.id), summary.cluster):
+        with replacing(files, path, name_in(summary.id), summary.cluster):
             pass
         return damaged_directories(path)[-1]
 
@@ -130,7 +131,7 @@ def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:
             summary, stored = _read(files, path)
             _check_recoverable(directory, summary, accept_data_loss=accept_data_loss)
             if summary.damage:
-                with replacing(path, name_in(summary.id), cluster) as (log, bootstrap):
+                with replacing(files, path, name_in(summary.id), cluster) as (log, bootstrap):
                     state = HardState(max(stored.hard_state.term, summary.term))
                     log.write([Persist(1, state, stored.entries, stored.snapshot)])
                     _make_only_voter(log, bootstrap.memory.id, evolve(stored, hard_state=state))
@@ -159,8 +160,9 @@ def restore(directory: Path, name: str, header: Header, data: bytearray) -> None
         if path.exists() and any(path.iterdir()):
             raise CannotStart(f"{directory} already has a store: restore into an empty directory")
         if staged.exists():
-            with closing(Directory(staged)):  # fails while another restore is running
-                shutil.rmtree(staged)
+            with closing(Directory(staged)) as files:  # fails while another restore is running
+                for leftover in files.names():
+                    files.delete(leftover)
         with closing(LogDirectory(staged)) as log:
             bootstrap = BootstrapFile(log.files, name, log.log_id)
             bootstrap.write(evolve(bootstrap.memory, cluster=os.urandom(8).hex()))

@@ -16,6 +16,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 
 from shoal.errors import describe_os_error
+from shoal.platforms import kill_group
 from shoal.process.exit_codes import SIGNALLED
 
 #: Seconds that a command has to exit after SIGTERM or SIGINT, before it receives SIGKILL.
@@ -68,8 +69,7 @@ def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
             exited leader remains a zombie and keeps the group in existence.
     """
     if not hasattr(os, "killpg"):  # Windows has no process groups
-        with suppress(OSError):
-            os.kill(group, signal.SIGTERM)
+        kill_group(group)
         return
     for number, patience in ((signal.SIGTERM, GRACE), (signal.SIGKILL, _REMOVAL)):
         until = time.monotonic() + patience

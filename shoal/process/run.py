@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import signal
-import stat
 import sys
 from collections.abc import Coroutine, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from typing import Any
 
+from shoal.platforms import add_signal_handler, is_pollable_pipe, signals
 from shoal.process.exit_codes import SIGNALLED
 from shoal.process.terminal import PATIENCE
 
@@ -32,12 +31,9 @@ async def _cancelled_by_signals(work: Coroutine[Any, Any, int], came: list[int])
         came.append(number)
         task.cancel()
 
-    for name in ("SIGTERM", "SIGHUP"):
-        number = getattr(signal, name, None)
-        # An ignored signal stays ignored, as with `nohup`.
-        if number is not None and signal.getsignal(number) is not signal.SIG_IGN:
-            with suppress(NotImplementedError):  # the Windows event loop has no signal handlers
-                loop.add_signal_handler(number, end, number)
+    for number in signals("SIGTERM", "SIGHUP"):
+        if signal.getsignal(number) is not signal.SIG_IGN:  # as with `nohup`
+            add_signal_handler(loop, number, end, number)
     return await work
 
 
@@ -66,7 +62,7 @@ def ended_with_its_reader() -> Iterator[None]:
     assert task is not None
     try:
         output = sys.stdout.fileno()
-        is_pipe = stat.S_ISFIFO(os.fstat(output).st_mode)
+        is_pipe = is_pollable_pipe(output)
     except OSError:  # not a file, or closed
         is_pipe = False
     if not is_pipe:

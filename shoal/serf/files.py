@@ -17,13 +17,13 @@ import base64
 import json
 import os
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO
 
 from attrs import frozen
 
 from shoal.parsing import values
+from shoal.platforms import open_binary, set_access, sync_file, sync_path
 
 # The example contains no real key, because users would copy the key.
 KEYRING_EXAMPLE = '["<output of `serf keygen`>"]'
@@ -46,28 +46,11 @@ def replace(path: Path, content: bytes, mode: int = 0o600) -> None:
     new = path.with_name(path.name + ".new")
     with open_private(new) as file:
         file.write(content)
-        _give_to_owner_of(path, file.fileno())
-        os.fchmod(file.fileno(), mode)  # last, because a change of owner may clear mode bits
+        set_access(file.fileno(), mode, owner_of=path)
         file.flush()
-        os.fsync(file.fileno())
+        sync_file(file.fileno())
     new.replace(path)
     sync_path(path.parent)
-
-
-def _give_to_owner_of(path: Path, handle: int) -> None:
-    """Copy the owner and group of `path`, if it exists, to the file descriptor `handle`.
-
-    If the process lacks permission to set the owner or the group, that attribute is left unchanged.
-    """
-    try:
-        known = path.stat()
-    except FileNotFoundError:
-        return
-    try:
-        os.fchown(handle, known.st_uid, known.st_gid)
-    except PermissionError:  # changing the owner needs root; the group needs membership
-        with suppress(PermissionError):
-            os.fchown(handle, -1, known.st_gid)
 
 
 def open_private(path: Path) -> BinaryIO:
@@ -76,16 +59,7 @@ def open_private(path: Path) -> BinaryIO:
     Raises:
         OSError: The file can't be created.
     """
-    return os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb")
-
-
-def sync_path(path: Path) -> None:
-    """Sync a file's content, or a directory's entries, to disk."""
-    handle = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(handle)
-    finally:
-        os.close(handle)
+    return os.fdopen(open_binary(path, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb")
 
 
 # --- keys -------------------------------------------------------------------------------------

@@ -209,9 +209,7 @@ async def run_script(command: str, variables: Mapping[str, str], given: bytes) -
         OSError: The command can't be started.
         ValueError: The command contains a NUL character.
     """
-    process = await asyncio.create_subprocess_exec(
-        "/bin/sh",
-        "-c",
+    process = await asyncio.create_subprocess_shell(
         command,
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,

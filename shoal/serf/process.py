@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from memberlist import MemberlistError
 from serfevents import SerfEventsError
 from shoal.errors import CannotStart
+from shoal.platforms import SIGHUP, add_signal_handler, signals
 from shoal.serf.commands import Commands, list_errors
 from shoal.serf.files import FileError
 from shoal.serf.journal import Journal
@@ -42,8 +43,8 @@ class Process:
     async def run(self) -> int:
         """Run the agent until it leaves the cluster, is stopped or fails; return the exit code."""
         loop = asyncio.get_running_loop()
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-            loop.add_signal_handler(number, self._signals.put_nowait, number)
+        for number in signals("SIGINT", "SIGTERM", "SIGHUP"):
+            add_signal_handler(loop, number, self._signals.put_nowait, number)
         service = self._service
         rpc = RpcServer(self.options.rpc_auth, Commands(service).execute, self.journal)
         try:
@@ -142,7 +143,7 @@ class Process:
                     joining.result()
                 if heard.done():
                     say(f"Caught signal: {heard.result().name}")
-                    if heard.result() is not signal.SIGHUP:
+                    if heard.result() is not SIGHUP:
                         return await self._end(heard.result())
                     self._reload()
                 heard.cancel()

@@ -28,7 +28,8 @@ from serfevents.snapshots.steps import (
     replacing_steps,
     starting_steps,
 )
-from shoal.serf.files import FileError, open_private, sync_path
+from shoal.platforms import RENAMES_OPEN_FILES, sync_file, sync_path
+from shoal.serf.files import FileError, open_private
 from shoal.serf.journal import Journal
 
 CHUNK = 1 << 16
@@ -144,17 +145,27 @@ class SnapshotFile:
         while lines:
             lines = lines[self._file.write(lines) :]
         if sync:
-            os.fsync(self._file.fileno())
+            sync_file(self._file.fileno())
 
     def _replace(self) -> None:
         """Replace the file with a compacted snapshot."""
-        for step in replacing_steps(self._path, self._snapshot.compacted()):
-            carry_out(step)
-        renamed = Path(self._path).open("ab", buffering=0)  # noqa: SIM115 - open from now on
-        self._file.close()
-        self._file = renamed
+        if not RENAMES_OPEN_FILES:
+            self._file.close()
+        try:
+            for step in replacing_steps(self._path, self._snapshot.compacted()):
+                carry_out(step)
+        except OSError:
+            if self._file.closed:
+                self._reopen()
+            raise
+        self._reopen()
         self._snapshot.replaced()
         self._journal.debug("serf", "Compacted the snapshot")
+
+    def _reopen(self) -> None:
+        file = Path(self._path).open("ab", buffering=0)  # noqa: SIM115 - open from now on
+        self._file.close()
+        self._file = file
 
 
 def read(path: Path, *, rejoin_after_leave: bool) -> Restored | None:

@@ -2,18 +2,13 @@
 
 from __future__ import annotations
 
-import errno
 import os
 from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
 from shoal.engine.fork import let_go_in_children
-
-try:
-    import fcntl
-except ImportError:  # on Windows
-    fcntl = None  # type: ignore[assignment]
+from shoal.platforms import open_binary, try_lock, unlock, write_at
 
 _TWICE: Final = (
     "give each process a separate directory. The reloaders of Flask and Django run a program in "
@@ -38,22 +33,17 @@ class DirectoryLock:
 
     Raises:
         DirectoryInUse: The lock is already held.
-        OSError: The file can't be opened, or this system does not support `flock`.
+        OSError: The file can't be opened.
     """
 
     NAME: Final = "lock"
 
     def __init__(self, path: Path) -> None:
-        if fcntl is None:
-            text = "a server requires Linux, macOS or another Unix system"
-            raise OSError(errno.ENOTSUP, f"{text}: omit directory= to run the node as a client")
-        self._file = os.open(path / self.NAME, os.O_RDWR | os.O_CREAT, 0o644)
+        self._file = open_binary(path / self.NAME, os.O_RDWR | os.O_CREAT)
         status = os.fstat(self._file)
         self._key = status.st_dev, status.st_ino
-        try:
-            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            holder = os.pread(self._file, 20, 0)
+        if not try_lock(self._file):
+            holder = os.read(self._file, 20)
             os.close(self._file)
             if _held.get(self._key) == os.getpid():
                 text = f"{path} is in use by this process: close the node that uses it, then retry"
@@ -65,18 +55,18 @@ class DirectoryLock:
                 text = f"{path} is in use by the parent process: {_TWICE}"
             else:
                 text = f"{path} is in use by another process"
-            raise DirectoryInUse(text) from None
+            raise DirectoryInUse(text)
         _held[self._key] = os.getpid()
         with suppress(OSError):  # the PID only improves error messages
             os.ftruncate(self._file, 0)
-            os.pwrite(self._file, b"%d" % os.getpid(), 0)
+            write_at(self._file, b"%d" % os.getpid(), 0)
         let_go_in_children(self._descriptors)
 
     def release(self) -> None:
         """Release the lock. A second call does nothing."""
         if self._file >= 0:
             # Unlock explicitly, because children may have inherited the descriptor.
-            fcntl.flock(self._file, fcntl.LOCK_UN)
+            unlock(self._file)
             os.close(self._file)
             self._file = -1
             _held.pop(self._key, None)

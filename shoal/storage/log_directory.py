@@ -23,6 +23,7 @@ from typing import Final
 from raft.stored import SnapshotData
 from raft.wal import SEGMENT_BYTES, Files, WalStorage
 from raft.wal.names import WATERMARK
+from shoal.platforms import open_binary, sync_data, sync_path, write_at
 from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
 
 __all__ = [
@@ -40,9 +41,6 @@ SYNCS_BEFORE_ROOM: Final = 8
 
 #: The number of zero bytes that are preallocated at a time at the end of a file.
 ROOM_BYTES: Final = 1 << 20
-
-#: Makes a file's content durable, with only the metadata that is needed to read the content.
-_sync = getattr(os, "fdatasync", os.fsync)
 
 
 class LogDirectory(WalStorage):
@@ -224,7 +222,7 @@ class _Open:
     """A file that is open for appending."""
 
     def __init__(self, directory: Path, name: str) -> None:
-        self._file = os.open(directory / name, os.O_WRONLY | os.O_CREAT, 0o644)
+        self._file = open_binary(directory / name, os.O_WRONLY | os.O_CREAT)
         # The end of the content, and the end of the preallocated space after it.
         self._end = self._room_end = os.fstat(self._file).st_size
         self._syncs = 0
@@ -246,7 +244,7 @@ class _Open:
 
     def sync(self) -> None:
         """Make the data written to this file durable."""
-        _sync(self._file)
+        sync_data(self._file)
         self._syncs += 1
 
     def close(self) -> None:
@@ -258,17 +256,5 @@ class _Open:
 
     def _write(self, left: memoryview, position: int) -> None:
         while left:
-            written = os.pwrite(self._file, left, position)
+            written = write_at(self._file, left, position)
             left, position = left[written:], position + written
-
-
-def sync_path(path: Path) -> None:
-    """Make a file's content or a directory's entries durable."""
-    file = os.open(path, os.O_RDONLY)
-    try:
-        os.fsync(file)
-    except OSError as error:
-        error.filename = str(path)
-        raise
-    finally:
-        os.close(file)

@@ -53,7 +53,7 @@ class Power:
                 self.contents[path.stat().st_ino] = path.read_bytes()
 
         monkeypatch.setattr(os, "fsync", synced)
-        monkeypatch.setattr("shoal.storage.log_directory._sync", synced)
+        monkeypatch.setattr("shoal.storage.log_directory.sync_data", synced)
 
     def cut(self) -> Path:
         """Return a copy with nothing but what was synced."""

@@ -88,7 +88,7 @@ def test_written_entries_are_read_after_reopening(tmp_path: Path) -> None:
 def test_many_persists_share_one_sync(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     disk = LogDirectory(tmp_path)
     syncs: list[int] = []
-    monkeypatch.setattr("shoal.storage.log_directory._sync", syncs.append)
+    monkeypatch.setattr("shoal.storage.log_directory.sync_data", syncs.append)
 
     disk.write([persist(seq, seq, b"x") for seq in range(1, 101)])
 

@@ -16,9 +16,9 @@ from shoal.command.store.connection import add_cluster, operate
 from shoal.node import recovery
 from shoal.node.admin.backup_file import Header, read_backup
 from shoal.parsing.text import printable
+from shoal.platforms import sync_file, sync_path
 from shoal.process.arguments import Parser, text
 from shoal.process.terminal import Progress
-from shoal.storage.log_directory import sync_path
 
 
 def backup(parser: Parser, arguments: Sequence[str]) -> int:
@@ -88,7 +88,8 @@ def _output(name: str) -> Iterator[BinaryIO]:
     try:
         with os.fdopen(number, "wb") as file:
             yield file
-            os.fsync(number)
+            file.flush()
+            sync_file(number)
         Path(partial).replace(path)
         sync_path(path.parent)
     finally:

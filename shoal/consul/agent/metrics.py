@@ -10,17 +10,16 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import resource
 import sys
 import time
 from collections.abc import Iterator, Mapping
 from datetime import UTC, datetime
 from math import isnan, nan
-from pathlib import Path
 from statistics import fmean, pstdev
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from raft import Role
+from shoal import platforms
 from shoal.consul.agent.servers import consensus
 from shoal.consul.state.tree import path
 from shoal.metrics import Distribution, Family, counter, gauge, render, summary
@@ -226,15 +225,12 @@ async def _autopilot(agent: Agent) -> list[Family]:
 
 
 def _runtime(agent: Agent) -> Iterator[Family]:
-    usage = resource.getrusage(resource.RUSAGE_SELF)
-    size, resident = _memory()
+    usage = platforms.usage()
     runs = sum(each["collections"] for each in gc.get_stats())
     yield gauge(
-        "consul.runtime.alloc_bytes",
-        "Resident memory in bytes.",
-        resident or usage.ru_maxrss * 1024,
+        "consul.runtime.alloc_bytes", "Resident memory in bytes.", usage.resident_memory or 0
     )
-    yield gauge("consul.runtime.sys_bytes", "Virtual memory in bytes.", size)
+    yield gauge("consul.runtime.sys_bytes", "Virtual memory in bytes.", usage.virtual_memory or 0)
     yield gauge(
         "consul.runtime.heap_objects",
         "Memory blocks that Python has allocated.",
@@ -250,21 +246,11 @@ def _runtime(agent: Agent) -> Iterator[Family]:
     )
 
 
-def _memory() -> tuple[int, int]:
-    """Return the virtual and resident memory in bytes; (0, 0) on systems other than Linux."""
-    try:
-        size, resident = Path("/proc/self/statm").read_text().split()[:2]
-    except OSError:
-        return 0, 0
-    return int(size) * resource.getpagesize(), int(resident) * resource.getpagesize()
-
-
 def _process(agent: Agent) -> Iterator[Family]:
     """Yield the standard `process_*` metrics that Prometheus client libraries export."""
-    usage, (size, resident) = resource.getrusage(resource.RUSAGE_SELF), _memory()
-    seconds = usage.ru_utime + usage.ru_stime
+    seconds, resident, size, files = platforms.usage()
     began = time.time() - (time.monotonic() - agent.began)
-    limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    limit = platforms.files_max()
     yield counter("process_cpu_seconds_total", "User and system CPU time in seconds.", seconds)
     yield gauge(
         "process_start_time_seconds",
@@ -272,11 +258,10 @@ def _process(agent: Agent) -> Iterator[Family]:
         began,
     )
     yield gauge("process_max_fds", "Maximum number of file descriptors.", limit)
-    if size:
-        yield gauge(
-            "process_open_fds",
-            "Number of open file descriptors.",
-            len([*Path("/proc/self/fd").iterdir()]),
-        )
-        yield gauge("process_virtual_memory_bytes", "Virtual memory in bytes.", size)
-        yield gauge("process_resident_memory_bytes", "Resident memory in bytes.", resident)
+    for name, what, value in (
+        ("process_open_fds", "Number of open file descriptors.", files),
+        ("process_virtual_memory_bytes", "Virtual memory in bytes.", size),
+        ("process_resident_memory_bytes", "Resident memory in bytes.", resident),
+    ):
+        if value is not None:
+            yield gauge(name, what, value)

@@ -16,6 +16,7 @@ import logging
 import os
 import tempfile
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -110,9 +111,13 @@ class RemoteExec:
         """Run a `consul exec` job, write its output to the KV store, and return its exit code."""
         with tempfile.TemporaryDirectory() as folder:
             command = _command(job, Path(folder, "rexec"))
+            start = (
+                partial(asyncio.create_subprocess_shell, command)
+                if isinstance(command, str)
+                else partial(asyncio.create_subprocess_exec, *command)
+            )
             try:
-                process = await asyncio.create_subprocess_exec(
-                    *command,
+                process = await start(
                     stdin=asyncio.subprocess.DEVNULL,
                     stdout=asyncio.subprocess.PIPE,
                     stderr=asyncio.subprocess.STDOUT,
@@ -155,7 +160,7 @@ class RemoteExec:
                 number += 1
 
 
-def _command(job: dict[str, Any], script: Path) -> list[str]:
+def _command(job: dict[str, Any], script: Path) -> list[str] | str:
     """Return a job's command line, from the first of `Args`, `Script` and `Command` that is set.
 
     `Args`, which `consul exec -shell=false` sets, is run without a shell. The content of `Script`
@@ -166,7 +171,7 @@ def _command(job: dict[str, Any], script: Path) -> list[str]:
             return args
         LOGGER.warning("ignored the `Args` field of an `exec` job: not a list of strings")
     if not job.get("Script"):
-        return ["/bin/sh", "-c", job.get("Command", "")]
+        return str(job.get("Command", ""))
     script.write_bytes(base64.b64decode(job["Script"]))
     script.chmod(0o700)
     return [str(script)]

@@ -13,6 +13,7 @@ from shoal import __version__
 from shoal.consul.agent.node import VERSION
 from shoal.consul.agent.servers import Consensus, consensus
 from shoal.consul.rules.definitions import kind_of
+from shoal.platforms import physical_memory
 
 if TYPE_CHECKING:
     from raft import Raft
@@ -100,9 +101,8 @@ def _word(value: object) -> str:
 def host() -> dict[str, Any]:
     """Return information about the host."""
     disk = shutil.disk_usage("/")
-    pages, size = os.sysconf("SC_PHYS_PAGES"), os.sysconf("SC_PAGE_SIZE")
     return {
-        "Memory": {"total": pages * size},
+        "Memory": {"total": physical_memory()},
         "CPU": [{"cpu": number} for number in range(os.cpu_count() or 1)],
         "Host": {"hostname": platform.node(), "os": platform.system().lower()},
         "Disk": {"path": "/", "total": disk.total, "free": disk.free, "used": disk.used},

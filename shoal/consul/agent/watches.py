@@ -11,7 +11,6 @@ import asyncio
 import json
 import logging
 import os
-import signal
 import sys
 import threading
 from collections.abc import Mapping, Sequence
@@ -25,6 +24,7 @@ from shoal.consul.command.watch import watch as wait_for_changes
 from shoal.consul.rules.checks import PASSING
 from shoal.consul.rules.shapes import FLAG, TEXT, Malformed, Shape, duration, map_of, texts
 from shoal.net.pipes import kill
+from shoal.platforms import kill_group
 
 LOGGER = logging.getLogger("shoal.consul.watches")
 
@@ -152,7 +152,7 @@ def main() -> int:
 
     def end_with_the_agent() -> None:
         sys.stdin.buffer.read()
-        os.killpg(0, signal.SIGKILL)
+        kill_group(os.getpid())
 
     threading.Thread(target=end_with_the_agent, daemon=True).start()
     if (request := os.environ.get(_VARIABLE)) is None:

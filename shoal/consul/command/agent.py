@@ -8,7 +8,6 @@ import logging
 import logging.handlers
 import os
 import re
-import resource
 import signal
 import sys
 from collections.abc import Iterator, Sequence
@@ -16,6 +15,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final
 
+from shoal import platforms
 from shoal.consul.agent.configuration import read_command_line
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.journal import Formatter, set_level
@@ -64,7 +64,7 @@ def run(arguments: Sequence[str]) -> int:
         log_to_file(settings)
         log = log_to_output(settings.log_level)
         collect_less_often()
-        allow_many_files()
+        platforms.allow_many_files()  # each blocking query keeps a connection open
         with process_id(settings.pid_file):
             return asyncio.run(_live(settings, arguments, log))
     except (ConfigurationError, ShoalError, OSError) as error:
@@ -122,16 +122,6 @@ def _described() -> Command:
     return Command(run=lambda _: 0, about=about, options=options, asks=False)
 
 
-def allow_many_files() -> None:
-    """Raise the soft limit on file descriptors to the hard limit.
-
-    An agent needs many file descriptors, because each blocking query keeps a connection open.
-    """
-    _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with suppress(ValueError, OSError):  # macOS rejects the maximum that it reports
-        resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
-
-
 def log_to_output(level: str) -> logging.handlers.MemoryHandler:
     """Send the log to standard output in Consul's format, and return the buffering handler.
 
@@ -156,15 +146,15 @@ async def _live(
     """
     signals: asyncio.Queue[signal.Signals] = asyncio.Queue()
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        loop.add_signal_handler(number, signals.put_nowait, number)
+    for number in platforms.signals("SIGINT", "SIGTERM", "SIGHUP"):
+        platforms.add_signal_handler(loop, number, signals.put_nowait, number)
     print("==> Starting Consul agent...", flush=True)
     code = await _run(settings, arguments, log, signals)
     while code is None:
         LOGGER.error("the agent stopped unexpectedly and is restarting")
         with suppress(TimeoutError):
             async with asyncio.timeout(PAUSE):
-                while await signals.get() is signal.SIGHUP:
+                while await signals.get() is platforms.SIGHUP:
                     pass
             return 1
         try:
@@ -212,7 +202,7 @@ async def _obey(agent: ServingAgent, signals: asyncio.Queue[signal.Signals]) -> 
                 return None
             caught = received.result()
             LOGGER.info("Caught: signal=%s", caught.name)
-            if caught is not signal.SIGHUP:
+            if caught is not platforms.SIGHUP:
                 if not _has_to_leave(agent.settings, caught):
                     return 1
                 await agent.leave()

@@ -6,7 +6,6 @@ import base64
 import json
 import os
 import re
-import socket
 import ssl
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
@@ -14,6 +13,8 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnec
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import quote, unquote, urlencode
+
+from shoal.platforms import unix_socket
 
 
 class RequestError(Exception):
@@ -230,7 +231,7 @@ class _Local(HTTPConnection):
 
     def connect(self) -> None:
         """Connect to the Unix socket."""
-        self.sock = socket.socket(socket.AF_UNIX)
+        self.sock = unix_socket()
         self.sock.settimeout(self.timeout)
         self.sock.connect(self._path)
 

@@ -8,10 +8,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Final
 
+from shoal.platforms import signals
+
 #: After SIGHUP, the exit code is this value plus the signal number, as shells report it.
 _SIGNALLED: Final = 128
 #: The signals with which a supervisor or a user stops a command.
-_STOPPING: Final = frozenset({signal.SIGINT, signal.SIGTERM})
+_STOPPING: Final = signals("SIGINT", "SIGTERM", "SIGBREAK")
+_HANDLED: Final = (*_STOPPING, *signals("SIGHUP"))
 
 
 @contextmanager
@@ -36,7 +39,7 @@ def ended_by_signals(code: int) -> Iterator[None]:
 
     before = {
         number: signal.signal(number, end)
-        for number in (*sorted(_STOPPING), signal.SIGHUP)
+        for number in _HANDLED
         if signal.getsignal(number) is not signal.SIG_IGN  # keep ignored signals ignored (`nohup`)
     }
     try:
@@ -59,7 +62,7 @@ def undisturbed() -> Iterator[None]:
     came: list[int] = []
     before = {
         number: signal.signal(number, lambda number, _: came.append(number))
-        for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
+        for number in _HANDLED
         if callable(signal.getsignal(number))
     }
     try:

@@ -10,6 +10,7 @@ from typing import Final
 from shoal.consul.command.line import Command, CommandError, Line, Option
 from shoal.consul.templates.rendering import TemplateFault
 from shoal.consul.templates.running import Runner, read_job
+from shoal.platforms import SIGHUP
 
 
 def template(line: Line) -> int:
@@ -27,8 +28,8 @@ def template(line: Line) -> int:
 
     try:
         runner = Runner(line.client, jobs)
-        if threading.current_thread() is threading.main_thread():
-            signal.signal(signal.SIGHUP, lambda *_: runner.reload())
+        if SIGHUP is not None and threading.current_thread() is threading.main_thread():
+            signal.signal(SIGHUP, lambda *_: runner.reload())
         return runner.run(once=line.has("once"), report=report)
     except (TemplateFault, OSError) as error:
         raise CommandError(f"Error! {error}") from None

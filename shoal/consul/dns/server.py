@@ -12,6 +12,7 @@ from shoal.consul.dns.messages import Question, read_question, refuse, write_ans
 from shoal.consul.dns.resolver import Resolver
 from shoal.consul.rules.dns_answers import Answer
 from shoal.net.sockets import tcp_listener
+from shoal.platforms import udp_socket
 
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
@@ -56,7 +57,7 @@ class DnsServer(asyncio.DatagramProtocol):
         family = socket.AF_INET6 if ":" in host else socket.AF_INET
         stream = tcp_listener((host, port), family)
         address: tuple[str, int] = stream.getsockname()[:2]
-        datagram = socket.socket(stream.family, socket.SOCK_DGRAM)
+        datagram = udp_socket(stream.family)
         try:
             datagram.bind(address)
         except OSError:

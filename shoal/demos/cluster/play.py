@@ -6,7 +6,6 @@ import asyncio
 import signal
 import sys
 from collections.abc import Callable
-from contextlib import suppress
 from random import Random
 
 from attrs import frozen
@@ -16,6 +15,7 @@ from shoal.demos.cluster.member import NEVER, Member
 from shoal.demos.cluster.serf_protocol import SERF_VERSIONS
 from shoal.demos.cluster.timeline import Timeline
 from shoal.net.addresses import format_address
+from shoal.platforms import add_signal_handler, remove_signal_handler
 from shoal.process.terminal import table, terminal_width
 from shoal.serf.settings import PROFILES
 
@@ -266,9 +266,8 @@ async def run(options: Options, program: str = "shoal cluster") -> int:
     """Run until the duration elapses or a signal arrives, then leave; return the exit code."""
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
-    with suppress(NotImplementedError):  # Windows has no signal handlers in its loop
-        for number in (signal.SIGINT, signal.SIGTERM):
-            loop.add_signal_handler(number, stop.set)
+    for number in (signal.SIGINT, signal.SIGTERM):
+        add_signal_handler(loop, number, stop.set)
     cluster = Cluster(options)
     work, stopped = asyncio.ensure_future(cluster.run()), asyncio.ensure_future(stop.wait())
     await asyncio.wait(
@@ -283,9 +282,8 @@ async def run(options: Options, program: str = "shoal cluster") -> int:
         return outcome.code
     if isinstance(outcome, Exception):
         raise outcome
-    with suppress(NotImplementedError):  # a second signal exits immediately
-        for number in (signal.SIGINT, signal.SIGTERM):
-            loop.remove_signal_handler(number)
+    for number in (signal.SIGINT, signal.SIGTERM):  # a second signal exits immediately
+        remove_signal_handler(loop, number)
     await cluster.leave()
     print(f"\n{cluster.summary()}")
     return 0

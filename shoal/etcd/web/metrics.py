@@ -5,14 +5,12 @@ Source: etcd's documentation "Metrics"; etcd contrib/mixin, for the dashboards' 
 
 from __future__ import annotations
 
-import resource
-import sys
 import time
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Final
 
 from kvstore.dialects.etcd.messages import Code
+from shoal import platforms
 from shoal.etcd.services.backend import VERSION, Backend
 from shoal.etcd.services.watches import Watching
 from shoal.etcd.web.calls import Telemetry
@@ -155,20 +153,15 @@ def _state(backend: Backend) -> Iterator[Family]:
 
 
 def _process() -> Iterator[Family]:
-    usage = resource.getrusage(resource.RUSAGE_SELF)
-    seconds = usage.ru_utime + usage.ru_stime
+    seconds, resident, _, files = platforms.usage()
     yield counter("process_cpu_seconds_total", "CPU time in seconds.", seconds)
     yield gauge(
         "process_start_time_seconds",
         "Process start time in seconds since the Unix epoch.",
         _STARTED,
     )
-    resident = usage.ru_maxrss * (1 if sys.platform == "darwin" else 1024)
-    status = Path("/proc/self/statm")
-    if status.exists():
-        resident = int(status.read_text().split()[1]) * resource.getpagesize()
-        files = sum(1 for _ in Path("/proc/self/fd").iterdir())
+    if files is not None:
         yield gauge("process_open_fds", "Number of open file descriptors.", files)
-    yield gauge("process_resident_memory_bytes", "Resident memory in bytes.", resident)
-    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    yield gauge("process_max_fds", "File descriptor limit.", limit)
+    if resident is not None:
+        yield gauge("process_resident_memory_bytes", "Resident memory in bytes.", resident)
+    yield gauge("process_max_fds", "File descriptor limit.", platforms.files_max())

@@ -14,10 +14,10 @@ from typing import Any, Final
 from memberlist import Address, StreamRejected
 from shoal.drivers.asyncio_driver import Driver
 from shoal.drivers.shared import CHUNK
-from shoal.net.limiter import files_max
 from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.connection import CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT
 from shoal.node.wire.tunnel import ACCEPTED, PREFIX
+from shoal.platforms import files_max
 
 #: Maximum number of tunnels. A further tunnel evicts the oldest, whose client reconnects.
 TUNNELS_MAX: Final = 1000

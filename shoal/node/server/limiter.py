@@ -16,8 +16,9 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final, Protocol
 
-from shoal.net.limiter import Evictor, files_max, files_reserved
+from shoal.net.limiter import Evictor, files_reserved
 from shoal.node.wire.framing import FRAME_BYTES_MAX
+from shoal.platforms import files_max
 
 #: Maximum number of connections that have not completed the handshake. A thousand members may
 #: connect concurrently after a restart.

@@ -35,7 +35,8 @@ from shoal.node.server import bootstrap_file
 from shoal.node.server.bootstrap_file import BootstrapFile, id_suffix, read_bootstrap_state
 from shoal.node.server.skipping import is_skip_pending, skip_lost_numbers
 from shoal.node.state.replica import Replica
-from shoal.storage.log_directory import Directory, LogDirectory, sync_path
+from shoal.platforms import RENAMES_OPEN_FILES, sync_path
+from shoal.storage.log_directory import Directory, LogDirectory
 
 LOGGER = logging.getLogger("shoal.node")
 
@@ -97,12 +98,14 @@ def check_bootstrap_state(state: BootstrapState | None, log_id: bytes, stored: S
 
 
 @contextmanager
-def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirectory, BootstrapFile]]:
+def replacing(
+    old: Directory, path: Path, name: str, cluster: str
+) -> Iterator[tuple[LogDirectory, BootstrapFile]]:
     """Create a new store directory to replace `path`, for use in a `with` statement.
 
     The `with` block receives the new directory's log and bootstrap file. The new directory replaces
     `path` only if the block ends without an exception. The old directory is kept, and is renamed
-    with the suffix `.damaged-N`. The caller must hold the old directory's lock.
+    with the suffix `.damaged-N`. `old` holds the old directory's lock, and may be closed.
     """
     path = path.resolve()
     staged = _staged(path)
@@ -113,6 +116,8 @@ def replacing(path: Path, name: str, cluster: str) -> Iterator[tuple[LogDirector
         bootstrap.write(evolve(bootstrap.memory, cluster=cluster))
         yield log, bootstrap
     number = max(map(_number, damaged_directories(path)), default=0) + 1
+    if not RENAMES_OPEN_FILES:
+        old.close()  # the rename fails if another process takes the lock
     path.rename(path.with_name(f"{path.name}.damaged-{number}"))
     finish_replacement(path)
 
@@ -181,7 +186,7 @@ def _replace_damaged(path: Path, name: str, damage: WalDamaged) -> None:
         if damage.voters < VOTERS_TO_REPAIR or state is None or not state.cluster:
             raise CannotStart(_refusal(path, damage)) from damage
         try:
-            with replacing(path, name, state.cluster):
+            with replacing(files, path, name, state.cluster):
                 pass
         except OSError as error:
             text = f"{_refusal(path, damage)}. The directory could not be replaced: {error}"

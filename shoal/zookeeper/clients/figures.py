@@ -5,14 +5,12 @@ Source: ZooKeeper ServerMetrics.java, ZooKeeperServer.java (dumpMonitorValues).
 
 from __future__ import annotations
 
-import resource
 import time
 from collections.abc import Iterator
-from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
 from kvstore.dialects.zookeeper.nodes import ephemerals
+from shoal import platforms
 from shoal.metrics import Family, gauge, render
 from shoal.zookeeper.clients.sessions import Sessions
 from shoal.zookeeper.settings import Settings
@@ -122,7 +120,7 @@ class Figures:
 def _files() -> dict[str, float]:
     """Return metrics for the file descriptor limit and, if known, the open descriptor count."""
     found: dict[str, float] = {}
-    with suppress(OSError):
-        found["open_file_descriptor_count"] = sum(1 for _ in Path("/proc/self/fd").iterdir())
-    found["max_file_descriptor_count"] = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+    if (files := platforms.usage().open_files) is not None:
+        found["open_file_descriptor_count"] = files
+    found["max_file_descriptor_count"] = platforms.files_max()
     return found

@@ -6,7 +6,6 @@ Servers that join later receive the znodes through Raft replication.
 
 from __future__ import annotations
 
-import os
 import shutil
 from collections import Counter
 from collections.abc import Iterator
@@ -17,6 +16,7 @@ from kvstore.dialects.zookeeper.nodes import Node, parent_of
 from kvstore.dialects.zookeeper.values import Stat
 from shoal.errors import CannotStart
 from shoal.parsing.text import printable
+from shoal.platforms import sync_path
 from shoal.zookeeper.ensemble import ZookeeperNode, private_key
 from shoal.zookeeper.originals.files import NotReadable, find_files, read_directories
 from shoal.zookeeper.originals.tree import Tree
@@ -162,8 +162,4 @@ async def _write(data: bytes, settings: Settings) -> None:
             if error is not None:
                 raise CannotStart(f"the imported tree was rejected: {error}")
     partial.rename(settings.state_directory)
-    descriptor = os.open(settings.directory, os.O_RDONLY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    sync_path(settings.directory)

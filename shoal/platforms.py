@@ -1,0 +1,384 @@
+"""The differences between Linux, macOS, the BSDs and Windows.
+
+Other modules call these functions instead of `fcntl`, `resource`, `os.fsync`, `os.killpg` and
+`loop.add_signal_handler`.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import selectors
+import signal
+import socket
+import stat
+import sys
+import time
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+try:
+    import fcntl
+    import resource
+except ImportError:
+    fcntl = resource = None  # type: ignore[assignment]
+
+if sys.platform == "win32":
+    import ctypes
+    import msvcrt
+    from ctypes import wintypes
+
+    _kernel32 = ctypes.WinDLL("kernel32", use_last_error=True)
+    _kernel32.CreateFileW.restype = wintypes.HANDLE
+    _winsock = ctypes.WinDLL("ws2_32")
+
+#: Whether a file can be renamed or deleted, or its directory renamed, while the file is open.
+RENAMES_OPEN_FILES: Final = sys.platform != "win32"
+
+# --- files
+
+#: Windows locks are mandatory, so the locked byte lies beyond the content, which stays readable.
+_LOCKED_BYTE: Final = 1 << 20
+
+#: The errors with which a file system, such as SMB, rejects `F_FULLFSYNC`.
+_UNSUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
+
+#: ERROR_INVALID_FUNCTION, ERROR_ACCESS_DENIED, ERROR_INVALID_HANDLE, ERROR_SHARING_VIOLATION,
+#: ERROR_NOT_SUPPORTED and ERROR_INVALID_PARAMETER.
+_CANNOT_FLUSH: Final = frozenset({1, 5, 6, 32, 50, 87})
+
+
+def open_binary(path: Path, flags: int, mode: int = 0o644) -> int:
+    """Call `os.open`, without the newline translation that Windows applies by default."""
+    return os.open(path, flags | getattr(os, "O_BINARY", 0), mode)
+
+
+def write_at(descriptor: int, data: bytes | memoryview, position: int) -> int:
+    """Write like `os.pwrite`, except that the file offset may change."""
+    if hasattr(os, "pwrite"):
+        return os.pwrite(descriptor, data, position)
+    os.lseek(descriptor, position, os.SEEK_SET)
+    return os.write(descriptor, data)
+
+
+def sync_file(descriptor: int) -> None:
+    """Make a file durable. It must be open for writing."""
+    if not _full_sync(descriptor):
+        os.fsync(descriptor)
+
+
+def sync_data(descriptor: int) -> None:
+    """Like `sync_file`, but may omit metadata that is not needed to read the content."""
+    if not _full_sync(descriptor):
+        getattr(os, "fdatasync", os.fsync)(descriptor)
+
+
+def _full_sync(descriptor: int) -> bool:
+    """Flush the drive's cache, which `fsync` on macOS does not; return False if unsupported."""
+    command = getattr(fcntl, "F_FULLFSYNC", None)
+    if command is None:
+        return False
+    try:
+        fcntl.fcntl(descriptor, command)
+    except OSError as error:
+        if error.errno in _UNSUPPORTED:
+            return False
+        raise  # a second attempt could succeed although the data is lost
+    return True
+
+
+def sync_path(path: Path) -> None:
+    """Make a file's content or a directory's entries durable."""
+    if sys.platform == "win32" and path.is_dir():
+        flush_directory(path)
+        return
+    descriptor = open_binary(path, os.O_RDWR if sys.platform == "win32" else os.O_RDONLY)
+    try:
+        sync_file(descriptor)
+    except OSError as error:
+        error.filename = str(path)
+        raise
+    finally:
+        os.close(descriptor)
+
+
+if sys.platform == "win32":
+
+    def flush_directory(path: Path) -> None:
+        """Flush a directory, which `os.open` cannot open.
+
+        Some file systems and permissions do not allow this. NTFS journals directory changes, and
+        writes the journal with the next flush of a file.
+        """
+        write, share_all, existing, backup_semantics = 0x40000000, 7, 3, 0x02000000
+        handle = wintypes.HANDLE(
+            _kernel32.CreateFileW(
+                str(path), write, share_all, None, existing, backup_semantics, None
+            )
+        )
+        if handle.value == wintypes.HANDLE(-1).value:
+            code = ctypes.get_last_error()
+        else:
+            code = 0 if _kernel32.FlushFileBuffers(handle) else ctypes.get_last_error()
+            _kernel32.CloseHandle(handle)
+        if code and code not in _CANNOT_FLUSH:
+            raise OSError(0, ctypes.FormatError(code), str(path), code)
+
+
+def try_lock(descriptor: int) -> bool:
+    """Lock a file until `unlock` or the end of the process; return False if it is locked."""
+    if sys.platform == "win32":
+        try:
+            _lock_byte(descriptor, msvcrt.LK_NBLCK)
+        except PermissionError:
+            return False
+        return True
+    try:
+        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        return False
+    return True
+
+
+def unlock(descriptor: int) -> None:
+    if sys.platform == "win32":
+        _lock_byte(descriptor, msvcrt.LK_UNLCK)
+    else:
+        fcntl.flock(descriptor, fcntl.LOCK_UN)
+
+
+if sys.platform == "win32":
+
+    def _lock_byte(descriptor: int, mode: int) -> None:
+        position = os.lseek(descriptor, 0, os.SEEK_CUR)
+        os.lseek(descriptor, _LOCKED_BYTE, os.SEEK_SET)
+        try:
+            msvcrt.locking(descriptor, mode, 1)
+        finally:
+            os.lseek(descriptor, position, os.SEEK_SET)
+
+
+def set_access(descriptor: int, mode: int, *, owner_of: Path) -> None:
+    """Set a file's mode, and copy the owner and group of `owner_of` as far as permitted.
+
+    On Windows, the file keeps the access control list that it inherited from its directory.
+    """
+    if sys.platform == "win32":
+        return
+    with suppress(FileNotFoundError):
+        known = owner_of.stat()
+        try:
+            os.fchown(descriptor, known.st_uid, known.st_gid)
+        except PermissionError:  # changing the owner needs root; the group needs membership
+            with suppress(PermissionError):
+                os.fchown(descriptor, -1, known.st_gid)
+    os.fchmod(descriptor, mode)  # last, because a change of owner may clear mode bits
+
+
+def is_pollable_pipe(descriptor: int) -> bool:
+    """Return whether a descriptor is a pipe that `loop.add_reader` accepts."""
+    return sys.platform != "win32" and stat.S_ISFIFO(os.fstat(descriptor).st_mode)
+
+
+# --- sockets
+
+#: Whether a listener can bind a port that another socket has bound with `reuse_address`.
+SHARES_RESERVED_PORTS: Final = sys.platform == "linux"
+
+#: SIO_UDP_CONNRESET and SIO_UDP_NETRESET, which `socket.ioctl` does not accept.
+_ICMP_REPORTS: Final = (0x9800000C, 0x9800000F)
+
+#: The most sockets that `select.select` accepts on Windows.
+_SELECT_MAX: Final = 512
+
+#: The seconds between polls of more than `_SELECT_MAX` sockets.
+_POLL_INTERVAL: Final = 0.005
+
+
+def reuse_address(listener: socket.socket) -> None:
+    """Allow a TCP socket to bind a port on which old connections are in TIME_WAIT.
+
+    Windows always allows that. There, `SO_REUSEADDR` would take the port from a running server.
+    """
+    if sys.platform != "win32":
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+
+
+def udp_socket(family: socket.AddressFamily) -> socket.socket:
+    """Return an unbound UDP socket on which ICMP errors do not fail a later `recvfrom`.
+
+    On Windows they do by default, and `ProactorEventLoop` then stops reading the socket.
+    """
+    udp = socket.socket(family, socket.SOCK_DGRAM)
+    if sys.platform == "win32":
+        ignore_icmp_errors(udp)
+    return udp
+
+
+if sys.platform == "win32":
+
+    def ignore_icmp_errors(udp: socket.socket) -> None:
+        handle = ctypes.c_size_t(udp.fileno())
+        off, size = ctypes.byref(wintypes.BOOL()), ctypes.byref(wintypes.DWORD())
+        for code in _ICMP_REPORTS:
+            _winsock.WSAIoctl(handle, wintypes.DWORD(code), off, 4, None, 0, size, None, None)
+
+
+def enlarge_receive_buffer(udp: socket.socket, size: int) -> None:
+    """Ask for `size` bytes, halved until accepted: the BSDs reject what Linux would cap."""
+    while size > udp.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF):
+        with suppress(OSError):
+            udp.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, size)
+            return
+        size //= 2
+
+
+def unix_socket(kind: socket.SocketKind = socket.SOCK_STREAM) -> socket.socket:
+    """Return a Unix socket, or raise `OSError` if the platform has none."""
+    if not hasattr(socket, "AF_UNIX"):
+        raise OSError("Unix sockets are not available on Windows: use a TCP address")
+    return socket.socket(socket.AF_UNIX, kind)
+
+
+class BatchedSelector(selectors.SelectSelector):
+    """Polls in batches when there are too many sockets for one call of `select.select`."""
+
+    def _select(
+        self, readers: Iterable[int], writers: Iterable[int], _: object, timeout: float | None
+    ) -> tuple[list[int], list[int], list[int]]:
+        select: Any = super()._select  # type: ignore[misc]
+        readers, writers = list(readers), list(writers)
+        count = max(len(readers), len(writers))
+        if count <= _SELECT_MAX:
+            return select(readers, writers, [], timeout)  # type: ignore[no-any-return]
+        readable, writable = [], []
+        for start in range(0, count, _SELECT_MAX):
+            batch = slice(start, start + _SELECT_MAX)
+            ready = select(readers[batch], writers[batch], [], 0)
+            readable += ready[0]
+            writable += ready[1]
+        if not readable and not writable and timeout != 0:
+            time.sleep(min(timeout or _POLL_INTERVAL, _POLL_INTERVAL))
+        return readable, writable, []
+
+
+if sys.platform == "win32":
+    DefaultSelector = BatchedSelector
+else:
+    DefaultSelector = selectors.DefaultSelector
+
+
+# --- signals and processes
+
+#: The signal that reloads a configuration; None on Windows.
+SIGHUP: Final[signal.Signals | None] = getattr(signal, "SIGHUP", None)
+
+
+def signals(*names: str) -> list[signal.Signals]:
+    """Return those of the named signals that this platform has."""
+    return [getattr(signal, name) for name in names if hasattr(signal, name)]
+
+
+def add_signal_handler(
+    loop: AbstractEventLoop, number: int, callback: Callable[..., object], *args: object
+) -> None:
+    """Call `loop.add_signal_handler`, or imitate it on Windows.
+
+    There, Ctrl-Break counts as SIGTERM, which no other process can send.
+    """
+    if sys.platform != "win32":
+        loop.add_signal_handler(number, callback, *args)
+        return
+
+    def handle(*_: object) -> None:
+        with suppress(RuntimeError):  # the loop is closed
+            loop.call_soon_threadsafe(callback, *args)
+
+    for each in _with_break(number):
+        signal.signal(each, handle)
+
+
+def remove_signal_handler(loop: AbstractEventLoop, number: int) -> None:
+    if sys.platform != "win32":
+        loop.remove_signal_handler(number)
+        return
+    for each in _with_break(number):
+        signal.signal(each, signal.default_int_handler if each == signal.SIGINT else signal.SIG_DFL)
+
+
+def _with_break(number: int) -> list[int]:
+    return [number, *signals("SIGBREAK")] if number == signal.SIGTERM else [number]
+
+
+def kill_group(leader: int) -> None:
+    """Kill the process group that `leader` leads; on Windows, the process and its descendants."""
+    if sys.platform != "win32":
+        with suppress(ProcessLookupError, PermissionError):  # macOS raises the latter for zombies
+            os.killpg(leader, signal.SIGKILL)
+        return
+    import subprocess  # noqa: PLC0415 - slow to import
+
+    taskkill = Path(os.environ.get("SYSTEMROOT", "C:\\Windows"), "System32", "taskkill.exe")
+    command = [str(taskkill), "/F", "/T", "/PID", str(leader)]
+    with suppress(OSError):
+        subprocess.run(command, capture_output=True, check=False)  # noqa: S603
+    with suppress(OSError):
+        os.kill(leader, signal.SIGTERM)
+
+
+# --- resources
+
+
+class Usage(NamedTuple):
+    """What this process uses; memory is in bytes. A value that the platform lacks is None."""
+
+    cpu_seconds: float
+    resident_memory: int | None
+    virtual_memory: int | None
+    open_files: int | None
+
+
+def usage() -> Usage:
+    """Measure this process. On macOS and the BSDs, the resident memory is the peak."""
+    seconds = time.process_time()
+    if resource is None:
+        return Usage(seconds, None, None, None)
+    try:
+        virtual, resident = map(int, Path("/proc/self/statm").read_bytes().split()[:2])
+        files = sum(1 for _ in Path("/proc/self/fd").iterdir())
+    except OSError:
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        return Usage(seconds, peak * (1 if sys.platform == "darwin" else 1024), None, None)
+    page = resource.getpagesize()
+    return Usage(seconds, resident * page, virtual * page, files)
+
+
+def physical_memory() -> int:
+    """Return the host's memory in bytes, or 0 if unknown."""
+    if sys.platform == "win32":
+        kibibytes = ctypes.c_ulonglong()
+        _kernel32.GetPhysicallyInstalledSystemMemory(ctypes.byref(kibibytes))
+        return kibibytes.value * 1024
+    return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+
+
+def files_max() -> int:
+    """Return how many file descriptors this process may have open."""
+    return 1 << 24 if resource is None else resource.getrlimit(resource.RLIMIT_NOFILE)[0]
+
+
+def allow_many_files() -> None:
+    """Raise the soft limit on file descriptors as far as possible."""
+    if resource is None:
+        return
+    current, most = resource.getrlimit(resource.RLIMIT_NOFILE)
+    for wanted in (most, 10_240):  # macOS reports no limit, but may reject more than OPEN_MAX
+        if wanted > current:
+            with suppress(ValueError, OSError):
+                resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, most))
+                return
