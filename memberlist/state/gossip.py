@@ -71,6 +71,7 @@ _HEADERS: Final = 2048
 @define
 class _Rumour:
     since: int
+    queued_at: float
     sent: int = 0
 
 
@@ -243,7 +244,7 @@ class StateGossip:
         queued = self._rumours.get(owner)
         if queued is not None and not queued.sent:
             since = min(since, queued.since)
-        self._rumours[owner] = _Rumour(since)
+        self._rumours[owner] = _Rumour(since, self._core.now)
         self._rumours.move_to_end(owner, last=False)
         self._arm_round()
 
@@ -272,8 +273,13 @@ class StateGossip:
         stamps: list[Stamp] = []
         if name in rumours:
             rumours.move_to_end(name, last=False)
+        # After a burst, anti-entropy finishes long before a backlog of rumours would.
+        expired = self._core.now - limit * self._core.config.gossip_interval
         for _ in range(len(rumours)):
             owner, rumour = next(iter(rumours.items()))
+            if rumour.queued_at < expired:
+                del rumours[owner]
+                continue
             copy = self.copies.of(owner)
             part = copy.packed_delta(rumour.since, capacity)
             room -= len(part or encode_stamp(copy.stamp))

@@ -13,7 +13,7 @@ from tests.memberlist.state_pool import Pool
 
 def settled(count, size, **options):
     """Return a pool in which every member knows every other member's state of `size` bytes."""
-    pool = Pool(checked=False, **options)
+    pool = Pool(checked=False, compression=False, **options)  # which only costs time here
     for number, name in enumerate(pool.cluster.start(count)):
         if name in pool.states:
             pool.write(name, "data", Random(number).randbytes(size))

@@ -162,9 +162,20 @@ def test_more_changes_than_fit_a_packet_spread_without_anti_entropy(monkeypatch)
     pool.run(10.0)
     skip_anti_entropy(monkeypatch)
     for value in (b"x" * 700, b"y" * 1350, b"z" * 600):
-        for name in pool.states:
+        for name in ("n1", "n2", "n3"):
             pool.write(name, "k", value)
         pool.converge(5.0)
+
+
+def test_rumours_end_soon_after_a_burst():
+    pool = started(20, checked=False, compression=False)
+    for name in pool.states:
+        pool.write(name, "k", bytes(1000))
+    pool.converge()
+
+    pool.run(2.0)
+
+    assert not any(state._gossip._rumours for state in pool.states.values())
 
 
 def test_anti_entropy_alone_converges_in_batches(monkeypatch):
