@@ -190,25 +190,6 @@ class Touch(Plain):
 
 
 @attrs.define(eq=False, repr=False)
-class Increment(Plain):
-    """Add to a counter: a key whose value is a signed 64-bit decimal number, or 0 if it is absent.
-
-    The command needs feature level 3, and cannot be part of a transaction. It writes the sum as
-    `Put` does, and needs permission to read and to write the key.
-
-    Attributes:
-        key: The key.
-        by: The number to add, which may be negative.
-
-    Result: `PutOk`. Refusals: `Malformed` (also for a value or a sum that is no such number),
-    `Unsupported`, `TooLarge`, `QuotaExceeded`, `Denied`.
-    """
-
-    key: str
-    by: int = 1
-
-
-@attrs.define(eq=False, repr=False)
 class Lock(Plain):
     """Acquire the lock on a key for a session; the key is created if it is absent.
 
@@ -687,6 +668,33 @@ class Unknown(Plain):
 
     kind: str
     reason: str = ""
+
+
+@attrs.frozen(eq=False, repr=False)
+class Increment(Unknown):
+    """Add to a counter: a key whose value is a signed 64-bit decimal number, or 0 if it is absent.
+
+    The command needs feature level 3, and cannot be part of a transaction. It writes the sum as
+    `Put` does, and needs permission to read and to write the key.
+
+    It is a subclass of `Unknown`, which is what programs for earlier releases expect from
+    `read_command` for a newer command.
+
+    Attributes:
+        key: The key.
+        by: The number to add, which may be negative.
+
+    Result: `PutOk`. Refusals: `Malformed` (also for a value or a sum that is no such number),
+    `Unsupported`, `TooLarge`, `QuotaExceeded`, `Denied`.
+    """
+
+    key: str
+    by: int = 1
+    kind: str = attrs.field(default="command 49", init=False)
+    reason: str = attrs.field(default="", init=False)
+
+    def __repr__(self) -> str:
+        return f"Increment(key={self.key!r}, by={self.by!r})"
 
 
 Operation: TypeAlias = (

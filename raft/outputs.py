@@ -524,6 +524,69 @@ class MessageRejected:
     reason: str
 
 
+# --- events of `raft.statemachine` and `raft.groups`
+
+
+@frozen
+class VersionActivated:
+    """An event: `version` of `name` is now in force on this server. A restart repeats the event."""
+
+    name: str
+    version: int
+
+
+@frozen
+class Halted:
+    """An event: this server applies nothing more, and fails every request, until it restarts.
+
+    The server met an entry or a version that it does not know. It keeps its log and still votes.
+
+    Attributes:
+        index: The first log index that is not applied.
+        reason: What the server does not know, and what to do.
+    """
+
+    index: int
+    reason: str
+
+
+@frozen
+class DigestMismatch:
+    """An event on every server: the digests of `name` differed at the log index `index`.
+
+    Attributes:
+        name: The state that was compared.
+        index: The log index of the comparison.
+        server: The server that differs from an agreeing majority, and stops serving that state.
+            None if no digest has a majority; every server then continues to serve.
+    """
+
+    name: str
+    index: int
+    server: str | None
+
+
+@frozen
+class ReplicaCreated:
+    """This host has a new replica of `group`, whose server ID is `replica`."""
+
+    group: str
+    replica: str
+
+
+@frozen
+class ReplicaRemoved:
+    """This host's replica of `group`, whose server ID is `replica`, was removed.
+
+    If `Groups` has a `make` function, the replica's log is deleted and its tombstone is durable, so
+    the application can delete its own data. Otherwise the replica has only stopped campaigning:
+    call `Groups.remove`.
+    """
+
+    group: str
+    replica: str
+
+
 Effect: TypeAlias = SendMessage | Persist
 Event: TypeAlias = (
     EntriesCommitted
@@ -546,5 +609,10 @@ Event: TypeAlias = (
     | BacklogDrained
     | QuiescenceChanged
     | MessageRejected
+    | VersionActivated
+    | Halted
+    | DigestMismatch
+    | ReplicaCreated
+    | ReplicaRemoved
 )
 Output: TypeAlias = Effect | Event

@@ -77,7 +77,6 @@ if TYPE_CHECKING:
     from shoal.coordination.registration import Registration
     from shoal.coordination.retry import RetryPolicy
     from shoal.coordination.view import View
-    from shoal.coordination.watch import Watch
     from shoal.errors import (
         CannotJoin,
         CannotStart,
@@ -142,7 +141,6 @@ _HOMES = {
     "Queue": "shoal.coordination.queue",
     "Registration": "shoal.coordination.registration",
     "View": "shoal.coordination.view",
-    "Watch": "shoal.coordination.watch",
     "Ring": "shoal.member.ring",
     "States": "shoal.member.states",
     "ClusterStatus": "shoal.node.wire.status",
@@ -207,7 +205,6 @@ __all__ = [
     "Unreachable",
     "UserEventReceived",
     "View",
-    "Watch",
     "WatchLost",
     "command_random",
     "command_time",

@@ -20,6 +20,7 @@ MODULES = {
     "shoal": "",
     "shoal.sync": "Node Member connect Client timeout",
     "shoal.coordination.txn": "",
+    "shoal.coordination.watch": "Watch",
     "shoal.testing": "faults Cluster sometimes",
     "shoal.testing.strategies": "",
     "shoal.metrics": "serve",

@@ -52,7 +52,7 @@ def encode_command(command: Command, *, now: int | None = None, actor: str | Non
     """Encode a command as a log entry, together with a timestamp and an ACL token's ID.
 
     Args:
-        command: Any command except `Unknown`.
+        command: Any command except `Unknown` itself.
         now: The time in milliseconds on the server that proposes the entry; see `Store.apply`.
         actor: The accessor ID of the client's ACL token, or None for the anonymous token.
 

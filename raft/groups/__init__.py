@@ -18,12 +18,10 @@ from raft.groups.outputs import (
     FrameRejected,
     GroupOutput,
     Output,
-    ReplicaCreated,
-    ReplicaRemoved,
     SendFrame,
     UnknownGroup,
 )
-from raft.outputs import PersistGroups
+from raft.outputs import PersistGroups, ReplicaCreated, ReplicaRemoved
 
 __all__ = [
     "CompactionNeeded",

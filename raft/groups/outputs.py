@@ -6,7 +6,7 @@ from typing import Any, TypeAlias
 
 from attrs import field, frozen
 
-from raft.outputs import PersistGroups
+from raft.outputs import PersistGroups, ReplicaCreated, ReplicaRemoved
 
 
 @frozen
@@ -43,27 +43,6 @@ class CompactionNeeded:
 
     Only a group without a `take_snapshot` method gets this event.
     """
-
-
-@frozen
-class ReplicaCreated:
-    """This host has a new replica of `group`, whose server ID is `replica`."""
-
-    group: str
-    replica: str
-
-
-@frozen
-class ReplicaRemoved:
-    """This host's replica of `group`, whose server ID is `replica`, was removed.
-
-    If `Groups` has a `make` function, the replica's log is deleted and its tombstone is durable, so
-    the application can delete its own data. Otherwise the replica has only stopped campaigning:
-    call `Groups.remove`.
-    """
-
-    group: str
-    replica: str
 
 
 @frozen

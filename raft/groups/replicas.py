@@ -20,7 +20,7 @@ from raft.groups.founding import Founding
 from raft.groups.group import Group, M
 from raft.groups.identity import DROPPED, Record, Replica, Tombstone, View, host_of, rank
 from raft.groups.notices import Gone, Invite, Members, MoveRefused, MoveRequest, Notice, Probe
-from raft.groups.outputs import GroupOutput, ReplicaCreated, ReplicaRemoved
+from raft.groups.outputs import GroupOutput
 from raft.groups.requests import Request
 from raft.membership.configuration import Configuration
 from raft.messages import (
@@ -31,7 +31,7 @@ from raft.messages import (
     RequestVote,
     RequestVoteResponse,
 )
-from raft.outputs import Persist, Role
+from raft.outputs import Persist, ReplicaCreated, ReplicaRemoved, Role
 from raft.raft import Raft
 from raft.stored import HardState, Stored
 from raft.wal.groups import GroupStorage

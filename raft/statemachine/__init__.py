@@ -26,6 +26,7 @@ promotes and removes servers. See `raft/README.md` for the manual.
 
 from __future__ import annotations
 
+from raft.outputs import DigestMismatch, Halted, VersionActivated
 from raft.statemachine.applier import Application, Applier, ChunkedApplication
 from raft.statemachine.control import Control
 from raft.statemachine.driver import pump
@@ -33,8 +34,6 @@ from raft.statemachine.inline import InlineStateMachine
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,
-    DigestMismatch,
-    Halted,
     Output,
     Query,
     RequestCompleted,
@@ -42,7 +41,6 @@ from raft.statemachine.outputs import (
     Restore,
     TakeSnapshot,
     Task,
-    VersionActivated,
 )
 from raft.statemachine.settings import Settings
 

@@ -16,6 +16,7 @@ from raft.statemachine.checkpoints import Checkpoints
 from raft.statemachine.control import CHECK, CONTROL, check_range, unpack
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
 from raft.statemachine.state import (
+    CONTROL_APPLIED,
     CannotApply,
     Results,
     SessionState,
@@ -221,6 +222,8 @@ class Applier(SessionState):
             self._requests.append((index, entry, None))
         if isinstance(outcome, bytes):
             self._execute(index, outcome)
+            return None
+        if outcome is CONTROL_APPLIED:
             return None
         return outcome.response if type(outcome) is Duplicate else outcome
 

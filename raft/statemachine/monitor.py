@@ -17,6 +17,7 @@ from typing import Final
 from attrs import define
 
 from raft.errors import ProposalDropped, RaftError
+from raft.outputs import DigestMismatch, VersionActivated
 from raft.raft import Raft
 from raft.statemachine.control import (
     ACTIVATE,
@@ -30,7 +31,7 @@ from raft.statemachine.control import (
     control_entry,
 )
 from raft.statemachine.outbox import Outbox
-from raft.statemachine.outputs import DigestMismatch, Output, VersionActivated
+from raft.statemachine.outputs import Output
 from raft.statemachine.state import ReplicaStatus
 
 #: Without new commands, checks are this many times less frequent.

@@ -125,51 +125,10 @@ class RequestFailed:
     context: Any = None
 
 
-@frozen
-class VersionActivated:
-    """An event: `version` of `name` is now in force on this server. A restart repeats the event."""
-
-    name: str
-    version: int
-
-
-@frozen
-class Halted:
-    """An event: this server applies nothing more, and fails every request, until it restarts.
-
-    The server met an entry or a version that it does not know. It keeps its log and still votes.
-
-    Attributes:
-        index: The first log index that is not applied.
-        reason: What the server does not know, and what to do.
-    """
-
-    index: int
-    reason: str
-
-
-@frozen
-class DigestMismatch:
-    """An event on every server: the digests of `name` differed at the log index `index`.
-
-    Attributes:
-        name: The state that was compared.
-        index: The log index of the comparison.
-        server: The server that differs from an agreeing majority, and stops serving that state.
-            None if no digest has a majority; every server then continues to serve.
-    """
-
-    name: str
-    index: int
-    server: str | None
-
-
 Task: TypeAlias = Apply | Query | TakeSnapshot | Restore
 """An output that requests work from the application, such as applying a command.
 
 Use `isinstance(output, Task)` to recognize a task.
 """
 
-Event: TypeAlias = VersionActivated | Halted | DigestMismatch
-
-Output: TypeAlias = RaftOutput | Task | RequestCompleted | RequestFailed | Event
+Output: TypeAlias = RaftOutput | Task | RequestCompleted | RequestFailed

@@ -30,6 +30,8 @@ from attrs import evolve, field, frozen
 
 from raft.entries import Entries
 from raft.errors import RaftError
+from raft.outputs import Halted
+from raft.sessions import Duplicate
 from raft.sessions.outcomes import Outcome, RequestMalformed
 from raft.sessions.requests import Command, decode_request
 from raft.sessions.table import Sessions
@@ -42,7 +44,6 @@ from raft.statemachine.control import (
     Ranges,
     unpack,
 )
-from raft.statemachine.outputs import Halted
 from raft.stored import SnapshotData
 
 #: The format of entries, and of snapshots before the first activation.
@@ -53,6 +54,9 @@ REQUEST, INTERNAL, MEMBERSHIP = b"\x00", b"\x01", b"\x02"
 _WORD: Final = 8
 REQUEST_OFFSET: Final = 1 + _WORD
 _TIME_MAX: Final = (1 << 63) - 1
+
+#: The outcome of an entry about versions or digests: like a duplicate, it needs no execution.
+CONTROL_APPLIED = Duplicate(0, 0, b"")
 
 
 def milliseconds(now: float) -> int:
@@ -212,7 +216,7 @@ class SessionState:
 
     # --- entries
 
-    def begin(self, index: int, entry: bytes) -> Outcome | bytes | None:
+    def begin(self, index: int, entry: bytes) -> Outcome | bytes:
         """Apply a log entry to the Raft client sessions, and return what the caller must execute.
 
         Even a malformed request has the same outcome on every server.
@@ -234,7 +238,7 @@ class SessionState:
             return self.sessions.apply(index, entry[REQUEST_OFFSET:])
         if kind == CONTROL:
             self._apply_control(index, unpack(entry[1:]))
-            return None
+            return CONTROL_APPLIED
         if kind > CONTROL:
             raise CannotApply(
                 f"log entry {index} has format {entry[0] >> 4} and kind {entry[0] & 15}, which this"

@@ -57,7 +57,7 @@ from shoal.member.options import (
 )
 from shoal.member.seeds import Seeds, parse_seeds, resolve
 from shoal.member.states import StateFeed
-from shoal.member.streams import Events, QueryResponses
+from shoal.member.streams import Events, QueryResponses, StateEvents, Stream
 from shoal.metrics import render
 from shoal.net.addresses import format_address
 from shoal.net.local_address import reachable
@@ -118,6 +118,7 @@ class MemberCore(Running):
         # A weak set, so that a stream that the program no longer references receives no more
         # events.
         self._readers: WeakSet[Events] = WeakSet()
+        self._state_readers: WeakSet[StateEvents] = WeakSet()
         self._answers: WeakValueDictionary[int, QueryResponses] = WeakValueDictionary()
         self.state_feed = StateFeed()
         #: Called with the reason when the member stops unexpectedly.
@@ -372,8 +373,10 @@ class MemberCore(Running):
         if self._ended is None:
             self._ended = reason
             self.state_feed.end(reason)
-            streams: list[Events | QueryResponses] = [*self._readers, *self._answers.values()]
+            streams: list[Stream[Any]] = [*self._readers, *self._state_readers]
+            streams += self._answers.values()
             self._readers.clear()
+            self._state_readers.clear()
             self._answers.clear()
             for stream in streams:
                 stream.end(None if wanted else reason)
@@ -464,7 +467,7 @@ class MemberCore(Running):
             else:
                 return
 
-    def events(self, *, limit: int = EVENTS_MAX, states: bool = False) -> Events:
+    def events(self, *, limit: int = EVENTS_MAX) -> Events:
         """Return a stream of all future events, for `async for`; see `Events`.
 
         The stream ends when this member leaves or is closed. The stream raises `NameTaken` if
@@ -473,11 +476,16 @@ class MemberCore(Running):
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
                 dropped, and the reader receives `EventsLost`.
-            states: Whether to include `KeyChanged` and `MemberRestarted`.
         """
         self._running()
-        events = Events(check_count("limit", limit, 1), has_states=states)
+        events = Events(check_count("limit", limit, 1))
         self._readers.add(events)
+        return events
+
+    def state_events(self, *, limit: int = EVENTS_MAX) -> StateEvents:
+        self._running()
+        events = StateEvents(check_count("limit", limit, 1))
+        self._state_readers.add(events)
         return events
 
     def query(
@@ -533,9 +541,8 @@ class MemberCore(Running):
                 self._notify_readers(output)
             case KeyChanged() | MemberRestarted():
                 self.state_feed.advance()
-                for reader in tuple(self._readers):
-                    if reader.has_states:
-                        reader.put(output)
+                for reader in tuple(self._state_readers):
+                    reader.put(output)
             case QueryAnswered(query) if query in self._answers:
                 self._answers[query].put(output)
             case QueryFinished(query) if query in self._answers:

@@ -27,13 +27,13 @@ from shoal.member.options import Profile, check_tags
 from shoal.member.ring import Ring
 from shoal.member.seeds import Seeds
 from shoal.member.states import States
-from shoal.member.streams import REFUSAL_PAUSE, Events, QueryResponses
+from shoal.member.streams import REFUSAL_PAUSE, Events, QueryResponses, StateEvents
 from shoal.serf.agent import SerfAgent
 
 __all__ = ["Member", "Peer"]
 
 _T = TypeVar("_T")
-_Stream = TypeVar("_Stream", Events, QueryResponses)
+_Stream = TypeVar("_Stream", Events, StateEvents, QueryResponses)
 
 
 class Member(PublicObject):
@@ -376,7 +376,7 @@ class Member(PublicObject):
         """
         await self._run(self._core.respond(query, payload))
 
-    def events(self, *, limit: int = EVENTS_MAX, states: bool = False) -> Events:
+    def events(self, *, limit: int = EVENTS_MAX) -> Events:
         """Return a stream of future membership changes, user events and queries, for `async for`.
 
         The stream ends when this member leaves or is closed. The stream raises `NameTaken` if this
@@ -385,10 +385,17 @@ class Member(PublicObject):
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
                 dropped, and the reader receives `EventsLost`.
-            states: Whether to include `memberlist.KeyChanged` and `memberlist.MemberRestarted`.
+        """
+        return self._open_stream(lambda: self._core.events(limit=limit), lambda: Events(1))
+
+    def state_events(self, *, limit: int = EVENTS_MAX) -> StateEvents:
+        """Return the future changes of `states` one by one, in the same way as `events`.
+
+        The items are `memberlist.KeyChanged` and `memberlist.MemberRestarted`. After `EventsLost`,
+        read `states` again.
         """
         return self._open_stream(
-            lambda: self._core.events(limit=limit, states=states), lambda: Events(1)
+            lambda: self._core.state_events(limit=limit), lambda: StateEvents(1)
         )
 
     def query(

@@ -36,9 +36,8 @@ class EventsLost:
     count: int
 
 
-Event: TypeAlias = (
-    MembersChanged | UserEventReceived | QueryReceived | KeyChanged | MemberRestarted | EventsLost
-)
+Event: TypeAlias = MembersChanged | UserEventReceived | QueryReceived | EventsLost
+StateEvent: TypeAlias = KeyChanged | MemberRestarted | EventsLost
 
 #: The delay in seconds before a call reports that the member has stopped. Without a delay, a
 #: program that retries after each error would starve its event loop.
@@ -128,39 +127,37 @@ class Stream(ProcessBound, Generic[_T]):
                 mailbox.post(resolve, ready)
 
 
-class Events(Stream[Event]):
-    """A stream of the events that a member receives after the call of `Member.events`.
+class _Lossy(Stream[_T | EventsLost]):
+    """Beyond `limit` buffered events, drops the oldest and gives the reader `EventsLost`."""
 
-    Args:
-        limit: The maximum number of buffered events. Beyond this limit, the oldest events are
-            dropped, and the reader receives `EventsLost`.
-        has_states: Whether the stream includes `KeyChanged` and `MemberRestarted`.
-    """
-
-    def __init__(self, limit: int, *, has_states: bool = False) -> None:
+    def __init__(self, limit: int) -> None:
         super().__init__()
-        self.has_states = has_states
         self._limit = limit
         self._lost = 0
 
-    def _next(self) -> Event:
+    def _next(self) -> _T | EventsLost:
         if self._lost:
             lost, self._lost = self._lost, 0
             return EventsLost(lost)
         return super()._next()
 
-    def put(self, item: Event) -> None:
-        """Append an event; if the buffer is full, drop the oldest event.
-
-        Applications must not call this method.
-        """
-        super().put(item)
-
-    def _add(self, item: Event) -> None:
+    def _add(self, item: _T | EventsLost) -> None:
         if len(self._items) == self._limit:
             self._items.popleft()
             self._lost += 1
         super()._add(item)
+
+
+class Events(_Lossy[MembersChanged | UserEventReceived | QueryReceived]):
+    """The events that a member receives after the call of `Member.events`."""
+
+    def put(self, item: Event) -> None:
+        """Append an event. Applications must not call this method."""
+        super().put(item)
+
+
+class StateEvents(_Lossy[KeyChanged | MemberRestarted]):
+    """The changes of state that a member learns after the call of `Member.state_events`."""
 
 
 class QueryResponses(Stream[QueryAnswered]):

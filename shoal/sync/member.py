@@ -18,7 +18,7 @@ from shoal.member.core import EVENTS_MAX
 from shoal.member.options import Profile, check_tags
 from shoal.member.ring import Ring
 from shoal.member.seeds import Seeds
-from shoal.member.streams import Event, QueryResponses
+from shoal.member.streams import Event, QueryResponses, StateEvent
 from shoal.serf.agent import SerfAgent
 from shoal.sync.blocking import BlockingWrapper, Items, forwarded
 from shoal.sync.states import States
@@ -221,7 +221,7 @@ class MemberMethods(BlockingWrapper[_Original]):
         """
         self._run(self._original.respond(query, payload))
 
-    def events(self, *, limit: int = EVENTS_MAX, states: bool = False) -> Items[Event]:
+    def events(self, *, limit: int = EVENTS_MAX) -> Items[Event]:
         """Return an iterator over the events from now on; see `shoal.member.streams.Events`.
 
         If this member leaves or is closed while a thread is waiting for the next event, the
@@ -232,9 +232,16 @@ class MemberMethods(BlockingWrapper[_Original]):
         Args:
             limit: The maximum number of buffered events. Beyond this limit, the oldest events are
                 dropped, and the reader receives `EventsLost`.
-            states: Whether to include `memberlist.KeyChanged` and `memberlist.MemberRestarted`.
         """
-        return Items(self, self._call(lambda: self._original.events(limit=limit, states=states)))
+        return Items(self, self._call(lambda: self._original.events(limit=limit)))
+
+    def state_events(self, *, limit: int = EVENTS_MAX) -> Items[StateEvent]:
+        """Return the future changes of `states` one by one, in the same way as `events`.
+
+        The items are `memberlist.KeyChanged` and `memberlist.MemberRestarted`. After `EventsLost`,
+        read `states` again.
+        """
+        return Items(self, self._call(lambda: self._original.state_events(limit=limit)))
 
     def query(
         self,

@@ -18,7 +18,7 @@ WAIT = 60
 def test_members_see_changes_deletions_and_restarts():
     async def main():
         async with asyncio.timeout(WAIT), shoal.Member("a", key=KEY, **LOCAL) as a:
-            events, plain = a.events(states=True), a.events()
+            events, plain = a.state_events(), a.events()
             async with shoal.Member("b", key=KEY, join=[a.address], **LOCAL) as b:
                 await b.set_state("large", bytes(100_000))
                 await b.set_state("small", b"1")

@@ -39,6 +39,7 @@ from raft.sessions import (
 )
 from raft.statemachine.control import Control
 from raft.statemachine.state import (
+    CONTROL_APPLIED,
     FORMATS,
     INTERNAL,
     CannotApply,
@@ -165,9 +166,11 @@ class Replica(SessionState):
         if isinstance(outcome, bytes):
             self._apply_write(index, outcome, None)
             return None
+        if outcome is CONTROL_APPLIED:
+            return Done(b"")
         if isinstance(outcome, Duplicate):
             return _done(completed(outcome.response, payload))
-        return Done(b"") if outcome is None else _answer(outcome)
+        return _answer(outcome)
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002 - for subclasses
         """Return whether a server may be promoted to voter once it has caught up.
