@@ -63,7 +63,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           resources:
-            requests: {cpu: 100m, memory: 256Mi}
+            requests: {cpu: 100m, memory: 256Mi} # for little data; see Sizing in deploy.md
           volumeMounts:
             - {name: data, mountPath: /data}
       volumes:

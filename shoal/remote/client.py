@@ -31,6 +31,7 @@ REQUEST_TIMEOUT = 30.0
 _NODE_ONLY = frozenset(
     {"address", "join", "leave", "members", "known", "wait_for", "set_tags", "ring", "nearest"}
     | {"distance", "events", "fire", "query", "respond", "status", "replica"}
+    | {"remove_server", "transfer_leadership", "take_snapshot"}
 )
 
 

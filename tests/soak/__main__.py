@@ -102,8 +102,8 @@ def main():
     parser = argparse.ArgumentParser(prog="python -m tests.soak", description=__doc__)
     add = parser.add_argument
     add("--seconds", type=float, default=140, help="time under load, besides the operations")
-    add("--memory", type=int, default=300, metavar="MB", help="the limit for each server")
-    add("--disk", type=int, default=400, metavar="MB", help="the limit for each server")
+    add("--memory", type=int, default=350, metavar="MB", help="the limit for each server")
+    add("--disk", type=int, default=300, metavar="MB", help="the limit for each server")
     add("--seed", type=int, default=SystemRandom().getrandbits(32))
     options = parser.parse_args()
     say(f"--seed {options.seed}")
