@@ -48,7 +48,13 @@ from shoal.consul.agent.options import (
 )
 from shoal.consul.agent.persistence import PersistedState
 from shoal.consul.agent.read_barrier import LeaseReads
-from shoal.consul.agent.reload import changed_tokens, register_files, renewed, restart_warning
+from shoal.consul.agent.reload import (
+    changed_tokens,
+    no_effect_warning,
+    register_files,
+    renewed,
+    restart_warning,
+)
 from shoal.consul.agent.remote_exec import RemoteExec
 from shoal.consul.agent.replication import Replication
 from shoal.consul.agent.settings import Settings
@@ -621,7 +627,7 @@ class Agent:
             self.sync.rename(registration(settings, self.id, self.node.address[0]))
             self.sync.try_again()  # the token of the agent, a service or a check may have changed
             set_level(settings.log_level)
-            if warning := restart_warning(settings, read):
+            for warning in filter(None, (restart_warning(settings, read), no_effect_warning(read))):
                 LOGGER.warning("%s", warning)
 
     def update_ttl(self, check: LocalCheck, status: str, output: str) -> None:

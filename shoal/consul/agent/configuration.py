@@ -20,9 +20,11 @@ from shoal.consul.agent.addresses import expand, read_hosts
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.files import FORMATS, read_files, read_hcl
 from shoal.consul.agent.flags import FlagError, parse_flags
-from shoal.consul.agent.keys import DEFINITIONS, KEYS
+from shoal.consul.agent.journal import LEVELS
+from shoal.consul.agent.keys import DEFINITIONS, KEYS, Key, is_given
 from shoal.consul.agent.options import LAN_PORT, with_port
 from shoal.consul.agent.settings import REQUEST_BYTES_MAX, Settings
+from shoal.consul.agent.tls_blocks import BLOCKS, resolve_tls
 from shoal.consul.agent.unsupported import (
     FLAGS_WITHOUT_EFFECT,
     PROMISES,
@@ -31,7 +33,7 @@ from shoal.consul.agent.unsupported import (
     WITHOUT_EFFECT,
 )
 from shoal.consul.agent.watches import read_watch
-from shoal.consul.rules.definitions import CHECK, SERVICE, Invalid, check_meta
+from shoal.consul.rules.definitions import CHECK, SERVICE, Invalid, check_meta, ignored_fields
 from shoal.consul.rules.dns_config import read_dns_config, split_recursor
 from shoal.consul.rules.shapes import Malformed, UnknownField
 from shoal.parsing.values import merge, read_flag
@@ -41,7 +43,7 @@ _BY_KEY: Final = {key.key: key for key in KEYS}
 #: The configuration keys, such as `ports`, whose value is an object with one setting per field.
 _OBJECTS: Final = {
     name[:at]
-    for name in (*_BY_KEY, *WITHOUT_EFFECT)
+    for name in (*_BY_KEY, *WITHOUT_EFFECT, *(f"{block}." for block in BLOCKS))
     for at, letter in enumerate(name)
     if letter == "."
 }
@@ -98,6 +100,8 @@ def read_command_line(arguments: Sequence[str]) -> Settings:
     ignored = FLAGS_WITHOUT_EFFECT | SWITCHES_WITHOUT_EFFECT
     ignored |= {key.flag for key in KEYS if key.key in SHOWN_ONLY}
     merge(values, {"without_effect": tuple(f"-{name}" for name, _ in flags if name in ignored)})
+    if dict(flags).get("ui-dir"):
+        merge(values, {"without_effect": ("the value of -ui-dir",)})
     return _checked(values)
 
 
@@ -138,7 +142,11 @@ def _read_content(path: Path | str, content: Mapping[str, Any]) -> Iterator[tupl
         for written, value in content.items():
             name = written.lower()
             if name in DEFINITIONS:
-                merge(found, {DEFINITIONS[name]: _definitions(name, value)})
+                definitions = _definitions(name, value)
+                merge(found, {DEFINITIONS[name]: definitions})
+                for definition in definitions:
+                    ignored = (f"{written}.{field}" for field in ignored_fields(definition))
+                    merge(found, {"without_effect": tuple(ignored)})
             elif name == "watches":
                 watches = value if isinstance(value, list) else [value]
                 merge(found, {name: tuple(map(read_watch, watches))})
@@ -159,26 +167,44 @@ def _read_value(written: str, value: Any) -> Iterator[tuple[str, Any]]:
     `written` is the configuration key as spelled in the file, and is matched case-insensitively.
     """
     name = written.lower()
+    block, _, inner = name.rpartition(".")
     if (key := _BY_KEY.get(name)) is not None:
-        if isinstance(value, Mapping):
-            lacking = [field for field in value if f"{name}.{field.lower()}" in WITHOUT_EFFECT]
-            yield "without_effect", tuple(f"{name}.{field.lower()}" for field in lacking)
-            value = {field: part for field, part in value.items() if field not in lacking}
-        try:
-            yield key.name, key.read(value)
-        except (TypeError, ValueError) as error:
-            raise ValueError(f"{name}: {error}") from None
-        if name in SHOWN_ONLY:
-            yield "without_effect", (name,)
+        yield from _read_key(key, written, value)
+    elif inner in BLOCKS.get(block, ()):
+        yield block, {inner: _parse(_BY_KEY[inner], written, value)}
     elif name in WITHOUT_EFFECT:
         fields = value.items() if isinstance(value, Mapping) else ()
         on = {f"{name}.{field.lower()}" for field, content in fields if content}
-        yield "without_effect", (*sorted(on & PROMISES), name)
-    elif name in _OBJECTS and isinstance(value, Mapping):
+        yield "without_effect", (*sorted(on & PROMISES), written)
+    elif name in _OBJECTS:
+        if not isinstance(value, Mapping):
+            raise TypeError(f"{written}: expected an object, got {type(value).__name__}")
         for field, content in value.items():
             yield from _read_value(f"{written}.{field}", content)
     else:
         raise UnknownField((written,))
+
+
+def _read_key(key: Key, written: str, value: Any) -> Iterator[tuple[str, Any]]:
+    if isinstance(value, Mapping):
+        lacking = [field for field in value if f"{key.key}.{field.lower()}" in WITHOUT_EFFECT]
+        yield "without_effect", tuple(f"{written}.{field}" for field in lacking)
+        value = {field: part for field, part in value.items() if field not in lacking}
+    read = _parse(key, written, value)
+    if key.read is not is_given:
+        yield key.name, read
+    elif read:  # `acl_datacenter = ""` must not disable ACLs
+        yield key.name, read
+        yield "without_effect", (f"the value of {written}",)
+    if key.key in SHOWN_ONLY:
+        yield "without_effect", (written,)
+
+
+def _parse(key: Key, written: str, value: Any) -> Any:
+    try:
+        return key.read(value)
+    except (TypeError, ValueError) as error:
+        raise ValueError(f"{written}: {error}") from None
 
 
 def _definitions(name: str, value: Any) -> tuple[dict[str, Any], ...]:
@@ -203,6 +229,9 @@ def _checked(values: dict[str, Any]) -> Settings:
             settings conflict.
     """
     is_bootstrap = values.pop("bootstrap", False)
+    resolve_tls(values)
+    if (level := values.get("log_level", "")) and level.upper() not in LEVELS:
+        merge(values, {"without_effect": (f"log_level = {level} (info is used)",)})
     if encrypt := values.get("encrypt"):
         _check_key(encrypt)
     if values.get("verify_server_hostname"):  # a hostname check needs a verified certificate

@@ -65,15 +65,23 @@ def autopilot(value: Any) -> Any:
     return given
 
 
-def tokens(value: Any) -> dict[str, str]:
-    """Parse the `acl.tokens` configuration object into a dictionary of secrets by token name.
+#: Maps each name in `acl.tokens` to the name that Consul used before 1.11.
+_TOKENS: Final = {
+    **{name: name for name in ("agent", "agent_master", "default", "master", "replication")},
+    "agent_recovery": "agent_master",
+    "initial_management": "master",
+}
 
-    Consul 1.11's names `initial_management` and `agent_recovery` are converted to the older names
-    `master` and `agent_master`.
-    """
-    later = {"initial_management": "master", "agent_recovery": "agent_master"}
-    given = {name.lower(): token for name, token in pairs(value, read_secret).items()}
-    return {later.get(name, name): token for name, token in given.items()}
+
+def tokens(value: Any) -> dict[str, str]:
+    """Parse the `acl.tokens` object into secrets by token name; reject an unknown name."""
+    if not isinstance(value, Mapping):
+        raise TypeError(f"expected an object, got {type(value).__name__}")
+    for name in value:
+        if name.lower() not in _TOKENS:
+            known = ", ".join(sorted(_TOKENS))
+            raise ValueError(f"invalid config key acl.tokens.{name}: expected one of {known}")
+    return {_TOKENS[name.lower()]: read_secret(secret) for name, secret in value.items()}
 
 
 def fields(value: Any) -> Any:
@@ -116,6 +124,19 @@ def positive(value: Any) -> int:
 def path(value: Any) -> Path:
     """Parse a configuration value as a file system path."""
     return Path(read_text(value))
+
+
+def optional_path(value: Any) -> Path | None:
+    """Parse a path; templates write "" for a path that is not set."""
+    return path(value) if read_text(value) else None
+
+
+def tls_version(value: Any) -> str:
+    """Parse a TLS version, spelled either `tls12` or `TLSv1_2`."""
+    word = small(value).replace("tlsv1_", "tls1")
+    if word not in {"", "tls_auto", "tls10", "tls11", "tls12", "tls13"}:
+        raise ValueError(f"{value!r} is not one of TLS_AUTO, TLSv1_0, TLSv1_1, TLSv1_2, TLSv1_3")
+    return "tls12" if word in {"", "tls_auto"} else word
 
 
 def own_token(name: str) -> Callable[[Any], dict[str, str]]:
@@ -162,6 +183,7 @@ _TAKES: Final = {
     "flag": "",
     "is_given": "path",
     "networks": "network",
+    "optional_path": "path",
     "pairs": "key:value",
     "positive": "number",
     "seconds": "duration",
@@ -237,7 +259,7 @@ KEYS: Final = (
     Key("retry_join_wan", "retry_join_wan", read_texts, "retry-join-wan"),
     Key("encrypt", "encrypt", read_secret, "encrypt"),
     Key("disable_keyring_file", "disable_keyring_file", read_flag, "disable-keyring-file"),
-    Key("pid_file", "pid_file", path, "pid-file"),
+    Key("pid_file", "pid_file", optional_path, "pid-file"),
     Key("log_level", "log_level", read_text, "log-level"),
     Key("log_file", "log_file", read_text, "log-file"),
     Key("log_rotate_bytes", "log_rotate_bytes", size, "log-rotate-bytes"),
@@ -300,16 +322,16 @@ KEYS: Final = (
     Key("ui", "ui", read_flag),
     Key("ui_config.dir", "ui", is_given, "ui-dir"),
     Key("ui_dir", "ui", is_given),
-    Key("ca_file", "ca_file", path),
-    Key("ca_path", "ca_path", path),
-    Key("cert_file", "cert_file", path),
-    Key("key_file", "key_file", path),
+    Key("ca_file", "ca_file", optional_path),
+    Key("ca_path", "ca_path", optional_path),
+    Key("cert_file", "cert_file", optional_path),
+    Key("key_file", "key_file", optional_path),
     Key("verify_incoming", "verify_incoming", read_flag),
     Key("verify_incoming_https", "verify_incoming_https", read_flag),
     Key("verify_incoming_rpc", "verify_incoming_rpc", read_flag),
     Key("verify_outgoing", "verify_outgoing", read_flag),
     Key("verify_server_hostname", "verify_server_hostname", read_flag),
-    Key("tls_min_version", "tls_min_version", small),
+    Key("tls_min_version", "tls_min_version", tls_version),
     Key("tls_cipher_suites", "tls_cipher_suites", ciphers),
     Key("telemetry.prometheus_retention_time", "prometheus_retention_time", read_seconds),
 )

@@ -8,6 +8,7 @@ from typing import Any, Final
 import attrs
 
 from shoal.consul.agent.error_texts import ConfigurationError
+from shoal.consul.agent.keys import KEYS
 from shoal.consul.agent.local import LocalState
 from shoal.consul.agent.settings import Settings
 from shoal.consul.rules.definitions import Definition, Invalid, read_service, validate_check
@@ -37,6 +38,9 @@ RELOADED_FOR_HTTPS: Final = (
     "verify_incoming_https",
 )
 
+#: Maps each attribute of `Settings` to the first configuration key that sets it.
+_KEYS: Final = {key.name: key.key for key in reversed(KEYS) if key.name != "tagged_addresses"}
+
 _SCRIPTS: Final = "Scripts are disabled on this agent; to enable, configure"
 
 
@@ -51,16 +55,21 @@ def renewed(settings: Settings, read: Settings) -> Settings:
 def restart_warning(running: Settings, read: Settings) -> str:
     """Return a warning that names the changed settings that need a restart; "" if there is none."""
     names = [
-        f"{field.name} (already in effect for HTTPS)"
-        if field.name in RELOADED_FOR_HTTPS
-        else field.name
+        _KEYS.get(field.name, field.name)
+        + (" (already in effect for HTTPS)" if field.name in RELOADED_FOR_HTTPS else "")
         for field in attrs.fields(Settings)
         if getattr(running, field.name) != getattr(read, field.name)
-        and field.name not in {"without_effect", "verify_incoming_https"}
+        and field.name not in {"https_files", "without_effect", "verify_incoming_https"}
     ]
     if not names:
         return ""
     return f"These changed settings take effect only after a restart: {', '.join(names)}"
+
+
+def no_effect_warning(settings: Settings) -> str:
+    """Return a warning that names the settings without effect; "" if there is none."""
+    names = ", ".join(dict.fromkeys(settings.without_effect))
+    return names and f"These settings have no effect in Shoal: {names}"
 
 
 def changed_tokens(
@@ -78,6 +87,15 @@ def changed_tokens(
     changed = {name: token for name, token in read.items() if known.get(name) != token}
     gone = {name for name, token in known.items() if present.get(name) == token} - read.keys()
     return changed | dict.fromkeys(gone, "")
+
+
+def validate_definitions(settings: Settings) -> None:
+    """Raise `ConfigurationError` if a configured service or check is invalid."""
+    settings = attrs.evolve(settings, enable_local_script_checks=True)  # a flag may enable them
+    for definition in settings.services:
+        _service(settings, definition)
+    for definition in settings.checks:
+        _check(settings, definition)
 
 
 def register_files(local: LocalState, settings: Settings) -> None:

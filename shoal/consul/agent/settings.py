@@ -113,6 +113,7 @@ class Settings:
         ca_path: A directory of additional CA certificates.
         cert_file: The agent's certificate.
         key_file: The private key of the agent's certificate.
+        https_files: Overrides of the four settings above for HTTPS, by setting name.
         verify_incoming: Whether clients of HTTPS and of the server port need a certificate.
         verify_incoming_https: Whether clients of HTTPS need a certificate.
         verify_incoming_rpc: Whether clients of the server port need a certificate.
@@ -205,6 +206,7 @@ class Settings:
     ca_path: Path | None = None
     cert_file: Path | None = None
     key_file: Path | None = None
+    https_files: Mapping[str, Path | None] = field(factory=dict)
     verify_incoming: bool = False
     verify_incoming_https: bool = False
     verify_incoming_rpc: bool = False

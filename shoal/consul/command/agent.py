@@ -22,6 +22,7 @@ from shoal.consul.agent.journal import Formatter, set_level
 from shoal.consul.agent.keys import KEYS
 from shoal.consul.agent.log_file import log_to_file
 from shoal.consul.agent.node import VERSION
+from shoal.consul.agent.reload import no_effect_warning
 from shoal.consul.agent.serving import ServingAgent
 from shoal.consul.agent.settings import Settings
 from shoal.consul.command.line import Command, Option, usage
@@ -61,6 +62,8 @@ def run(arguments: Sequence[str]) -> int:
         return 0
     try:
         settings = read_command_line(arguments)
+        if settings.data_dir is not None:  # it may contain the log file and the PID file
+            settings.data_dir.mkdir(parents=True, exist_ok=True)
         log_to_file(settings)
         log = log_to_output(settings.log_level)
         collect_less_often()
@@ -176,9 +179,8 @@ async def _run(
     async with ServingAgent(settings, lambda: read_command_line(arguments)) as agent:
         print(introduce(agent), flush=True)
         log.capacity = 0
-        if settings.without_effect:
-            names = ", ".join(settings.without_effect)
-            LOGGER.warning("These settings have no effect in Shoal: %s", names)
+        if warning := no_effect_warning(settings):
+            LOGGER.warning("%s", warning)
         LOGGER.info("Consul agent running!")
         notify("READY=1")
         return await _obey(agent, signals)

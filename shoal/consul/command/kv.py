@@ -11,6 +11,7 @@ from typing import Any, Final
 from shoal.consul.command.client import RequestError
 from shoal.consul.command.line import Command, CommandError, Line, Option
 from shoal.parsing.text import printable
+from shoal.parsing.values import read_count, typed
 from vivaldi.saved_text import decode_saved
 
 ABOUT: Final = "Reads and writes keys."
@@ -104,13 +105,12 @@ def put(line: Line) -> int:
     doing = "did not write to"
     if line.has("cas"):
         options["cas"] = str(line.number("modify-index"))
-        if line.has("acquire") or line.has("release"):
-            print("Warning! -acquire and -release have no effect with -cas", file=sys.stderr)
     elif line.has("acquire") or line.has("release"):
         if not line.get("session"):
             raise CommandError("Error! Missing -session (required with -acquire and -release)")
         doing = "acquire lock on" if line.has("acquire") else "release lock on"
         options["acquire" if line.has("acquire") else "release"] = line.get("session")
+    _warn_of_unused(line, options)
     done = line.client.ask("PUT", _path(key), data, options).json
     if not done:
         raise CommandError(_put_failed(line, key, doing))
@@ -122,11 +122,20 @@ def put(line: Line) -> int:
     return 0
 
 
-def _decode_base64(data: bytes) -> bytes:
+def _warn_of_unused(line: Line, options: dict[str, str]) -> None:
+    if line.has("cas") and (line.has("acquire") or line.has("release")):
+        print("Warning! -acquire and -release have no effect with -cas", file=sys.stderr)
+    elif line.get("session") and options.keys().isdisjoint({"acquire", "release"}):
+        print("Warning! -session has no effect without -acquire or -release", file=sys.stderr)
+    if line.get("modify-index") and not line.has("cas"):
+        print("Warning! -modify-index has no effect without -cas", file=sys.stderr)
+
+
+def _decode_base64(data: bytes, what: str = "data") -> bytes:
     try:
-        return base64.b64decode(data, validate=True)
+        return base64.b64decode(data.translate(None, b"\r\n"), validate=True)  # as in Go
     except ValueError as error:
-        raise CommandError(f"Error! Cannot base 64 decode data: {error}") from None
+        raise CommandError(f"Error! Cannot base 64 decode {what}: {error}") from None
 
 
 def _put_failed(line: Line, key: str, doing: str) -> str:
@@ -143,6 +152,8 @@ def _put_failed(line: Line, key: str, doing: str) -> str:
 def delete(line: Line) -> int:
     """Delete a key, or all keys with a prefix."""
     key = _key(line, may_lack=line.has("recurse"))
+    if line.number("modify-index") and not line.has("cas"):
+        raise CommandError("Cannot specify -modify-index without -cas!")
     if line.has("recurse"):
         if line.has("cas"):
             raise CommandError("Cannot specify both -cas and -recurse!")
@@ -182,14 +193,7 @@ def import_(line: Line) -> int:
     data = _read_data(line.one("DATA"), what="Error! Failed to read")
     prefix = line.get("prefix").strip("/")
     try:
-        entries = [
-            {name.lower(): value for name, value in entry.items()}
-            for entry in json.loads(decode_saved(data))
-        ]
-        values = [
-            (entry["key"], int(entry.get("flags", 0)), base64.b64decode(entry["value"] or ""))
-            for entry in entries
-        ]
+        values = [_read_entry(entry) for entry in typed(json.loads(decode_saved(data)), list)]
     except (AttributeError, KeyError, TypeError, ValueError) as error:
         reason = f"Cannot unmarshal data: {type(error).__name__}: {error}"
         raise CommandError(
@@ -203,6 +207,19 @@ def import_(line: Line) -> int:
             raise CommandError(f"Error! Failed writing data for key {full}: {error}") from None
         print(f"Imported: {full}")
     return 0
+
+
+def _read_entry(given: dict[str, Any]) -> tuple[str, int, bytes]:
+    """Return the key, flags and value of an exported entry."""
+    entry = {name.lower(): value for name, value in given.items()}
+    key, flags = typed(entry["key"], str, "key"), int(read_count(entry.get("flags") or 0))
+    if not 0 <= flags < 2**64:
+        raise ValueError(f"the flags of {key} must be between 0 and {2**64 - 1}")
+    for name in ("namespace", "partition"):
+        if entry.get(name) not in (None, "", "default"):
+            raise CommandError(f"Error! The key {key} has a {name}, which Shoal does not support")
+    value = "" if entry["value"] is None else typed(entry["value"], str, f"the value of {key}")
+    return key, flags, _decode_base64(value.encode(), f"the value of {key}")
 
 
 _CAS: Final = (

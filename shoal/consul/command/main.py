@@ -102,6 +102,10 @@ def execute(command: Command, arguments: Sequence[str], program: str) -> int:
         if line.has("help") or line.has("h"):
             print(usage(program, command))
             return 0
+        if line.rest and not command.takes:  # options after an argument are not parsed
+            print(
+                f"Warning! These arguments have no effect: {' '.join(line.rest)}", file=sys.stderr
+            )
         if command.stopped is None:
             return command.run(line)
         with ended_by_signals(command.stopped):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from typing import Any, Final
 
@@ -35,8 +36,11 @@ def _definitions(line: Line, doing: str) -> list[dict[str, Any]]:
         return [found | {"Tags": line.values.get("tag", []), "Meta": meta}]
     found_all: list[dict[str, Any]] = []
     try:
-        for _, content in read_files([Path(file) for file in line.rest]):
+        for path, content in read_files([Path(file) for file in line.rest]):
             given = {name.lower(): value for name, value in content.items()}
+            if others := [name for name in content if name.lower() not in {"service", "services"}]:
+                names = ", ".join(others)
+                print(f"Warning! These keys of {path} have no effect: {names}", file=sys.stderr)
             services = given.get("services", []) + given.get("service", [])
             found_all += [SERVICE(definition, "service") for definition in services]
     except (ConfigurationError, TypeError, ValueError) as error:

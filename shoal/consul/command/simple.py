@@ -115,14 +115,18 @@ def validate(line: Line) -> int:
     # The agent's own modules take a second to import, and the other commands don't need them.
     from shoal.consul.agent.configuration import read_command_line  # noqa: PLC0415
     from shoal.consul.agent.error_texts import ConfigurationError  # noqa: PLC0415
+    from shoal.consul.agent.reload import no_effect_warning, validate_definitions  # noqa: PLC0415
 
     if not line.rest:
         raise CommandError("Must specify at least one config file or directory")
     try:
-        read_command_line([f"-config-file={path}" for path in line.rest])
+        settings = read_command_line([f"-config-file={path}" for path in line.rest])
+        validate_definitions(settings)
     except ConfigurationError as error:
         raise CommandError(f"Config validation failed: {error}") from None
     if not line.has("quiet"):
+        if warning := no_effect_warning(settings):
+            print(f"Warning! {warning}", file=sys.stderr)
         print("Configuration is valid!")
     return 0
 

@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final
 
 from shoal.consul.errors import denied
 from shoal.consul.rules.checks import output_max
-from shoal.consul.rules.definitions import CHECK, STATUSES, Invalid, validate_check
+from shoal.consul.rules.definitions import (
+    CHECK,
+    STATUSES,
+    Definition,
+    Invalid,
+    ignored_fields,
+    validate_check,
+)
 from shoal.consul.rules.filters import FilterError, select
 from shoal.consul.rules.records import CHECK_FIELDS
 from shoal.consul.rules.shapes import TEXT, Shape
@@ -20,6 +28,8 @@ from shoal.consul.web.routes import route
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
     from shoal.consul.agent.local import LocalCheck
+
+LOGGER = logging.getLogger("shoal.consul")
 
 _UPDATE: Final = Shape("checkUpdate", {"Status": TEXT, "Output": TEXT})
 
@@ -64,8 +74,14 @@ async def register(agent: Agent, request: Request) -> Response:
     await need_replaced(agent, request, [definition.get("CheckID") or definition["Name"]])
     agent.check_scripts([definition])
     agent.local.add_check(definition, definition.get("Token") or request.token)
+    log_ignored(definition)
     await agent.sync.catch_up()
     return empty()
+
+
+def log_ignored(definition: Definition) -> None:
+    if names := ", ".join(ignored_fields(definition)):
+        LOGGER.warning("These fields of %r have no effect in Shoal: %s", definition["Name"], names)
 
 
 @route("PUT", "/v1/agent/check/deregister/")

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from shoal.consul.agent.local import check_ids
 from shoal.consul.endpoints.agent import is_on, read_enable
-from shoal.consul.endpoints.agent_checks import need_replaced
+from shoal.consul.endpoints.agent_checks import log_ignored, need_replaced
 from shoal.consul.endpoints.common import filtered
 from shoal.consul.errors import denied
 from shoal.consul.rules.definitions import SERVICE, Definition, Invalid, check_meta, read_service
@@ -43,6 +43,7 @@ async def register(agent: Agent, request: Request) -> Response:
     replaces = is_on(request, "replace-existing-checks")
     token = definition.get("Token") or request.token
     agent.local.add_service(service, checks, token, replaces_checks=replaces)
+    log_ignored(definition)
     await agent.sync.catch_up()
     return empty()
 

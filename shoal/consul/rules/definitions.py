@@ -64,7 +64,25 @@ _CHECK_FIELDS: Final[dict[str, Kind]] = {
     "ProxyGRPC": TEXT,
     "DeregisterCriticalServiceAfter": duration,
     "OutputMaxSize": number,
+    "DisableRedirects": FLAG,
+    "H2PingUseTLS": FLAG,
+    "OSService": TEXT,
+    "TCPUseTLS": FLAG,
+    "UDP": TEXT,
 }
+
+#: Check fields that are rejected, because without them the check would test something else.
+_UNSUPPORTED: Final = ("H2PING", "OSService", "TCPUseTLS", "UDP", "DisableRedirects")
+
+#: The fields of services and checks that are accepted but have no effect.
+_IGNORED: Final = (
+    "Connect",
+    "Proxy",
+    "Locality",
+    "FailuresBeforeWarning",
+    "ProxyHTTP",
+    "ProxyGRPC",
+)
 
 
 def _snake(name: str) -> str:
@@ -81,7 +99,7 @@ def _aliases(fields: Mapping[str, Any], **more: str) -> dict[str, str]:
     return {_snake(name): name for name in fields} | more
 
 
-_ARGUMENTS: Final = {"args": "ScriptArgs", "id": "CheckID"}
+_ARGUMENTS: Final = {"args": "ScriptArgs", "id": "CheckID", "h2ping_use_tls": "H2PingUseTLS"}
 
 _OWN: Final[dict[str, Kind]] = {"ServiceID": TEXT, "Token": TEXT}
 
@@ -118,6 +136,7 @@ _SERVICE_FIELDS: Final[dict[str, Kind]] = {
     "EnableTagOverride": FLAG,
     "Proxy": any_value,
     "Connect": any_value,
+    "Locality": any_value,
 }
 
 SERVICE: Final = Shape("structs.Alias", _SERVICE_FIELDS, aliases=_aliases(_SERVICE_FIELDS))
@@ -125,6 +144,20 @@ SERVICE: Final = Shape("structs.Alias", _SERVICE_FIELDS, aliases=_aliases(_SERVI
 
 class Invalid(ValueError):
     """A service or check definition is invalid; the error message follows Consul's wording."""
+
+
+def ignored_fields(definition: Definition) -> list[str]:
+    """Return the fields of a service or check definition that are set but have no effect.
+
+    >>> ignored_fields({"Connect": {"native": True}, "Check": {"FailuresBeforeWarning": 2}})
+    ['connect', 'check.failures_before_warning']
+    """
+    names = [_snake(name) for name in _IGNORED if definition.get(name)]
+    if check := definition.get("Check"):
+        names += [f"check.{name}" for name in ignored_fields(check)]
+    for check in definition.get("Checks", ()):
+        names += [f"checks.{name}" for name in ignored_fields(check)]
+    return names
 
 
 # --- services
@@ -244,11 +277,14 @@ def validate_check(check: Definition) -> None:
     """Reject an invalid health check definition.
 
     Raises:
-        Invalid: The fields contradict each other, a required `Interval` or `TTL` is missing or not
-            positive, or `OutputMaxSize` is negative.
+        Invalid: A field is not supported, the fields contradict each other, a required `Interval`
+            or `TTL` is missing or not positive, or `OutputMaxSize` is negative.
     """
+    for name in _UNSUPPORTED:
+        if check.get(name):
+            raise Invalid(f"Invalid check: {name} is not supported by Shoal")
     interval, ttl = check.get("Interval", 0), check.get("TTL", 0)
-    is_run = any(check.get(name) for name in ("ScriptArgs", "HTTP", "TCP", "GRPC", "H2PING"))
+    is_run = any(check.get(name) for name in ("ScriptArgs", "HTTP", "TCP", "GRPC"))
     is_alias = bool(check.get("AliasNode") or check.get("AliasService"))
     fault = ""
     if interval > 0 and ttl > 0:

@@ -6,6 +6,8 @@ import re
 import ssl
 from typing import Any, Final
 
+from attrs import evolve
+
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 
@@ -43,6 +45,8 @@ def https_context(settings: Settings) -> ssl.SSLContext:
         ConfigurationError: A required setting is missing, a certificate or key file is missing or
             invalid, or the TLS version or a cipher suite is unknown.
     """
+    files: dict[str, Any] = dict(settings.https_files)
+    settings = evolve(settings, **files)
     if settings.cert_file is None or settings.key_file is None:
         raise ConfigurationError("HTTPS needs 'cert_file' and 'key_file'")
     if settings.tls_min_version not in _VERSIONS:

@@ -155,6 +155,39 @@ def test_an_answer_of_the_keys_endpoint_can_be_imported(shell: Shell, tmp_path: 
     assert shell("kv", "get", "saved/a")[1] == "a\n"
 
 
+@pytest.mark.parametrize(
+    "wrong",
+    [
+        '"value": "db.example.com:5432"',
+        '"value": 0',
+        '"value": "", "flags": 1.5',
+        '"value": "", "flags": -1',
+        '"value": "", "namespace": "team"',
+    ],
+)
+def test_an_import_with_an_invalid_entry_stores_nothing(shell: Shell, wrong: str) -> None:
+    rows = f'[{{"key": "invalid/a", "value": "YQ=="}}, {{"key": "invalid/b", {wrong}}}]'
+
+    assert shell("kv", "import", rows)[:2] == (1, "")
+    assert shell("kv", "get", "-keys", "invalid/")[1] == ""
+
+
+def test_base64_may_have_line_breaks(shell: Shell) -> None:
+    assert shell("kv", "put", "-base64", "wrapped", "YWJj\r\nZA==\n")[0] == 0
+    assert shell("kv", "get", "wrapped")[1] == "abcd\n"
+
+
+def test_a_delete_with_an_index_but_without_cas_is_refused(shell: Shell) -> None:
+    assert "no effect without -cas" in shell("kv", "put", "-modify-index=1", "guarded", "a")[2]
+
+    assert shell("kv", "delete", "-modify-index=1", "guarded")[0] == 1
+    assert shell("kv", "get", "guarded")[1] == "a\n"
+
+
+def test_an_unused_argument_is_named(shell: Shell) -> None:
+    assert "no effect: web -tags" in shell("catalog", "services", "web", "-tags")[2]
+
+
 def test_services_are_registered_from_a_file_in_hcl(shell: Shell, tmp_path: Path) -> None:
     file = tmp_path / "web.hcl"
     file.write_text('service {\n  name = "hcl"\n  port = 80\n}\n')

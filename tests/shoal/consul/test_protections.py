@@ -342,4 +342,4 @@ def test_a_reload_names_the_settings_that_need_a_restart(caplog: pytest.LogCaptu
         read = attrs.evolve(read, acl_enabled=True, http_block_endpoints=("/v1/kv",))
         assert status_of_reload(consul) == 200
 
-    assert "only after a restart: acl_enabled, http_block_endpoints" in caplog.text
+    assert "only after a restart: acl.enabled, http_config.block_endpoints" in caplog.text
