@@ -63,11 +63,16 @@ def run_command(arguments: Sequence[str], program: str) -> int:
             print(f"{program} restore: the path of a snapshot file is required", file=sys.stderr)
             return 2
     try:
-        settings = make_settings(read_settings(arguments, os.environ))
+        given = read_settings(arguments, os.environ)
+        settings = make_settings(given)
     except ConfigurationError as error:
         print(f"{program}: {error}", file=sys.stderr)
         return 2
     if snapshot:
+        unused = [given.spelling(name) for name in given if name not in ("data-dir", "name")]
+        if flags := [name for name in (*unused, *given.skipped) if name.startswith("--")]:
+            advice = "pass them to the server instead"
+            print(f"restore does not use {', '.join(flags)}; {advice}", file=sys.stderr)
         return _restore(Path(snapshot), settings.data_dir, bump_revision)
     with printed_log(settings.log_level):
         collect_less_often()

@@ -10,7 +10,7 @@ from urllib.parse import urlsplit
 from attrs import frozen
 
 from shoal.etcd.configuration.auth_token import JwtOptions, read_auth_token
-from shoal.etcd.configuration.flags import ConfigurationError, effective
+from shoal.etcd.configuration.flags import ConfigurationError, Given, effective, is_on
 from shoal.etcd.configuration.retention import Retention, read_retention
 from shoal.etcd.configuration.table import SETTINGS
 from shoal.member.options import Profile
@@ -25,6 +25,12 @@ REQUEST_BYTES_MAX: Final = 60 << 20
 
 #: The valid values of `--bcrypt-cost`.
 BCRYPT_COSTS: Final = range(4, 32)
+
+#: The flags of the listeners that share TLS settings, by the prefix of those settings.
+_LISTENERS: Final = {
+    "": ("listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"),
+    "peer-": ("listen-peer-urls",),
+}
 
 _LOG_LEVELS: Final = {"WARN": "WARNING", "DPANIC": "ERROR", "PANIC": "ERROR", "FATAL": "ERROR"}
 
@@ -164,16 +170,20 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
     Raises:
         ConfigurationError: A setting is invalid, or settings contradict each other.
     """
-    given, ignored = effective(given)
-    texts = {name: setting.default for name, setting in SETTINGS.items()} | given
+    given = given if isinstance(given, Given) else Given(given)
+    applied, ignored = effective(given)
+    texts = {name: setting.default for name, setting in SETTINGS.items()} | applied
+    ignored |= _check_tls(texts, given)
     request_bytes = _number(texts, "max-request-bytes", 0)
     jwt = read_auth_token(texts["auth-token"])
     cost = _number(texts, "bcrypt-cost", 0)
     if cost not in BCRYPT_COSTS:
-        ignored["bcrypt-cost"] = f"{cost} is not between 4 and 31, so the default is used"
+        ignored[given.spelling("bcrypt-cost")] = (
+            f"{cost} is not between 4 and 31, so the default is used"
+        )
     retention = read_retention(texts["auto-compaction-mode"], texts["auto-compaction-retention"])
     if retention.revisions < 0:
-        ignored["auto-compaction-retention"] = (
+        ignored[given.spelling("auto-compaction-retention")] = (
             f"{retention.revisions} is negative, so automatic compaction is disabled"
         )
         retention = Retention()
@@ -238,7 +248,7 @@ def make_settings(given: Mapping[str, str], *, profile: Profile = "lan") -> Sett
 
 def _check_membership(
     texts: Mapping[str, str],
-    given: Mapping[str, str],
+    given: Given,
     cluster: Mapping[str, object],
     listening: Sequence[Url],
 ) -> None:
@@ -248,7 +258,12 @@ def _check_membership(
         raise ConfigurationError(f"--initial-cluster has no entry for --name {name!r}")
     if state not in ("new", "existing"):
         raise ConfigurationError(f"--initial-cluster-state must be new or existing, not {state!r}")
-    if "advertise-client-urls" not in given and "listen-client-urls" in given:
+    # etcd requires this of flags and variables only.
+    if (
+        "advertise-client-urls" not in given
+        and "listen-client-urls" in given
+        and not given.is_from_file
+    ):
         raise ConfigurationError(
             "--advertise-client-urls is required when --listen-client-urls is set explicitly"
         )
@@ -258,12 +273,29 @@ def _check_membership(
         )
 
 
+def _check_tls(texts: Mapping[str, str], given: Given) -> dict[str, str]:
+    """Refuse the TLS settings that Shoal cannot honour, and return the unused ones."""
+    unused = {}
+    for prefix, flags in _LISTENERS.items():
+        if not any(url.is_encrypted for flag in flags for url in read_urls(flag, texts[flag], 0)):
+            names = (prefix + name for name in ("cert-file", "trusted-ca-file"))
+            reason = f"--{flags[0]} has no https URL"
+            unused |= {given.spelling(name): reason for name in names if texts[name]}
+            continue
+        has_files = texts[f"{prefix}cert-file"] and texts[f"{prefix}key-file"]
+        for name in ("listen-curve-preferences", *(() if has_files else (f"{prefix}auto-tls",))):
+            if is_on(given.get(name, "")):
+                note = SETTINGS[name].note
+                raise ConfigurationError(f"{given.spelling(name)} is not supported: {note}")
+    return unused
+
+
 def _warnings(
     ignored: Mapping[str, str], request_bytes: int, jwt: JwtOptions | None
 ) -> Iterator[str]:
     """Yield warnings about settings that are ignored or only partly applied."""
     for name, reason in ignored.items():
-        yield f"--{name} has no effect: {reason}"
+        yield f"{name} has no effect: {reason}"
     if request_bytes > REQUEST_BYTES_MAX:
         yield f"--max-request-bytes is reduced to its maximum of {REQUEST_BYTES_MAX}"
     for name in () if jwt is None else jwt.unknown:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import deque
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, Final
 
 import yaml
@@ -19,8 +19,7 @@ from shoal.parsing.text import read_text_file
 
 _EXPERIMENTAL: Final = "experimental-"
 
-#: Values that switch a feature off.
-_OFF: Final = ("", "false", "f", "0", "off")
+_UNKNOWN: Final = "neither etcd 3.5 nor 3.6 documents the setting"
 
 #: `ETCD_...` variables that are not settings. Kubernetes sets them for a service named `etcd`.
 _OTHERS: Final = re.compile(r"ETCD_(PORT|SERVICE_(HOST|PORT))(_.*)?|ETCD_UNSUPPORTED_ARCH")
@@ -30,46 +29,75 @@ class ConfigurationError(ValueError):
     """A setting is invalid; the message names the setting."""
 
 
-def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
-    """Return the settings from the command line, environment or file, keyed by flag name.
+class Given(dict[str, str]):
+    """Settings by flag name, with their origins.
+
+    Attributes:
+        written: The name under which the user gave each setting.
+        skipped: The names that were given but not read, each with the reason.
+        is_from_file: Whether the settings come from a configuration file.
+    """
+
+    def __init__(self, values: Mapping[str, str] | None = None) -> None:
+        super().__init__(values or {})
+        self.written: dict[str, str] = {}
+        self.skipped: dict[str, str] = {}
+        self.is_from_file = False
+
+    def add(self, name: str, written: str, text: str) -> None:
+        self[name], self.written[name] = text, written
+
+    def spelling(self, name: str) -> str:
+        return self.written.get(name, f"--{name}")
+
+
+def read_settings(arguments: Sequence[str], environment: Mapping[str, str]) -> Given:
+    """Return the settings from the command line, environment or file.
 
     Raises:
         ConfigurationError: The command line is malformed, or the file is unreadable or malformed.
     """
-    flags = _flags(arguments)
-    if path := flags.pop("config-file", environment.get("ETCD_CONFIG_FILE", "")):
-        return _file(path)
-    names = [prefix + name for name in SETTINGS for prefix in (_EXPERIMENTAL, "")]
-    given = {_current(name): text for name in names if (text := environment.get(_variable(name)))}
-    return given | flags
+    given = Given()
+    for name in (prefix + name for name in SETTINGS for prefix in (_EXPERIMENTAL, "")):
+        if text := environment.get(_variable(name)):
+            given.add(_current(name), _variable(name), text)
+    for name, text in _flags(arguments):
+        given.add(_current(name), f"--{name}", text)
+    if not (path := given.pop("config-file", "")):
+        return given
+    from_file = _file(path)
+    for name in given:
+        from_file.skipped[given.spelling(name)] = "only the configuration file is read"
+    return from_file
 
 
-def effective(given: Mapping[str, str]) -> tuple[dict[str, str], dict[str, str]]:
-    """Split the given settings into those that the server applies and those that it ignores.
-
-    Return two dictionaries, keyed by flag name. The first holds the value of each applied setting.
-    The second holds the reason for each ignored setting.
+def effective(given: Given) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the applied settings by flag name, and the reason for each ignored one by spelling.
 
     Raises:
         ConfigurationError: A setting is unknown or enables a feature that Shoal rejects, or
             `--feature-gates` is malformed. Unknown `experimental-` flags and unknown feature gates
             are ignored instead.
     """
-    working, ignored = {}, {}
-    for written, text in (_gates(given.get("feature-gates", "")) | dict(given)).items():
-        name = _current(written)
-        setting = SETTINGS.get(name)
+    working, ignored = {}, dict(given.skipped)
+    for key, text in (_gates(given.get("feature-gates", "")) | given).items():
+        name = _current(key)
+        setting, written = SETTINGS.get(name), given.spelling(name)
         if setting is None:
             if not name.startswith((_EXPERIMENTAL, "feature-gates=")):
                 raise ConfigurationError(f"flag provided but not defined: -{name}")
-            ignored[name] = "neither etcd 3.5 nor 3.6 documents the setting"
+            ignored[written] = _UNKNOWN
         elif setting.support is Support.WORKS:
             working[name] = text
         elif setting.support is Support.NO_EFFECT:
-            ignored[name] = setting.note
-        elif text.lower() not in _OFF:
-            raise ConfigurationError(f"--{name} is not supported: {setting.note}")
+            ignored[written] = setting.note
+        elif is_on(text):
+            raise ConfigurationError(f"{written} is not supported: {setting.note}")
     return working, ignored
+
+
+def is_on(text: str) -> bool:
+    return text.lower() not in ("", "false", "f", "0", "off")
 
 
 def unknown_variables(environment: Mapping[str, str]) -> str:
@@ -114,16 +142,15 @@ def _variable(name: str) -> str:
     return f"ETCD_{name.upper().replace('-', '_')}"
 
 
-def _flags(arguments: Sequence[str]) -> dict[str, str]:
+def _flags(arguments: Sequence[str]) -> Iterator[tuple[str, str]]:
     """Parse flags in the syntax of Go's `flag` package; reject any argument that is not a flag."""
-    flags: dict[str, str] = {}
     words = deque(arguments)
     while words:
         word = words.popleft()
         if not word.startswith("-") or word in ("-", "--"):
             raise ConfigurationError(f"{word!r} is not a valid flag")
-        name, has_value, value = word.lstrip("-").partition("=")
-        name = _current(name)
+        written, has_value, value = word.lstrip("-").partition("=")
+        name = _current(written)
         if not has_value:
             if name in SETTINGS:
                 is_switch = SETTINGS[name].is_switch
@@ -132,28 +159,45 @@ def _flags(arguments: Sequence[str]) -> dict[str, str]:
             if not is_switch and not words:
                 raise ConfigurationError(f"flag needs an argument: -{name}")
             value = "true" if is_switch else words.popleft()
-        flags[name] = value
-    return flags
+        yield written, value
 
 
-def _file(path: str) -> dict[str, str]:
-    """Return the settings of a YAML file."""
+def _file(path: str) -> Given:
+    """Return the settings of a YAML file. As in etcd, an unknown key is not an error."""
     try:
         found = yaml.safe_load(read_text_file(path))
     except OSError as error:
         raise ConfigurationError(f"can't read --config-file {path!r}: {error.strerror}") from error
     except (yaml.YAMLError, ValueError) as error:
         raise ConfigurationError(f"--config-file {path!r} is not YAML: {error}") from error
-    if not isinstance(found, dict):
+    if not isinstance(found, dict | None):
         raise ConfigurationError(f"--config-file {path!r} must contain a YAML mapping")
-    values: dict[str, Any] = {}
-    for name, value in found.items():
-        if name in _SECTIONS and isinstance(value, dict | None):
-            for inner, each in (value or {}).items():
-                values[_SECTIONS[name][str(inner).startswith("allowed-")] + str(inner)] = each
+    given = Given()
+    given.is_from_file = True
+    for name, written, value in _entries(found or {}):
+        if not (text := _text(name, value)):
+            continue
+        if name == "config-file":
+            given.skipped[written] = "a configuration file cannot include another"
+        elif name in SETTINGS:
+            given.add(name, written, text)
         else:
-            values[_current(str(name))] = value
-    return {name: text for name, value in values.items() if (text := _text(name, value))}
+            given.skipped[written] = _UNKNOWN
+    return given
+
+
+def _entries(content: Mapping[Any, Any]) -> Iterator[tuple[str, str, Any]]:
+    """Yield the flag name, the spelling and the value of each key. Keys are case-insensitive."""
+    for key, value in content.items():
+        name = str(key).lower()
+        if name not in _SECTIONS:
+            yield _current(name), str(key), value
+        elif isinstance(value, dict | None):
+            for inner, each in (value or {}).items():
+                short = str(inner).lower()
+                yield _SECTIONS[name][short.startswith("allowed-")] + short, f"{key}.{inner}", each
+        else:
+            raise ConfigurationError(f"{key} must contain a YAML mapping")
 
 
 #: For each nested section of the YAML configuration file, the two prefixes that turn the section's

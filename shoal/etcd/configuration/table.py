@@ -146,7 +146,12 @@ _NO_EFFECT: Final = {
     ): "peer-client-cert-auth? peer-skip-client-san-verification?",
     "the host names in a client's certificate are never checked": "skip-client-san-verification?",
     "the server never connects to its own client port": "client-cert-file client-key-file",
-    "the server generates no certificates": "self-signed-cert-validity",
+    "the server generates no certificates, and refuses an https URL without certificate files": (
+        "auto-tls? peer-auto-tls? self-signed-cert-validity"
+    ),
+    "TLS curves are not configurable, so the server refuses this setting with an https URL": (
+        "listen-curve-preferences"
+    ),
     "the version 2 API is not served": """
         enable-v2? enable-v2v3 v2-deprecation proxy-failure-wait proxy-refresh-interval
         proxy-dial-timeout proxy-write-timeout proxy-read-timeout
@@ -178,7 +183,6 @@ _REFUSED: Final = {
         discovery-config
         """,
     "run `shoal store recover` on the data directory of one server instead": "force-new-cluster?",
-    "the server generates no certificates, so supply certificate files": "auto-tls? peer-auto-tls?",
     (
         "the server does not implement these certificate checks; to restrict access, use a "
         "dedicated CA that issues certificates only to permitted clients or peers"

@@ -86,7 +86,8 @@ def _store(reader: BoltReader) -> Store:
     if (last := max(last, compacted)) > max(newest, 1):
         store.skip_to(last, compact=False)
     if compacted > 1:
-        store.apply(Compact(compacted - 1))
+        # The index marks a log command, which needs no time. Leases are rebased at the import.
+        store.apply(Compact(compacted - 1), index=store.applied_index + 1)
     return store
 
 

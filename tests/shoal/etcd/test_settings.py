@@ -109,6 +109,70 @@ def test_a_configuration_file_is_read_however_it_was_saved(tmp_path: Path, encod
     assert (found.cert_file, found.snapshot_count) == ("server.crt", 10000)
 
 
+def from_file(tmp_path: Path, text: str, line: str = "", **environment: str):
+    (tmp_path / "etcd.yml").write_text(text)
+    return settings(f"--config-file={tmp_path / 'etcd.yml'} {line}", **environment)
+
+
+def named(found) -> list[str]:
+    return sorted(warning.split()[0] for warning in found.warnings)
+
+
+def test_keys_that_etcd_skips_are_named_as_written(tmp_path: Path) -> None:
+    text = (
+        "Name: a\nlog-output: default\nExperimental-Initial-Corrupt-Check: true\nconfig-file: b\n"
+        "peer-transport-security: {peer-client-cert-auth: true, client-cert-auth: true}\n"
+    )
+
+    found = from_file(tmp_path, text, "--data-dir=d", ETCD_MAX_LEARNERS="2")
+
+    assert found.name == "a"
+    assert named(found) == [
+        "--data-dir",
+        "ETCD_MAX_LEARNERS",
+        "Experimental-Initial-Corrupt-Check",
+        "config-file",
+        "log-output",
+        "peer-transport-security.client-cert-auth",
+        "peer-transport-security.peer-client-cert-auth",
+    ]
+
+
+def test_flags_and_variables_without_effect_are_named_as_written() -> None:
+    found = settings("--experimental-initial-corrupt-check --peer-cert-file=a", ETCD_MAX_WALS="5")
+
+    assert named(found) == [
+        "--experimental-initial-corrupt-check",
+        "--peer-cert-file",
+        "ETCD_MAX_WALS",
+    ]
+
+
+@pytest.mark.parametrize("text", ["# nothing\n", "listen-client-urls: http://127.0.0.1:1\n"])
+def test_a_file_needs_no_advertised_url(tmp_path: Path, text: str) -> None:
+    assert from_file(tmp_path, text).advertise_client_urls[0].port == 2379
+
+
+def test_a_section_that_is_no_mapping_is_refused(tmp_path: Path) -> None:
+    with pytest.raises(ConfigurationError, match="client-transport-security must contain"):
+        from_file(tmp_path, "client-transport-security:\n  - client-cert-auth: true\n")
+
+
+@pytest.mark.parametrize("side", ["client", "peer"])
+def test_a_tls_setting_is_refused_only_if_a_listener_depends_on_it(tmp_path, side) -> None:
+    section, curves = f"{side}-transport-security", "listen-curve-preferences"
+    https = f"listen-{side}-urls: https://127.0.0.1:1\n"
+    alone = f"{section}:\n  auto-tls: true\n"
+    with_files = f"{alone}  cert-file: a\n  key-file: a\n  trusted-ca-file: a\n"
+
+    assert named(from_file(tmp_path, https + with_files)) == [f"{section}.auto-tls"]
+    assert len(from_file(tmp_path, f"{alone}{curves}: [X25519]").warnings) == 2
+    with pytest.raises(ConfigurationError, match=f"{section}.auto-tls is not supported"):
+        from_file(tmp_path, https + alone)
+    with pytest.raises(ConfigurationError, match=f"{curves} is not supported"):
+        from_file(tmp_path, f"{https}{with_files}{curves}: [X25519]")
+
+
 def test_an_empty_variable_is_not_set() -> None:
     """As docker-compose passes `ETCD_INITIAL_CLUSTER_STATE=${STATE}` without a `STATE`."""
     assert settings(ETCD_INITIAL_CLUSTER_STATE="", ETCD_SNAPSHOT_COUNT="").is_new

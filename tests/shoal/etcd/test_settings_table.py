@@ -23,11 +23,12 @@ PAGE = Path(__file__).parents[3] / "docs/reference/etcd-settings.md"
 #: Makes every other setting valid and effective.
 BASE = {
     "listen-peer-urls": "https://a:1",
+    "listen-metrics-urls": "https://a:1",
     "advertise-client-urls": "http://a:1",
     "compact-hash-check-enabled": "true",
     "auto-compaction-retention": "1",
     **dict.fromkeys(("peer-cert-file", "peer-key-file", "peer-trusted-ca-file"), "a"),
-    "trusted-ca-file": "a",
+    **dict.fromkeys(("cert-file", "key-file", "trusted-ca-file"), "a"),
 }
 
 VALUES = {
@@ -61,7 +62,9 @@ def markdown():
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", sorted(SETTINGS.keys() - {"config-file"}))
+@pytest.mark.parametrize(
+    "name", sorted(SETTINGS.keys() - {"config-file", "listen-curve-preferences"})
+)
 def test_a_setting_works_is_logged_or_is_refused_by_name(name):
     setting = SETTINGS[name]
     value = other_value(setting)
@@ -97,7 +100,9 @@ def test_a_file_may_have_empty_values_and_durations_in_nanoseconds(tmp_path):
     assert (settings.keepalive.interval, settings.learners_max) == (3, 2)
 
     file.write_text("peer-transport-security:\n  allowed-cn: [etcd]\n")
-    with pytest.raises(ConfigurationError, match="--peer-cert-allowed-cn is not supported"):
+    with pytest.raises(
+        ConfigurationError, match=r"peer-transport-security\.allowed-cn is not supported"
+    ):
         make_settings(read_settings([f"--config-file={file}"], {}))
 
 
@@ -110,7 +115,7 @@ def test_a_file_may_have_socket_options_and_numbers_with_exponents(tmp_path):
     settings = make_settings(read_settings([f"--config-file={file}"], {}))
 
     assert settings.quota_backend_bytes == 8 << 30
-    assert ignored_flags(settings) == {"--socket-reuse-address", "--socket-reuse-port"}
+    assert ignored_flags(settings) == {"socket-options.reuse-address", "socket-options.reuse-port"}
 
 
 def ignored_flags(settings):

@@ -24,6 +24,7 @@ from kvstore.dialects.etcd.messages import (
     TxnRequest,
 )
 from shoal.errors import CannotStart
+from shoal.etcd.command import run_command
 from shoal.etcd.snapshots import restoring
 from shoal.etcd.snapshots.bolt_reader import BoltReader
 from shoal.etcd.snapshots.bolt_writer import BoltWriter
@@ -49,6 +50,18 @@ def saved(state: State) -> bytes:
         pass
     data = file.getvalue()
     return data + sha256(data).digest()
+
+
+@pytest.mark.slow
+def test_restore_reports_unused_flags_and_no_python_warning(tmp_path, capsys, recwarn) -> None:
+    file = tmp_path / "s.db"
+    file.write_bytes(gzip.decompress(SNAPSHOT.read_bytes()))
+    flags = [f"--data-dir={tmp_path / 'new'}", "--initial-cluster=default=http://127.0.0.1:1"]
+
+    assert run_command(["restore", str(file), *flags], "shoal etcd") == 0
+
+    assert [each for each in recwarn if each.category is RuntimeWarning] == []
+    assert "does not use --initial-cluster;" in capsys.readouterr().err
 
 
 def test_a_real_snapshot_has_its_revisions_leases_and_users() -> None:
