@@ -70,7 +70,7 @@ class Server(FrontendServer):
     async def _start(self) -> None:
         settings, stack = self.settings, self._stack
         if settings.ignored:
-            LOGGER.info("these settings have no effect: %s", ", ".join(settings.ignored))
+            LOGGER.warning("these settings have no effect: %s", ", ".join(settings.ignored))
         for warning in settings.warnings:
             LOGGER.warning("%s", warning)
         _refuse_unimported_data(settings)

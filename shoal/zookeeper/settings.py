@@ -205,21 +205,24 @@ def read_settings(path: Path) -> Settings:
         ConfigurationError: A file cannot be read, or a setting is invalid or not supported.
     """
     given = system_properties(os.environ) | read_properties(read_text(path))
-    return make_settings(given, path.parent)
+    return make_settings(given, path.parent, strict=False)
 
 
-def make_settings(given: Mapping[str, str], folder: Path = Path()) -> Settings:
+def make_settings(
+    given: Mapping[str, str], folder: Path = Path(), *, strict: bool = True
+) -> Settings:
     """Build a server's settings from the keys and values of `zoo.cfg`.
 
     Args:
         given: The keys and values.
         folder: The directory of `zoo.cfg`.
+        strict: Whether an unknown key is an error. ZooKeeper ignores unknown keys in a file.
 
     Raises:
         ConfigurationError: A setting is invalid or not supported, or a required file such as `myid`
             cannot be read.
     """
-    values = Values(given, folder)
+    values = Values(given, folder, strict=strict)
     directory = _data_directory(values)
     members = _members(values)
     is_standalone = values.flag("standaloneEnabled", default=True) and len(members) == 1
@@ -370,18 +373,18 @@ def _security(values: Values) -> Security:
 
 def _metrics(values: Values) -> Address | None:
     provider = values.text("metricsProvider.className").rpartition(".")[2]
-    address = values.text("metricsProvider.httpHost") or EVERYWHERE
-    port = values.port("metricsProvider.httpPort", 7000)
     if provider not in {"", "DefaultMetricsProvider", "NullMetricsProvider", _PROMETHEUS}:
         raise ConfigurationError(f"metricsProvider.className: unsupported class {provider}")
-    return (address, port) if provider == _PROMETHEUS else None
+    if provider != _PROMETHEUS:
+        return None
+    host = values.text("metricsProvider.httpHost") or EVERYWHERE
+    return host, values.port("metricsProvider.httpPort", 7000)
 
 
 def _admin(values: Values) -> Address | None:
-    is_on = values.flag("admin.enableServer", default=bool(values.text("admin.serverPort")))
-    address = values.text("admin.serverAddress") or EVERYWHERE
-    port = values.port("admin.serverPort", 8080)
-    return (address, port) if is_on else None
+    if not values.flag("admin.enableServer", default=bool(values.text("admin.serverPort"))):
+        return None
+    return values.text("admin.serverAddress") or EVERYWHERE, values.port("admin.serverPort", 8080)
 
 
 # --- the ensemble

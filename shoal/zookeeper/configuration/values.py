@@ -17,8 +17,7 @@ PORT_MAX: Final = 65_535
 #: The prefix of ZooKeeper's system properties, which is optional in `zoo.cfg`.
 _PREFIX: Final = "zookeeper."
 
-#: Unknown keys with these prefixes are logged instead of rejected, because plugins define such
-#: keys.
+#: Unknown keys with these prefixes are never rejected, because plugins define such keys.
 _EXTENSIBLE: Final = (_PREFIX, "admin.", "metricsProvider.", "ssl.quorum.")
 
 
@@ -79,7 +78,9 @@ def read_text(path: Path) -> str:
 
 
 def system_properties(environment: Mapping[str, str]) -> dict[str, str]:
-    """Return the known settings among the `-D` options that `zkServer.sh` would pass to Java.
+    """Return ZooKeeper's `-D` options among those that `zkServer.sh` would pass to Java.
+
+    An ignored setting keeps its prefix, for the warning that names it.
 
     >>> system_properties({"JVMFLAGS": "-Xmx1g -Dzookeeper.skipACL=yes -Dfile.encoding=UTF-8"})
     {'skipACL': 'yes'}
@@ -91,9 +92,12 @@ def system_properties(environment: Mapping[str, str]) -> dict[str, str]:
         except ValueError as error:
             raise ConfigurationError(f"can't parse {variable}: {error}") from error
         for word in words:
-            name, _, value = word.removeprefix("-D").removeprefix(_PREFIX).partition("=")
-            if word.startswith("-D") and find_setting(name):
-                found[name] = value
+            key, _, value = word.removeprefix("-D").partition("=")
+            name = key.removeprefix(_PREFIX)
+            setting = find_setting(name)
+            if word.startswith("-D") and (setting or key != name):
+                is_ignored = setting is None or setting.treatment is Treatment.NO_EFFECT
+                found[key if is_ignored else name] = value
     return found
 
 
@@ -111,19 +115,20 @@ class Values:
     Args:
         given: The keys and values from `zoo.cfg` and from system properties.
         folder: The directory of `zoo.cfg`.
+        strict: Whether an unknown key is an error instead of a warning.
 
     Attributes:
-        ignored: The given ZooKeeper settings that this server does not use.
         warnings: Warnings about the settings, which the server logs at startup.
 
     Raises:
-        ConfigurationError: A key is unknown, or a key enables an unsupported feature. An unknown
-            key with a prefix that plugins use, such as `admin.`, only adds a warning.
+        ConfigurationError: A key enables an unsupported feature, or is unknown and `strict` is set.
     """
 
-    def __init__(self, given: Mapping[str, str], folder: Path) -> None:
+    def __init__(self, given: Mapping[str, str], folder: Path, *, strict: bool) -> None:
         self.folder = folder
-        self.ignored: list[str] = []
+        self._strict = strict
+        self._ignored: list[str] = []
+        self._unread: dict[str, str] = {}  # maps a name to its spelling
         self.warnings: list[str] = []
         self._supported: dict[str, str] = {}
         self.add(given)
@@ -134,14 +139,14 @@ class Values:
             name = key.removeprefix(_PREFIX)
             setting = find_setting(name)
             if setting is None:
-                if not key.startswith(_EXTENSIBLE):
+                if self._strict and not key.startswith(_EXTENSIBLE):
                     raise ConfigurationError(f"{key} is not a known ZooKeeper setting")
                 self.warnings.append(f"{key} is unknown and has no effect")
             elif setting.treatment is Treatment.SUPPORTED:
                 if _GRANTING.fullmatch(key):
                     self.warnings.append(f"{key} has no effect; in zoo.cfg, write {name} instead")
                 elif key == name or name not in given:
-                    self._supported[name] = value
+                    self._supported[name], self._unread[name] = value, key
                 elif value != given[name]:
                     self.warnings.append(
                         f"{key} has no effect, because zoo.cfg or a -D option also sets {name}"
@@ -149,15 +154,21 @@ class Values:
             elif setting.treatment is Treatment.REJECTED and value.lower() not in OFF:
                 raise ConfigurationError(f"{key} is not supported: {setting.note}")
             else:
-                self.ignored.append(key)
+                self._ignored.append(key)
+
+    @property
+    def ignored(self) -> list[str]:
+        """The known keys without effect, such as a key store that no TLS port has read."""
+        return [*self._ignored, *self._unread.values()]
 
     def text(self, key: str) -> str:
         """Return the value of the setting `key` as a string, or "" if the key is absent."""
+        self._unread.pop(key, None)
         return self._supported.get(key, "")
 
     def below(self, prefix: str) -> dict[str, str]:
         """Return the supported settings whose keys start with `prefix`, with their values."""
-        return {key: value for key, value in self._supported.items() if key.startswith(prefix)}
+        return {key: self.text(key) for key in self._supported if key.startswith(prefix)}
 
     def words(self, key: str) -> tuple[str, ...]:
         """Return the items of a setting whose value is a comma-separated list."""

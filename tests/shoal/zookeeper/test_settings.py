@@ -156,8 +156,27 @@ def test_the_parser_reads_exactly_the_supported_settings(monkeypatch) -> None:
     monkeypatch.setattr(Values, "below", lambda self, key: read.add(f"{key}1") or below(self, key))
     stores = "ssl.keyStore", "ssl.trustStore", "ssl.quorum.keyStore", "ssl.quorum.trustStore"
     files = {f"{store}.location": "a.pem" for store in stores}
-    make_settings({"dataDir": "d", "secureClientPort": "2281", "sslQuorum": "true"} | files)
+    pages = {"admin.serverPort": "1", "metricsProvider.className": "PrometheusMetricsProvider"}
+    make_settings({"dataDir": "d", "secureClientPort": "2281", "sslQuorum": "true"} | files | pages)
     assert read == set(names(Treatment.SUPPORTED))
+
+
+def test_an_unknown_key_in_a_file_or_option_is_named_in_a_warning(tmp_path, monkeypatch) -> None:
+    monkeypatch.setenv("JVMFLAGS", "-Dzookeeper.log.dir=a -Dzookeeper.forceSync=no -Dother=1")
+
+    found = saved(tmp_path, f"{ENSEMBLE}\nmaxClientCnxn=5".encode())
+
+    unknown = [each.split()[0] for each in found.warnings if "is unknown" in each]
+    assert unknown == ["zookeeper.log.dir", "maxClientCnxn"]
+    assert "zookeeper.forceSync" in found.ignored
+
+
+def test_the_settings_of_a_disabled_port_are_reported() -> None:
+    keys = ("admin.serverAddress", "metricsProvider.httpHost", "zookeeper.ssl.keyStore.location")
+
+    found = make_settings({"dataDir": "d", "clientPort": "2181"} | dict.fromkeys(keys, "a"))
+
+    assert found.ignored == keys
 
 
 def test_the_manual_has_the_table() -> None:
