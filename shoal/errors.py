@@ -96,14 +96,19 @@ def again(ended: NotRunning) -> NotRunning:
     return error
 
 
-#: On Windows, `strerror` does not know the numbers of socket errors.
 _WINSOCK_ERRORS = {
     10048: "Address already in use",
     10049: "Cannot assign requested address",
     10053: "Software caused connection abort",
     10054: "Connection reset by peer",
+    10060: "Connection timed out",
     10061: "Connection refused",
 }
+
+
+def describe_errno(number: int) -> str:
+    """Return `os.strerror(number)`, also for the socket errors of Windows, which it lacks."""
+    return _WINSOCK_ERRORS.get(number) or strerror(number)
 
 
 def describe_os_error(error: BaseException) -> str:
@@ -121,5 +126,5 @@ def describe_os_error(error: BaseException) -> str:
         return str(error) or silent
     is_asyncios = isinstance(error, ConnectionError) or "attempting to bind" in error.strerror
     if error.errno and is_asyncios:  # asyncio's message repeats the address
-        return _WINSOCK_ERRORS.get(error.errno) or strerror(error.errno)
+        return describe_errno(error.errno)
     return error.strerror

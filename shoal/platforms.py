@@ -14,7 +14,7 @@ import socket
 import stat
 import sys
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
@@ -329,6 +329,22 @@ def kill_group(leader: int) -> None:
         subprocess.run(command, capture_output=True, check=False)  # noqa: S603
     with suppress(OSError):
         os.kill(leader, signal.SIGTERM)
+
+
+def format_command(words: Iterable[str], variables: Mapping[str, str]) -> str:
+    """Return a command line that sets variables, for a POSIX shell or, on Windows, PowerShell."""
+    import shlex  # noqa: PLC0415 - rarely needed
+
+    if sys.platform != "win32":
+        return " ".join(
+            [*(f"{n}={shlex.quote(v)}" for n, v in variables.items()), shlex.join(words)]
+        )
+
+    def quote(word: str) -> str:
+        return "'" + word.replace("'", "''") + "'"
+
+    settings = [f"$env:{name}={quote(value)};" for name, value in variables.items()]
+    return " ".join([*settings, "&", *map(quote, words)])
 
 
 # --- resources

@@ -8,8 +8,8 @@ byte until it exits.
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
+import sys
 from itertools import cycle, islice
 from random import SystemRandom
 from tempfile import gettempdir
@@ -20,9 +20,22 @@ from shoal.net.addresses import format_address
 
 _FIRST, _COUNT = 12_000, 20_000
 _PORTS = islice(cycle(range(_FIRST, _FIRST + _COUNT)), SystemRandom().randrange(_COUNT), None)
-_LOCKS = os.open(f"{gettempdir()}/shoal-test-ports-{os.getuid()}", os.O_RDWR | os.O_CREAT, 0o600)
-
 _TAKEN = {errno.EADDRINUSE, errno.EAGAIN, errno.EACCES}
+
+if sys.platform == "win32":  # where the tests run in one process
+
+    def _claim(port: int) -> None:
+        pass
+
+else:
+    import fcntl
+
+    _LOCKS = os.open(
+        f"{gettempdir()}/shoal-test-ports-{os.getuid()}", os.O_RDWR | os.O_CREAT, 0o600
+    )
+
+    def _claim(port: int) -> None:
+        fcntl.lockf(_LOCKS, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
 
 
 def free_address(host: str = "127.0.0.1") -> Address:
@@ -30,7 +43,7 @@ def free_address(host: str = "127.0.0.1") -> Address:
     while True:
         port = next(_PORTS)
         try:
-            fcntl.lockf(_LOCKS, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
+            _claim(port)
             udp, tcp = bind(host, port)
         except OSError as error:
             if error.errno in _TAKEN:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 import sys
 from contextlib import ExitStack, suppress
 
@@ -13,38 +12,11 @@ import pytest
 import shoal
 from shoal.command.main import COMMANDS
 from tests.manual import ROOT, blocks, page
+from tests.shoal.portable.helpers import FreeAddresses, run, shoal_commands
 from tests.shoal.ports import free_place
 from tests.shoal.test_store_command import ENVIRONMENT, Process
 
 pytestmark = pytest.mark.real_time
-
-
-def run(command, directory, *, env=ENVIRONMENT, stdin=None):
-    return subprocess.run(
-        command,
-        input=stdin,
-        cwd=directory,
-        env=env,
-        capture_output=True,
-        text=True,
-        timeout=300,
-        check=False,
-    )
-
-
-class FreeAddresses(dict):
-    """Replaces each address in a text by a free one, the same in every text."""
-
-    def __missing__(self, written):
-        self[written] = free_place()
-        return self[written]
-
-    def __call__(self, text):
-        return re.sub(r"127\.0\.0\.1:7\d+|10\.0\.0\.\d", lambda found: self[found[0]], text)
-
-
-def shoal_commands(path):
-    return re.findall(r"^\$ shoal (.*)$", page(path), re.MULTILINE)
 
 
 def stop(server):
@@ -66,64 +38,6 @@ def start_servers(stack, lines, directory):
 
 
 # --- examples
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "path",
-    [
-        "../README.md",
-        "tutorial/1-store.md",
-        "tutorial/3-leader.md",
-        "tutorial/5-own-transport.md",
-        "how-to/membership.md",
-        "reference/errors.md",
-    ],
-)
-def test_programs_print_the_output_shown(path, tmp_path):
-    examples = re.findall(
-        r"```python\n((?:(?!```).)*)```\n\n```text\n(.*?)```", page(path), re.DOTALL
-    )
-    assert examples
-    for program, shown in examples:
-        source = program.replace('directory="data"', 'directory="data", bind="127.0.0.1:0"')
-
-        done = run([sys.executable, "-c", FreeAddresses()(source)], tmp_path)
-
-        assert (done.returncode, done.stderr, done.stdout) == (0, "", shown)
-
-
-@pytest.mark.slow
-def test_the_tutorials_cluster_survives_its_leader(tmp_path):
-    free = FreeAddresses()
-    *serve, get, members = map(free, shoal_commands("tutorial/2-cluster.md"))
-    (client,) = map(free, blocks("tutorial/2-cluster.md", "python"))
-    with ExitStack() as stack:
-        servers = start_servers(stack, serve, tmp_path)
-        first = run([sys.executable, "-c", client], tmp_path).stdout.split()
-        assert first[:3] == ["run", "1", "leader"]
-        assert run([sys.executable, "-m", "shoal", *get.split()], tmp_path).stdout.strip() == "1"
-        assert "n3" in run([sys.executable, "-m", "shoal", *members.split()], tmp_path).stdout
-
-        servers[first[3]].end()
-        second = run([sys.executable, "-c", client], tmp_path).stdout.split()
-
-        assert second[:3] == ["run", "2", "leader"]
-        assert second[3] in servers.keys() - {first[3]}
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("fixed", [False, True])
-def test_the_tutorials_test_fails_until_the_bug_is_fixed(fixed, tmp_path):
-    program, test, fix = blocks("tutorial/4-testing.md", "python")
-    (tmp_path / "invoices.py").write_text(fix if fixed else program)
-    (tmp_path / "test_invoices.py").write_text(test)
-
-    command = [sys.executable, "-m", "pytest", "test_invoices.py"]
-    done = run(command, tmp_path, env=ENVIRONMENT | {"SHOAL_SEEDS": "3"})
-
-    expected = ["1 passed"] if fixed else ["more than once", "Repeat it", "Faults", "What happened"]
-    assert [text for text in expected if text not in done.stdout] == [], done.stdout
 
 
 @pytest.mark.slow

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import sys
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -68,7 +68,7 @@ async def _wait(attempt: Callable[[], object]) -> None:
 
 CHANGES: tuple[Change, ...] = ()
 
-if sys.platform != "win32":
+with suppress(ImportError):  # on Windows
     import fcntl
 
     _FLOCK: Final = fcntl.flock

@@ -13,6 +13,7 @@ import io
 import os
 import re
 import sqlite3
+import sys
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import cache, partial
@@ -23,6 +24,7 @@ from weakref import ref
 
 from attrs import define
 
+from shoal import platforms
 from shoal.storage import directory_lock
 from shoal.testing.patches import sqlite
 from shoal.testing.patches.clocks import sleep
@@ -42,6 +44,7 @@ _FSTAT: Final = os.fstat
 _UTIME: Final[Any] = os.utime
 _CHDIR: Final = os.chdir
 _CONNECT: Final[Any] = sqlite3.connect
+_FCNTL: Final[Any] = sys.modules.get("fcntl")  # imported by `platforms`, except on Windows
 
 _WRITING: Final = os.O_WRONLY | os.O_RDWR | os.O_CREAT
 _SYNCHRONOUS: Final = getattr(os, "O_DSYNC", 0)
@@ -305,6 +308,23 @@ def _fsync(fd: Any) -> None:
     host.disk.sync(number)
 
 
+def _fcntl(fd: Any, command: int, /, *args: Any) -> Any:
+    """Treat the sync commands of macOS as `fsync`."""
+    if command not in (getattr(_FCNTL, name, None) for name in ("F_FULLFSYNC", "F_BARRIERFSYNC")):
+        with outside():
+            return _FCNTL.fcntl(fd, command, *args)
+    _fsync(fd)
+    return 0
+
+
+def _flush_directory(path: Path) -> None:
+    host = _host()
+    _trigger_sync_fault(host, "during fsync")
+    sleep(host.sync_time())
+    if (found := _locate(path)) is not None:
+        host.disk.sync_directory(found)
+
+
 def _trigger_sync_fault(host: Host, where: str) -> None:
     """If a fault is scheduled for the host's next disk sync, inject that fault now."""
     process = host.process
@@ -439,6 +459,8 @@ _FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
     (os, "fsync", _fsync),
     (os, "fdatasync", _fsync),
     (os, "sync", _sync_all),
+    (_FCNTL, "fcntl", _fcntl),
+    (platforms, "flush_directory", _flush_directory),
     (sqlite3, "connect", _connect),
     (sqlite3.dbapi2, "connect", _connect),
 )

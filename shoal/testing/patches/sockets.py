@@ -19,6 +19,7 @@ from ipaddress import ip_address
 from math import inf
 from typing import Any, Final, NoReturn, Self, TypeVar
 
+from shoal import platforms
 from shoal.testing.errors import refuse
 from shoal.testing.patches.state import Running, replacing
 from shoal.testing.sim.calls import source_line
@@ -512,6 +513,38 @@ class _Poll:
         """Do nothing."""
 
 
+class _Kqueue:
+    """Replaces `select.kqueue` on macOS and the BSDs, for the read and write filters."""
+
+    def __init__(self) -> None:
+        self._wanted: dict[int, int] = {}
+
+    def control(
+        self, changes: Iterable[Any] | None, count: int, timeout: float | None = None, /
+    ) -> list[Any]:
+        bsd: Any = select
+        filters = {bsd.KQ_FILTER_READ: READ, bsd.KQ_FILTER_WRITE: WRITE}
+        for change in changes or ():
+            if change.filter not in filters:
+                _refuse("a real file descriptor")
+            events, event = self._wanted.get(change.ident, 0), filters[change.filter]
+            is_removed = change.flags & (bsd.KQ_EV_DELETE | getattr(bsd, "KQ_EV_DISABLE", 0))
+            self._wanted[change.ident] = events & ~event if is_removed else events | event
+        if not count:
+            return []
+        was_closed = Running.world.sockets.was_closed
+        self._wanted = {n: each for n, each in self._wanted.items() if each and not was_closed(n)}
+        return [
+            bsd.kevent(number, kind, 0)
+            for number, events in _poll(self._wanted, timeout)
+            for kind, event in filters.items()
+            if events & event
+        ][:count]
+
+    def close(self) -> None:
+        """Do nothing."""
+
+
 def _subclass_init(self: socket.socket, *args: Any, **options: Any) -> None:
     """The replacement for `socket.socket.__init__`; raises `CannotSimulate` in a simulation.
 
@@ -525,6 +558,11 @@ def _subclass_init(self: socket.socket, *args: Any, **options: Any) -> None:
 
 _REAL_INIT: Final = socket.socket.__init__
 
+#: On Windows, `SelectSelector._select` is a method that calls the patched `select.select`.
+_SELECT_HOLDER: Final = (
+    selectors.SelectSelector if vars(selectors.SelectSelector)["_select"] is select.select else None
+)
+
 _FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
     (socket, "socketpair", _pair),
     (socket, "getaddrinfo", _address_info),
@@ -535,7 +573,9 @@ _FUNCTIONS: Final[tuple[tuple[Any, str, Callable[..., Any]], ...]] = (
     (select, "select", _select),
     (select, "poll", lambda: _Poll(0.001)),
     (select, "epoll", lambda *_, **__: _Poll(1.0)),
-    (selectors.SelectSelector, "_select", _select),
+    (select, "kqueue", _Kqueue),
+    (platforms, "ignore_icmp_errors", lambda _: None),
+    (_SELECT_HOLDER, "_select", _select),
     (getattr(selectors, "PollSelector", None), "_selector_cls", lambda: _Poll(0.001)),
     (getattr(selectors, "EpollSelector", None), "_selector_cls", lambda: _Poll(1.0)),
 )

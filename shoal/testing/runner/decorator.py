@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import os
 import re
+import shlex
 import time
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import ExitStack, nullcontext, suppress
@@ -16,6 +17,7 @@ from typing import Any, Final, overload
 from attrs import frozen
 
 from shoal.engine.backend import CHOSEN
+from shoal.platforms import format_command
 from shoal.testing.cluster import Cluster
 from shoal.testing.errors import CannotSimulate
 from shoal.testing.patches.imports import watch_all
@@ -299,13 +301,14 @@ class _Runner:
             self._compare(seed, failed.cluster._world, self._replay(seed, kept))  # noqa: SLF001
         if kept is None and not isinstance(failed.__cause__, CannotSimulate):
             failed, numbers = self._shrink(seed, failed, numbers)
-        error, command = failed.__cause__, self.command
+        error = failed.__cause__
         assert error is not None
+        variables = {SEED: f"{seed}:{','.join(map(str, numbers))}"}
         if HASHES in os.environ:
-            command = f"{HASHES}={os.environ[HASHES]} {command}"
-        which = ",".join(map(str, numbers))
+            variables[HASHES] = os.environ[HASHES]
+        command = format_command(shlex.split(self.command), variables)
         report = format_failure(failed.cluster)
-        error.add_note(f"Repeat it: {SEED}={seed}:{which} {command}\n{report}")
+        error.add_note(f"Repeat it: {command}\n{report}")
         if self.picture is not None:
             with suppress(Failed):
                 self._play(seed, numbers, (self.picture, moment(failed.cluster)))

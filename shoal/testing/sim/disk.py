@@ -173,7 +173,8 @@ class Disk:
 
     def _pin(self, path: Path, inode: int) -> Path:
         self._links.mkdir(exist_ok=True)
-        os.link(path, self._links / str(inode))
+        with suppress(FileExistsError):  # on Windows, `_forget` cannot unlink an open file
+            os.link(path, self._links / str(inode))
         return self._links / str(inode)
 
     def sync(self, descriptor: int) -> None:
@@ -184,6 +185,11 @@ class Disk:
                 self._sync_file(file, status.st_ino)
             elif (folder := self.folder_of(descriptor)) is not None:
                 self._sync_folder(folder)
+
+    def sync_directory(self, path: Path) -> None:
+        """Make the entries of a directory on this disk durable."""
+        with outside():
+            self._sync_folder(path)
 
     def sync_all(self) -> None:
         """Make all files and directories on this disk durable."""

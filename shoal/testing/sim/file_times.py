@@ -21,6 +21,9 @@ from shoal.testing.sim.process import outside
 #: system lists a directory again only if the directory's modification time has changed.
 _TICK: Final = 1000
 
+#: Windows cannot set the times of a symbolic link itself.
+_FOLLOWS_SYMLINKS: Final = os.utime not in os.supports_follow_symlinks
+
 
 class _Times(NamedTuple):
     atime: int
@@ -98,7 +101,7 @@ class FileTimes:
     def assign(self, path: Path, time: int) -> None:
         """Set all timestamps of the file at `path` to `time`."""
         with outside():
-            os.utime(path, ns=(time, time), follow_symlinks=False)
+            os.utime(path, ns=(time, time), follow_symlinks=_FOLLOWS_SYMLINKS)
             self.record(path.lstat(), time)
 
     def record(self, status: os.stat_result, ctime: int) -> None:

@@ -7,7 +7,6 @@ links as Shoal's own traffic, so the same partitions, delays and losses affect t
 from __future__ import annotations
 
 import errno
-import os
 from collections import deque
 from collections.abc import Callable
 from enum import Enum
@@ -15,6 +14,7 @@ from itertools import count
 from math import inf
 from typing import Any, Final
 
+from shoal.errors import describe_errno
 from shoal.testing.errors import refuse
 from shoal.testing.sim.network import RETRANSMISSION, Network
 from shoal.testing.sim.process import Process
@@ -49,7 +49,7 @@ EPHEMERAL_PORTS: Final = range(32768, 61000)
 
 def os_error(number: int) -> OSError:
     """Return the exception that Python raises for an error number."""
-    return OSError(number, os.strerror(number))
+    return OSError(number, describe_errno(number))
 
 
 class Control(Enum):

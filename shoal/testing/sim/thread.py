@@ -16,8 +16,7 @@ from _thread import allocate_lock
 from collections.abc import Callable, Coroutine
 from concurrent import futures
 from contextvars import Context
-from math import inf
-from time import clock_gettime
+from time import process_time
 from types import FrameType
 from typing import Any, Final, Generic, NoReturn, TypeVar
 
@@ -28,6 +27,8 @@ from shoal.testing.sim.process import HERE, outside
 __tracebackhide__ = True  # pytest shows the program's frames, not the simulator's
 
 _T = TypeVar("_T")
+
+_CLOCK_GETTIME: Final[Any] = getattr(time, "clock_gettime", None)
 
 #: The number of times that a killed program may catch `Killed`, for example to release locks,
 #: before the simulator forces its thread to exit.
@@ -160,11 +161,11 @@ class SimulatedThread(Generic[_T]):
         return wanted
 
     def _used(self) -> float:
-        """Return the thread's CPU time in seconds, or infinity if it cannot be measured."""
+        """Return the thread's CPU time in seconds, or the process's on macOS and Windows."""
         ident = self._thread.ident
-        if ident is None or not hasattr(time, "pthread_getcpuclockid"):  # not on macOS and Windows
-            return inf
-        return clock_gettime(time.pthread_getcpuclockid(ident))
+        if ident is None or not hasattr(time, "pthread_getcpuclockid"):
+            return process_time()
+        return float(_CLOCK_GETTIME(time.pthread_getcpuclockid(ident)))
 
     def _refuse_real_wait(self) -> NoReturn:
         """Fail the test, and report the line at which the thread blocks outside the simulation."""

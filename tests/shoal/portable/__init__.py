@@ -1,0 +1,1 @@
+"""Tests that run on Linux, macOS and Windows, and under Wine. They need no `conftest.py`."""

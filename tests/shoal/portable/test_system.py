@@ -1,0 +1,167 @@
+"""Files, sockets, signals and the simulator behave alike on each platform's real system calls."""
+
+import asyncio
+import selectors
+import signal
+import socket
+import sys
+import time
+from contextlib import ExitStack, closing
+from pathlib import Path
+
+import pytest
+
+import shoal.sync
+import shoal.testing
+from shoal import platforms
+from shoal.drivers.shared import bind
+from shoal.net.pipes import kill
+from shoal.node import recovery
+from shoal.node.server.store_directory import replacing
+from shoal.process.run import run
+from shoal.serf import files
+from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
+from shoal.storage.log_directory import SYNCS_BEFORE_ROOM, Directory
+from shoal.testing.sim.fault_plan import KINDS
+from tests.shoal.portable.helpers import PATIENCE
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+BYTES = bytes(range(256)) + b"\r\n\x1a"
+
+
+def test_a_directory_keeps_every_byte(tmp_path):
+    count = SYNCS_BEFORE_ROOM + 2
+    for _ in range(2):
+        with closing(Directory(tmp_path)) as directory:
+            for _ in range(count):
+                directory.append("file", BYTES)
+                directory.sync("file")
+            directory.append("other", b"x")
+            directory.sync("file")
+            directory.delete("other")
+            directory.sync_directory()
+
+    assert (tmp_path / "file").read_bytes() == BYTES * count * 2
+
+
+def test_a_directory_has_one_user_at_a_time(tmp_path):
+    first = DirectoryLock(tmp_path)
+    with pytest.raises(DirectoryInUse, match="by this process"):
+        DirectoryLock(tmp_path)
+    first.release()
+    DirectoryLock(tmp_path).release()
+
+
+def test_a_locked_directory_can_be_replaced(tmp_path):
+    path = tmp_path / "store"
+    with closing(Directory(path)) as old, replacing(old, path, "n1", "cluster"):
+        pass
+
+    assert sorted(each.name for each in tmp_path.iterdir()) == ["store", "store.damaged-1"]
+
+
+def test_a_stopped_server_can_be_recovered(tmp_path):
+    with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0") as node:
+        node.put("key", BYTES)
+
+    recovery.recover(tmp_path, accept_data_loss=True)
+
+    with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0") as node:
+        assert node.get("key").value == BYTES
+
+
+def test_a_file_is_replaced(tmp_path):
+    files.replace(tmp_path / "file", b"old")
+    files.replace(tmp_path / "file", BYTES)
+
+    assert (tmp_path / "file").read_bytes() == BYTES
+
+
+def test_a_packet_to_a_closed_port_does_not_fail_the_next_read():
+    with ExitStack() as stack:
+        udp, _, gone, _ = map(stack.enter_context, (*bind("127.0.0.1"), *bind("127.0.0.1")))
+        closed = gone.getsockname()
+        gone.close()
+        udp.settimeout(PATIENCE)
+        udp.sendto(b"lost", closed)
+        udp.sendto(b"next", udp.getsockname())
+
+        assert udp.recv(10) == b"next"
+
+
+def test_the_engines_selector_takes_more_than_512_sockets():
+    platforms.allow_many_files()
+    with ExitStack() as stack:
+        selector = stack.enter_context(platforms.DefaultSelector())
+        for _ in range(600):
+            udp = stack.enter_context(socket.socket(type=socket.SOCK_DGRAM))
+            udp.bind(("127.0.0.1", 0))
+            selector.register(udp, selectors.EVENT_READ)
+        assert selector.select(0) == []
+        for key in selector.get_map().values():
+            key.fileobj.sendto(b"x", key.fileobj.getsockname())
+
+        deadline = time.monotonic() + PATIENCE
+        while len(selector.select(1)) < 600:
+            assert time.monotonic() < deadline
+
+
+@pytest.mark.parametrize("number", platforms.signals("SIGTERM", "SIGBREAK"))
+def test_a_signal_cancels_a_command(number):
+    async def work():
+        signal.raise_signal(number)
+        await asyncio.sleep(PATIENCE)
+
+    with ExitStack() as stack:
+        for each in platforms.signals("SIGTERM", "SIGBREAK"):
+            stack.callback(signal.signal, each, signal.getsignal(each))
+        assert run(work()) == 128 + signal.SIGTERM
+
+
+def test_a_child_process_is_killed():
+    async def main():
+        program = f"import time; time.sleep({PATIENCE})"
+        child = await asyncio.create_subprocess_exec(
+            sys.executable, "-c", program, start_new_session=True
+        )
+        await kill(child)
+        return child.returncode
+
+    assert asyncio.run(main()) != 0
+
+
+# --- the simulator
+
+
+def select_a_socket():
+    left, right = socket.socketpair()
+    with left, right, selectors.DefaultSelector() as selector:
+        selector.register(right, selectors.EVENT_READ)
+        idle = selector.select(5)
+        left.send(b"x")
+        ready = selector.select(5)
+        selector.unregister(right)
+        print("events", len(idle), len(ready), len(selector.select(1)))
+    time.sleep(1000)
+
+
+@shoal.testing.faults(seeds=1)
+async def test_the_default_selector_is_simulated(cluster):
+    await cluster.run(select_a_socket, virtual_minutes=0.5)
+    assert any("events 0 1 0" in str(line) for line in cluster.printed)
+
+
+def count_durably():
+    path = Path("count")
+    while True:
+        count = int(path.read_bytes()) + 1 if path.exists() else 1
+        files.replace(path, b"%d" % count)
+        print("counted", socket.gethostname(), count)
+        time.sleep(1)
+
+
+@shoal.testing.faults(servers=1, seeds=3, without=KINDS.keys() - {"all"})
+async def test_synced_files_survive_simulated_power_cuts(cluster):
+    await cluster.run(count_durably, virtual_minutes=0.5)
+    cluster.check_once(r"counted (\w+ \d+)")
