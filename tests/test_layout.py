@@ -386,7 +386,8 @@ def test_imports_within_the_runtime_run_one_way() -> None:
 
 # The folders of the runtime, from the top layer down.
 LAYERS = (
-    *("__main__", "command", "demos", "consul", "etcd", "zookeeper", "frontend", "process"),
+    *("__main__", "pytest_plugin", "command", "demos", "consul", "etcd", "zookeeper", "frontend"),
+    "process",
     *("testing", "visualise", "compat", "sync", "remote", "node", "coordination", "member", "serf"),
     *("etcd_api", "disk", "storage", "engine", "drivers", "metrics", "net", "parsing"),
     *("platforms", "errors"),

@@ -16,6 +16,7 @@ nav:
       - how-to/membership.md
       - how-to/frameworks.md
       - how-to/testing.md
+      - how-to/test-servers.md
       - how-to/
       - examples/index.md
   - Operations: [operations/deploy.md, operations/]

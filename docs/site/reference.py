@@ -31,6 +31,7 @@ MODULES = {
     "shoal.drivers.selectors_driver": "",
     "shoal.drivers.shared": "",
     "shoal.drivers.threads_driver": "",
+    "shoal.pytest_plugin": "",
     "shoal.consul.testing": "server",
     "shoal.etcd.testing": "server",
     "shoal.zookeeper.testing": "server",

@@ -3,80 +3,64 @@
     with shoal.consul.testing.server() as consul:
         client = py_consul.Consul(port=consul.port)
 
-The cluster is a single server on free loopback ports, and the data is discarded when the server
-stops. When the `with` block begins, the server is already the leader, and its node is healthy in
-the catalog.
+When the `with` block begins, the cluster has a leader, and the server's node is in the catalog. The
+server runs on a thread, so frozen time and forks affect it. The pytest fixture `shoal_consul` runs
+it in a child process instead.
 """
 
 from __future__ import annotations
 
-import asyncio
-import threading
 from collections.abc import Iterator
-from concurrent.futures import Future
-from contextlib import contextmanager
-from typing import Any, Final
+from contextlib import closing, contextmanager
+from typing import Any, cast
 
-from attrs import frozen
+from attrs import asdict
 
 from shoal.consul.agent.agent import Agent
-from shoal.consul.agent.serving import ServingAgent
 from shoal.consul.agent.settings import Settings
-from shoal.net.addresses import format_address
+from shoal.consul.hosting import PATIENCE, Hosted
+from shoal.frontend.hosting import Host
+from shoal.frontend.testing import RunningServer
 
-#: Seconds to wait until the server is ready.
-PATIENCE: Final = 30.0
-
-_DEFAULTS: Final[dict[str, Any]] = {
-    "node_name": "test",
-    "server": True,
-    "dev_mode": True,
-    "bootstrap_expect": 1,
-    "bind_addr": "127.0.0.1",
-    "raft_multiplier": 1,
-    "http_port": 0,
-    "dns_port": 0,
-    "server_port": 0,
-    "serf_lan_port": 0,
-    "serf_wan_port": 0,
-}
+__all__ = ["PATIENCE", "Server", "running", "server"]
 
 
-@frozen
-class Server:
-    """A running server.
+class Server(RunningServer):
+    """A `RunningServer` in this process."""
 
-    Attributes:
-        host: The host of the HTTP API.
-        port: The port of the HTTP API.
-        agent: The `Agent` object. The agent runs in another thread, so use the HTTP API instead of
-            calling the agent's methods.
-    """
-
-    host: str
-    port: int
-    agent: Agent
+    __match_args__ = ("host", "port", "agent")
 
     @property
-    def url(self) -> str:
-        """The URL of the HTTP interface, such as `http://127.0.0.1:8500`."""
-        return f"http://{format_address((self.host, self.port))}"
+    def agent(self) -> Agent:
+        """The first server's `Agent`, which `start` and `reset` replace.
+
+        The agent runs on another thread, so use the HTTP API instead of calling its methods.
+        """
+        return cast("Hosted", cast("Host", self._control).servers[0]).agent
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Server) and other._control is self._control
+
+    def __hash__(self) -> int:
+        return hash(self._control)
 
 
 @contextmanager
-def server(**settings: Any) -> Iterator[Server]:
-    """Run a server for the duration of a `with` block.
+def server(*, servers: int = 1, **settings: Any) -> Iterator[Server]:
+    """Run a server for the duration of a `with` block, and discard its data on exit.
 
     Args:
+        servers: The number of servers in the cluster.
         settings: Overrides of the default settings, by their attribute names in `Settings`. For
-            example: `acl_enabled=True, acl_tokens={"master": "..."}`.
+            example: `acl_enabled=True, acl_tokens={"initial_management": "..."}`.
 
     Raises:
         TypeError: A setting is unknown.
         TimeoutError: The server is not ready within 30 seconds (`PATIENCE`).
     """
-    with running(Settings(**(_DEFAULTS | settings))) as started:
-        yield started
+    with closing(Host()) as host:
+        host.open("consul", servers, settings)
+        yield Server(host)
 
 
 @contextmanager
@@ -89,31 +73,5 @@ def running(settings: Settings) -> Iterator[Server]:
     Raises:
         TimeoutError: The agent is not ready within 30 seconds (`PATIENCE`).
     """
-    started: Future[Server] = Future()
-    ending: Future[tuple[asyncio.AbstractEventLoop, asyncio.Event]] = Future()
-
-    async def live() -> None:
-        over = asyncio.Event()
-        ending.set_result((asyncio.get_running_loop(), over))
-        async with ServingAgent(settings) as agent:
-            async with asyncio.timeout(PATIENCE):
-                await agent.settled.wait()
-            started.set_result(Server(*agent.http_address, agent))
-            await over.wait()
-
-    def run() -> None:
-        try:
-            asyncio.run(live())
-        except BaseException as error:  # noqa: BLE001 - raised where the agent was started
-            if not started.done():
-                started.set_exception(error)
-
-    thread = threading.Thread(target=run, name="consul", daemon=True)
-    thread.start()
-    try:
-        yield started.result()
-    finally:
-        loop, over = ending.result()
-        if not loop.is_closed():
-            loop.call_soon_threadsafe(over.set)
-        thread.join()
+    with server(**asdict(settings, recurse=False)) as started:
+        yield started

@@ -7,6 +7,8 @@ The package has these modules:
 - `replica`: executes requests from the Raft log.
 - `restarts`: restarts a server that stopped because its disk was full.
 - `tls`: configures TLS on the client ports.
-- `testing`: runs a server inside a test.
+- `testing`: the interface of all test servers, including Consul's and Shoal's own.
+- `child`, `child_main`: the child process in which test servers run.
+- `hosting`, `node_hosting`: start, stop and reset the servers in that process.
 - `faults`: injects faults between such a test server and its clients.
 """

@@ -11,7 +11,16 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 from math import inf
-from typing import Any, cast
+from typing import Any, Protocol, cast
+from weakref import WeakSet
+
+
+class Carrier(Protocol):
+    """The side of `Faults` that a connection uses."""
+
+    transports: WeakSet[FaultyTransport]
+
+    def carry(self, deliver: Callable[[], None]) -> None: ...
 
 
 class Faults:
@@ -19,7 +28,8 @@ class Faults:
 
     def __init__(self) -> None:
         self._delay = 0.0
-        self._is_cut = False
+        self._is_cut = self._is_suspended = False
+        self.transports: WeakSet[FaultyTransport] = WeakSet()
         # The pending deliveries in their original order, each with its earliest delivery time.
         self._waiting: deque[tuple[float, Callable[[], None]]] = deque()
         self._timer: asyncio.TimerHandle | None = None
@@ -40,6 +50,21 @@ class Faults:
         self._is_cut, self._delay = False, 0.0
         self._deliver_until(inf)
 
+    def suspend(self) -> None:
+        """Let the server shut down: abort the affected connections, and drop their data."""
+        self._is_suspended = True
+        if self._is_cut or self._delay or self._waiting:
+            self._waiting.clear()
+            self._deliver_until(inf)
+            for transport in tuple(self.transports):
+                if not transport.is_closing():
+                    transport.abort()
+        self.transports.clear()
+
+    def resume(self) -> None:
+        """Apply the faults again after `suspend`."""
+        self._is_suspended = False
+
     def carry(self, deliver: Callable[[], None]) -> None:
         """Call `deliver` as soon as the injected faults allow, and after all earlier deliveries.
 
@@ -47,7 +72,7 @@ class Faults:
         the delivery is delayed. If there is no fault and no pending delivery, `deliver` is called
         immediately.
         """
-        if self._is_cut or self._delay or self._waiting:
+        if (self._is_cut or self._delay or self._waiting) and not self._is_suspended:
             self._waiting.append((asyncio.get_running_loop().time() + self._delay, deliver))
             self._set_timer()
         else:
@@ -78,7 +103,7 @@ class Faults:
 class FaultyProtocol:
     """Wraps a server's protocol to inject faults into one connection."""
 
-    def __init__(self, protocol: asyncio.Protocol, faults: Faults) -> None:
+    def __init__(self, protocol: asyncio.Protocol, faults: Carrier) -> None:
         self.protocol = protocol
         self._faults = faults
 
@@ -97,7 +122,8 @@ class FaultyProtocol:
 class FaultyTransport:
     """Wraps the asyncio transport of one client connection on the server, to inject faults."""
 
-    def __init__(self, transport: Any, protocol: FaultyProtocol, faults: Faults) -> None:
+    def __init__(self, transport: Any, protocol: FaultyProtocol, faults: Carrier) -> None:
+        faults.transports.add(self)
         self._transport = transport
         self._protocol = protocol
         self._faults = faults

@@ -22,6 +22,7 @@ from shoal.node.state import replicated_store
 from shoal.zookeeper.serving import Server
 from shoal.zookeeper.settings import make_settings
 from tests.shoal.etcd.client import Client
+from tests.shoal.in_process import in_process
 from tests.shoal.ports import free_port
 from tests.shoal.test_admin import cluster, until
 from tests.shoal.test_node import leads, play
@@ -82,7 +83,8 @@ def test_a_diverged_etcd_server_refuses_calls(flags):
     peers = [f"http://127.0.0.1:{free_port()}" for _ in range(3)]
     initial = ",".join(f"e{number}={url}" for number, url in enumerate(peers))
     contexts = [
-        shoal.etcd.server(
+        in_process(
+            "etcd",
             name=f"e{number}",
             listen_peer_urls=url,
             initial_advertise_peer_urls=url,
@@ -94,7 +96,7 @@ def test_a_diverged_etcd_server_refuses_calls(flags):
     with ExitStack() as stack:
         healthy, _, odd = enter_all(stack, contexts)
         Client(healthy)("KV/Put", key=b"account", value=b"100")
-        corrupt(odd._server.node.machine.store, "account")
+        corrupt(odd.hosted.server.node.machine.store, "account")
 
         wait(lambda: Client(odd)("Maintenance/Status").errors)
         with pytest.raises(grpc.RpcError, match="differs from the majority's"):

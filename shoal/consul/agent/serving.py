@@ -8,6 +8,7 @@ from shoal.consul.agent.agent import Agent
 from shoal.consul.agent.settings import Settings
 from shoal.consul.dns.server import DnsServer
 from shoal.consul.web.certificates import https_context
+from shoal.consul.web.connections import LimitedServer
 from shoal.consul.web.server import HttpServer
 
 
@@ -15,11 +16,14 @@ class ServingAgent(Agent):
     """An agent that serves HTTP and DNS requests."""
 
     def __init__(
-        self, settings: Settings, read_again: Callable[[], Settings] | None = None
+        self,
+        settings: Settings,
+        read_again: Callable[[], Settings] | None = None,
+        make_server: Callable[..., LimitedServer] = LimitedServer,
     ) -> None:
         super().__init__(settings, read_again)
         self._names: list[DnsServer] = []
-        self._web = HttpServer(self)
+        self._web = HttpServer(self, make_server)
 
     async def _serve(self) -> None:
         settings = self.settings

@@ -12,7 +12,7 @@ import logging
 import re
 import socket
 import ssl
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from html import escape
@@ -85,9 +85,13 @@ class HttpServer:
 
     Args:
         agent: The agent.
+        make_server: Creates the protocol factory; tests use it to inject faults.
     """
 
-    def __init__(self, agent: Agent) -> None:
+    def __init__(
+        self, agent: Agent, make_server: Callable[..., LimitedServer] = LimitedServer
+    ) -> None:
+        self._make_server = make_server
         self._agent = agent
         settings = agent.settings
         # A prefix without a leading slash would block nothing.
@@ -119,7 +123,7 @@ class HttpServer:
         """
         settings = self._agent.settings
         headers_max = settings.http_max_header_bytes
-        server = LimitedServer(
+        server = self._make_server(
             lambda: self._agent.settings.http_max_conns_per_client,
             self._handle,
             handler_cancellation=True,  # a blocking query ends with its connection

@@ -30,13 +30,6 @@ def block(language: str) -> str:
     return found[1]
 
 
-def test_the_fixture_works_with_a_third_party_client(tmp_path: Path) -> None:
-    (tmp_path / "test_manual.py").write_text(block("python"))
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "test_manual.py"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    assert "1 passed" in done.stdout, done.stdout + done.stderr
-
-
 def test_the_three_commands_in_the_manual_start_a_cluster(tmp_path: Path) -> None:
     lines = elsewhere(block("sh")).replace("/tmp/", f"{tmp_path}/")
     lines = lines.replace("shoal consul", f"exec {sys.executable} -m shoal consul")

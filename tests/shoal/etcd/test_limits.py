@@ -16,6 +16,7 @@ from shoal.etcd.services import cluster, large_reads
 from shoal.node.state import replica
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
+from tests.shoal.in_process import in_process
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -58,7 +59,7 @@ def test_default_limits_hold_while_a_server_runs_an_earlier_release(monkeypatch)
     monkeypatch.setattr(cluster, "LEVEL", 0)
     monkeypatch.delitem(replica.VERSIONS, 2)
     monkeypatch.setattr("shoal.node.embedded.ACTIVATION_TIMEOUT", 0)
-    with shoal.etcd.server(max_txn_ops=1000) as etcd:
+    with in_process("etcd", max_txn_ops=1000) as etcd:
         client = Client(etcd)
         with pytest.raises(grpc.RpcError, match="too many operations"):
             client("KV/Txn", success=puts(200))
@@ -80,7 +81,7 @@ def test_a_read_in_slices_responds_like_any_other(monkeypatch):
     others = {"key": b"absent"}, {"key": b"l", "range_end": b"k"}
     ranges += [{"key": b"\0", "range_end": b"\0", "revision": 1}, *others]
     operations = [{"request_range": each} for each in ranges]
-    with shoal.etcd.server() as etcd:
+    with in_process("etcd") as etcd:
         client = Client(etcd)
         client("KV/Txn", success=puts(100))
         client("KV/Txn", success=puts(100, first=50))
@@ -127,7 +128,7 @@ def test_a_read_in_pages_sees_one_revision_despite_writes_and_compaction(monkeyp
         if len(selected) == 1:
             await asyncio.to_thread(write)
 
-    with shoal.etcd.server() as etcd:
+    with in_process("etcd") as etcd:
         client = Client(etcd)
         client("KV/Txn", success=puts(100))
         before = client("KV/Range", key=b"k", range_end=b"l")
@@ -151,7 +152,7 @@ def test_renewals_of_one_stream_share_syncs(monkeypatch):
         writes.append(time.sleep(0.02))
         return write(disk, persists)
 
-    with shoal.etcd.server() as etcd:
+    with in_process("etcd") as etcd:
         client = Client(etcd)
         leases = [client("Lease/LeaseGrant", TTL=60).ID for _ in range(3)] * 200
         monkeypatch.setattr(LogDirectory, "write", slow_write)
@@ -163,7 +164,7 @@ def test_renewals_of_one_stream_share_syncs(monkeypatch):
 
 
 def test_a_cancelled_watch_frees_its_memory_while_the_stream_stays_open():
-    with shoal.etcd.server() as etcd:
+    with in_process("etcd") as etcd:
         requests = queue.Queue()
         responses = Client(etcd).stream("Watch/Watch", iter(requests.get, None))
         tracemalloc.start()

@@ -17,6 +17,7 @@ from raft import Persist
 from shoal.etcd.state.usage import EMPTY, Usage
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
+from tests.shoal.in_process import in_process
 
 pytestmark = pytest.mark.real_time
 
@@ -67,7 +68,7 @@ def test_writing_a_snapshot_does_not_block_the_event_loop(monkeypatch: pytest.Mo
         return write(disk, persists)
 
     monkeypatch.setattr(LogDirectory, "write", noted)
-    with shoal.etcd.server() as etcd:
+    with in_process("etcd") as etcd:
         client = Client(etcd)
         client("KV/Put", key=b"a")
         client("Maintenance/Defragment")

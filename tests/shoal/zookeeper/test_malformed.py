@@ -10,12 +10,12 @@ from random import Random
 import pytest
 from kazoo.client import KazooClient
 
-import shoal.zookeeper
 from shoal.zookeeper import RunningServer
 from shoal.zookeeper.wire.jute import pack_buffer, pack_int, pack_text
 from shoal.zookeeper.wire.requests import Op
 from tests.fuzz.zookeeper import requests
 from tests.fuzz.zookeeper import server as open_reader
+from tests.shoal.in_process import in_process
 
 pytestmark = pytest.mark.real_time
 
@@ -24,7 +24,7 @@ GREETING = struct.pack(">iqiq", 0, 0, 10_000, 0) + pack_buffer(bytes(16)) + b"\0
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[RunningServer]:
-    with shoal.zookeeper.server() as running:
+    with in_process("zookeeper") as running:
         yield running
 
 

@@ -15,6 +15,7 @@ from shoal.errors import CannotStart
 from shoal.zookeeper.state.access import digest_of
 from shoal.zookeeper.wire.jute import pack_int, pack_text
 from shoal.zookeeper.wire.requests import Op
+from tests.shoal.in_process import in_process
 from tests.shoal.zookeeper.raw import (
     Client,
     acl,
@@ -47,7 +48,7 @@ def server():
         "minSessionTimeout": -1,
         "maxSessionTimeout": -1,
     }
-    with shoal.zookeeper.server(**keys) as running:
+    with in_process("zookeeper", **keys) as running:
         yield running
 
 
@@ -158,7 +159,7 @@ def test_a_throttled_client_gets_all_responses_in_order(client):
 
 @pytest.mark.parametrize("limit", ["maxClientCnxns", "maxCnxns"])
 def test_the_log_gives_the_reason_for_each_closed_connection(limit, caplog):
-    with shoal.zookeeper.server(**{limit: 3}) as server, ExitStack() as stack:
+    with in_process("zookeeper", **{limit: 3}) as server, ExitStack() as stack:
         with pytest.raises(ConnectionError):
             Client(server.port, seen=1 << 40)
         with pytest.raises(ConnectionError), Client(server.port) as client:

@@ -22,9 +22,9 @@ from kazoo.exceptions import (
 )
 from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
-import shoal.zookeeper
 from shoal.zookeeper import RunningServer
 from shoal.zookeeper.clients import sessions
+from tests.shoal.in_process import in_process
 from tests.shoal.ports import free_port
 
 pytestmark = pytest.mark.real_time
@@ -46,7 +46,7 @@ PAGES = {
 
 @pytest.fixture(scope="module")
 def server() -> Iterator[RunningServer]:
-    with shoal.zookeeper.server(tickTime=100, enforceQuota="true", **PAGES) as running:
+    with in_process("zookeeper", tickTime=100, enforceQuota="true", **PAGES) as running:
         yield running
 
 

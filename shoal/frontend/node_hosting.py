@@ -1,0 +1,118 @@
+"""A `Node` as a server of a test cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from typing import Any, cast
+from weakref import WeakSet
+
+from memberlist import Address
+from shoal.frontend.faults import Faults, FaultyProtocol
+from shoal.frontend.hosting import LOOPBACK, HostedServer
+from shoal.node.core import NodeCore
+from shoal.node.node import Node
+from shoal.node.server.server import StoreServer
+
+_servers: WeakSet[_Server] = WeakSet()
+
+
+class _Server(StoreServer):
+    faults: Faults
+
+    def _accept(self) -> Any:
+        connection = super()._accept()
+        return FaultyProtocol(connection, _ClientFaults(self.faults, connection))
+
+    async def listen(self, listener: Any) -> None:
+        _servers.add(self)
+        await super().listen(listener)
+
+    def has_connected_from(self, address: Address) -> bool:
+        links = self._peers._links.values()  # noqa: SLF001
+        return any(
+            it.transport and it.transport.get_extra_info("sockname") == address for it in links
+        )
+
+
+class _ClientFaults:
+    """Exempts Raft connections, which share the clients' port and come from this process."""
+
+    def __init__(self, faults: Faults, connection: Any) -> None:
+        self.transports = faults.transports
+        self._faults = faults
+        self._connection = connection
+        self._is_raft: bool | None = None
+
+    def carry(self, deliver: Callable[[], None]) -> None:
+        if self._is_raft is None and (transport := self._connection.transport) is not None:
+            origin = transport.get_extra_info("peername")
+            self._is_raft = any(server.has_connected_from(origin) for server in _servers)
+        if self._is_raft:
+            deliver()
+        else:
+            self._faults.carry(deliver)
+
+
+class _Node(Node):
+    loop: asyncio.AbstractEventLoop | None = None
+
+    def inject(self, faults: Faults) -> None:
+        def serve(*arguments: Any) -> _Server:
+            server = _Server(*arguments)
+            server.faults, self.loop = faults, asyncio.get_running_loop()
+            return server
+
+        self._core.service = cast("type[StoreServer]", serve)
+
+
+def _is_ready(core: NodeCore) -> bool:
+    store = core.machine.store
+    return store is not None and store.raft.leader is not None and store.replica.version > 1
+
+
+class Hosted(HostedServer):
+    peer_ports = 2
+    directory_option = "directory"
+    cluster_options = ("bind", "store_port", "join", "expect", "advertise", "advertise_store_port")
+
+    _node: _Node | None = None
+    _store: Address = LOOPBACK, 0
+
+    async def start(self, stack: AsyncExitStack) -> None:
+        port, store_port = (
+            self.peers[self.index] if self.peers else (self.address[1], self._store[1])
+        )
+        defaults: dict[str, Any] = {
+            "directory": self.directory,
+            "bind": f"{LOOPBACK}:{port}",
+            "store_port": store_port,
+            "join": [f"{LOOPBACK}:{other}" for other, _ in self.peers if other != port],
+            "expect": len(self.peers) or 1,
+            "profile": "local",
+        }
+        self._node = node = _Node(f"n{self.index + 1}", **(defaults | dict(self.options)))
+        node.inject(self.faults)
+        stack.callback(setattr, self, "_node", None)
+        await stack.enter_async_context(node)
+        self.address = node.address
+        self._store = node.inspect(lambda core: core._listener.getsockname()[:2])  # noqa: SLF001
+
+    async def ready(self) -> None:
+        assert self._node is not None
+        while not self._node.inspect(_is_ready):  # noqa: ASYNC110 - `cut` would stall a request
+            await asyncio.sleep(0.002)
+
+    def bound(self) -> list[Address]:
+        return [self.address, self._store]
+
+    async def on_server_thread(self, function: Callable[[], None]) -> None:
+        async def run() -> None:
+            function()
+
+        loop = None if self._node is None else self._node.loop
+        if loop is None or not loop.is_running():
+            function()
+        else:
+            await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(run(), loop))

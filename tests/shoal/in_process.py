@@ -1,0 +1,15 @@
+"""Test servers on a thread of the test's process, for tests that patch or inspect them."""
+
+from contextlib import closing, contextmanager
+
+from shoal.frontend.hosting import Host
+from shoal.frontend.testing import RunningServer
+
+
+@contextmanager
+def in_process(kind, **options):
+    with closing(Host()) as host:
+        host.open(kind, 1, options)
+        running = RunningServer(host)
+        running.hosted = host.servers[0]
+        yield running
