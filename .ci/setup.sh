@@ -87,6 +87,16 @@ install_newest() {
   "$work/venv/bin/pip" install --quiet '.[test,examples]'
 }
 
+# Windows CPython and its wheels. Later releases of `cryptography` and `bcrypt` need a DLL that
+# Wine 8 lacks. pip evaluates markers for Linux, so `colorama` and `tzdata` must be named.
+install_wine() {
+  debian wine wine64
+  conda "$work/windows" --platform win-64 python=3.11
+  "$python" -m pip install --quiet --no-compile --platform win_amd64 --python-version 3.11 \
+    --only-binary=:all: --target "$work/windows/Lib/site-packages" '.[consul,etcd]' \
+    'cryptography<43' 'bcrypt<4.2' colorama tzdata kazoo pytest pytest-timeout
+}
+
 # The same source, compiled by mypyc.
 install_compiled() {
   copy "$work/compiled"

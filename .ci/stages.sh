@@ -111,6 +111,17 @@ stage_compiled_node() {
 
 stage_cron() { "$python" -m tests.shoal.cron_rounds --rounds 60; }
 
+# The tutorial and the servers on Windows CPython. Wine needs pipes as standard streams.
+stage_wine() {
+  once install_wine
+  [[ -f "$work/windows/python.exe" && -x /usr/lib/wine/wine64 ]] || return 0 # reported by `missing`
+  export WINEPREFIX="$work/wine" WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml='
+  export WINEPATH="Z:$work/windows/Library/bin"
+  trap '/usr/lib/wine/wineserver64 --kill || true' EXIT # ends only this prefix's processes
+  /usr/lib/wine/wine64 "$work/windows/python.exe" -m pytest -q --noconftest \
+    tests/shoal/portable 2>&1 | cat
+}
+
 stage_chaos() { "$python" -m tests.simulation.raft_chaos --steps 1000000; }
 
 stage_fuzz() { "$python" -m tests.fuzz all 30 --jobs 2 --seed "${SHOAL_FUZZ_SEED:-1}"; }

@@ -14,10 +14,10 @@ import socket
 import stat
 import sys
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -37,6 +37,12 @@ if sys.platform == "win32":
     _kernel32.CreateFileW.restype = wintypes.HANDLE
     _winsock = ctypes.WinDLL("ws2_32")
 
+    def _handle(descriptor: int) -> wintypes.HANDLE:
+        return wintypes.HANDLE(msvcrt.get_osfhandle(descriptor))
+
+
+_T = TypeVar("_T")
+
 #: Whether a file can be renamed or deleted, or its directory renamed, while the file is open.
 RENAMES_OPEN_FILES: Final = sys.platform != "win32"
 
@@ -44,6 +50,7 @@ RENAMES_OPEN_FILES: Final = sys.platform != "win32"
 
 #: Windows locks are mandatory, so the locked byte lies beyond the content, which stays readable.
 _LOCKED_BYTE: Final = 1 << 20
+_LOCK_VIOLATION: Final = 33
 
 #: The errors with which a file system, such as SMB, rejects `F_FULLFSYNC`.
 _UNSUPPORTED: Final = frozenset({errno.ENOTSUP, errno.EOPNOTSUPP, errno.ENOTTY, errno.EINVAL})
@@ -133,11 +140,11 @@ if sys.platform == "win32":
 def try_lock(descriptor: int) -> bool:
     """Lock a file until `unlock` or the end of the process; return False if it is locked."""
     if sys.platform == "win32":
-        try:
-            _lock_byte(descriptor, msvcrt.LK_NBLCK)
-        except PermissionError:
-            return False
-        return True
+        if _kernel32.LockFile(_handle(descriptor), _LOCKED_BYTE, 0, 1, 0):
+            return True
+        if (code := ctypes.get_last_error()) != _LOCK_VIOLATION:
+            raise ctypes.WinError(code)
+        return False
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
@@ -147,20 +154,9 @@ def try_lock(descriptor: int) -> bool:
 
 def unlock(descriptor: int) -> None:
     if sys.platform == "win32":
-        _lock_byte(descriptor, msvcrt.LK_UNLCK)
+        _kernel32.UnlockFile(_handle(descriptor), _LOCKED_BYTE, 0, 1, 0)
     else:
         fcntl.flock(descriptor, fcntl.LOCK_UN)
-
-
-if sys.platform == "win32":
-
-    def _lock_byte(descriptor: int, mode: int) -> None:
-        position = os.lseek(descriptor, 0, os.SEEK_CUR)
-        os.lseek(descriptor, _LOCKED_BYTE, os.SEEK_SET)
-        try:
-            msvcrt.locking(descriptor, mode, 1)
-        finally:
-            os.lseek(descriptor, position, os.SEEK_SET)
 
 
 def set_access(descriptor: int, mode: int, *, owner_of: Path) -> None:
@@ -185,6 +181,18 @@ def is_pollable_pipe(descriptor: int) -> bool:
     return sys.platform != "win32" and stat.S_ISFIFO(os.fstat(descriptor).st_mode)
 
 
+def configure_streams() -> None:
+    """On Windows, make redirected standard streams carry UTF-8 and unchanged line ends."""
+    if sys.platform != "win32":
+        return
+    encoding = None if os.environ.get("PYTHONIOENCODING") else "utf-8"
+    for stream in (sys.stdin, sys.stdout, sys.stderr):
+        if hasattr(stream, "reconfigure") and not stream.isatty():
+            newline = None if stream is sys.stdin else "\n"
+            with suppress(OSError):  # the caller has already read from it
+                stream.reconfigure(encoding=encoding, errors=stream.errors, newline=newline)
+
+
 # --- sockets
 
 #: Whether a listener can bind a port that another socket has bound with `reuse_address`.
@@ -192,6 +200,9 @@ SHARES_RESERVED_PORTS: Final = sys.platform == "linux"
 
 #: SIO_UDP_CONNRESET and SIO_UDP_NETRESET, which `socket.ioctl` does not accept.
 _ICMP_REPORTS: Final = (0x9800000C, 0x9800000F)
+
+#: ERROR_NETNAME_DELETED, ERROR_CONNECTION_ABORTED, WSAECONNABORTED, WSAECONNRESET and WSAENOTCONN.
+_CLIENT_GONE: Final = frozenset({64, 1236, 10053, 10054, 10057})
 
 #: The most sockets that `select.select` accepts on Windows.
 _SELECT_MAX: Final = 512
@@ -207,6 +218,13 @@ def reuse_address(listener: socket.socket) -> None:
     """
     if sys.platform != "win32":
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+
+
+def accept_ipv4(sock: socket.socket) -> None:
+    """Let an IPv6 socket also carry IPv4, which Windows and the BSDs disable by default."""
+    if sock.family == socket.AF_INET6:
+        with suppress(OSError):  # OpenBSD has no dual-stack sockets
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
 
 
 def udp_socket(family: socket.AddressFamily) -> socket.socket:
@@ -271,6 +289,32 @@ if sys.platform == "win32":
     DefaultSelector = BatchedSelector
 else:
     DefaultSelector = selectors.DefaultSelector
+
+
+def run_server(main: Coroutine[Any, Any, _T]) -> _T:
+    """Call `asyncio.run`, with a loop whose listeners survive a reset connection.
+
+    `ProactorEventLoop` closes a listener for good if a client disconnects before it is accepted.
+    """
+    import asyncio  # noqa: PLC0415 - slow to import
+
+    if sys.platform != "win32":
+        return asyncio.run(main)
+
+    class Proactor(asyncio.IocpProactor):
+        def accept(self, listener: socket.socket) -> asyncio.Future[Any]:
+            return runner.get_loop().create_task(self._accept(listener))
+
+        async def _accept(self, listener: socket.socket) -> Any:
+            while True:
+                try:
+                    return await super().accept(listener)
+                except OSError as error:
+                    if error.winerror not in _CLIENT_GONE:
+                        raise
+
+    with asyncio.Runner(loop_factory=lambda: asyncio.ProactorEventLoop(Proactor())) as runner:
+        return runner.run(main)
 
 
 # --- signals and processes

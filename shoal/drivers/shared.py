@@ -13,7 +13,7 @@ from typing import Any, Protocol
 
 from memberlist import Address
 from shoal.net.sockets import tcp_socket
-from shoal.platforms import enlarge_receive_buffer, reuse_address, udp_socket
+from shoal.platforms import accept_ipv4, enlarge_receive_buffer, reuse_address, udp_socket
 
 #: The maximum number of bytes in one read from a socket.
 CHUNK = 1 << 16
@@ -82,6 +82,8 @@ def bind(host: str, port: int = 0) -> tuple[socket.socket, socket.socket]:
             # A member that restarts on its port must not wait for old connections to expire.
             reuse_address(tcp)
             enlarge_receive_buffer(udp, RECEIVE_BUFFER)
+            accept_ipv4(tcp)
+            accept_ipv4(udp)
             tcp.bind(target)
             udp.bind(tcp.getsockname())
             tcp.listen(128)

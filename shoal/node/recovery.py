@@ -170,6 +170,8 @@ def restore(directory: Path, name: str, header: Header, data: bytearray) -> None
             snapshot = Snapshot(index, header.term, alone, index, memoryview(data).toreadonly())
             log.write([Persist(1, HardState(header.term, None, index), NO_ENTRIES, snapshot)])
             request_skip(log)
+        with suppress(FileNotFoundError):
+            path.rmdir()  # on Windows, a rename cannot replace even an empty directory
         staged.rename(path)
         sync_path(directory)
         sync_path(directory.resolve().parent)

@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 from shoal.errors import ShoalError, Unreachable, describe_os_error
 from shoal.parsing.text import printable
+from shoal.platforms import configure_streams
 
 #: The exit code after a signal is this value plus the signal number, as in a shell.
 SIGNALLED = 128
@@ -28,6 +29,7 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
         program: The program name with which error messages begin.
     """
     _open_missing()
+    configure_streams()
     if hasattr(sys.stdout, "reconfigure"):  # the terminal's encoding may lack some characters
         sys.stdout.reconfigure(errors="backslashreplace")
     try:

@@ -9,7 +9,7 @@ from collections.abc import Coroutine, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from shoal.platforms import add_signal_handler, is_pollable_pipe, signals
+from shoal.platforms import add_signal_handler, is_pollable_pipe, run_server, signals
 from shoal.process.exit_codes import SIGNALLED
 from shoal.process.terminal import PATIENCE
 
@@ -18,7 +18,7 @@ def run(work: Coroutine[Any, Any, int]) -> int:
     """Run a coroutine and return its exit code; SIGTERM and SIGHUP cancel it, as Ctrl-C does."""
     came: list[int] = []
     try:
-        return asyncio.run(_cancelled_by_signals(work, came))
+        return run_server(_cancelled_by_signals(work, came))
     except asyncio.CancelledError:
         return SIGNALLED + (came[0] if came else signal.SIGTERM)
 

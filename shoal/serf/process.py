@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from memberlist import MemberlistError
 from serfevents import SerfEventsError
 from shoal.errors import CannotStart
-from shoal.platforms import SIGHUP, add_signal_handler, signals
+from shoal.platforms import SIGHUP, add_signal_handler, run_server, signals
 from shoal.serf.commands import Commands, list_errors
 from shoal.serf.files import FileError
 from shoal.serf.journal import Journal
@@ -211,7 +211,7 @@ async def start(arguments: Sequence[str]) -> int:
 def main(arguments: Sequence[str] | None = None, program: str = "shoal agent") -> int:
     """Run the `shoal agent` command in a new event loop; return the exit code."""
     try:
-        return asyncio.run(start(sys.argv[1:] if arguments is None else arguments))
+        return run_server(start(sys.argv[1:] if arguments is None else arguments))
     except HelpWanted:
         print(usage(program))
         return 0

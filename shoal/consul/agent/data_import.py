@@ -67,8 +67,8 @@ def _each(folder: Path, register: Callable[[dict[str, Any]], None]) -> None:
     files = [file for file in folder.glob("*") if file.is_file() and not file.suffix]
     for file in sorted(files):
         try:
-            register(json.loads(file.read_text()))
-            file.rename(file.with_suffix(DONE))
+            register(json.loads(file.read_bytes()))
+            file.replace(file.with_suffix(DONE))
         except (ConsulError, KeyError, OSError, TypeError, ValueError) as error:
             LOGGER.warning(
                 "%s could not be imported from HashiCorp Consul: %s: %s",

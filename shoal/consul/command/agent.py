@@ -69,7 +69,7 @@ def run(arguments: Sequence[str]) -> int:
         collect_less_often()
         platforms.allow_many_files()  # each blocking query keeps a connection open
         with process_id(settings.pid_file):
-            return asyncio.run(_live(settings, arguments, log))
+            return platforms.run_server(_live(settings, arguments, log))
     except (ConfigurationError, ShoalError, OSError) as error:
         # The member's error message uses the argument names of `Member`.
         text = (

@@ -112,7 +112,10 @@ class World:
     def mounted(self) -> Iterator[None]:
         """Give each host a temporary directory for the duration of the `with` block."""
         with self._mounts as stack:
-            root = stack.enter_context(TemporaryDirectory(prefix=directory_prefix(os.getpid())))
+            prefix = directory_prefix(os.getpid())
+            root = stack.enter_context(
+                TemporaryDirectory(prefix=prefix, ignore_cleanup_errors=True)
+            )
             self._root, self._project = Path(root).resolve(), Path.cwd()
             for host in self.hosts.values():
                 self._mount(host)

@@ -7,6 +7,7 @@ import ssl
 import tempfile
 import warnings
 from functools import partial
+from pathlib import Path
 from typing import Final
 
 from attrs import frozen
@@ -178,12 +179,13 @@ def _load_key(context: ssl.SSLContext, store: KeyStore) -> None:
     # `ssl` reads keys only from files, so the key is written with a password that is never stored.
     password = secrets.token_hex().encode()
     encryption = serialization.BestAvailableEncryption(password)
-    with tempfile.NamedTemporaryFile() as file:
-        file.write(key.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, encryption))
-        file.writelines(certificate.public_bytes(_PEM) for certificate in certificates)
-        file.flush()
+    parts = [key.private_bytes(_PEM, serialization.PrivateFormat.PKCS8, encryption)]
+    parts += (certificate.public_bytes(_PEM) for certificate in certificates)
+    with tempfile.TemporaryDirectory() as folder:  # Windows cannot reopen a `NamedTemporaryFile`
+        file = Path(folder, "key.pem")
+        file.write_bytes(b"".join(parts))
         try:
-            context.load_cert_chain(file.name, password=password)
+            context.load_cert_chain(file, password=password)
         except ssl.SSLError as error:
             raise store.error(str(error)) from error
 

@@ -22,7 +22,8 @@ def run(command, directory, *, env=ENVIRONMENT, stdin=""):
         cwd=directory,
         env=env,
         capture_output=True,
-        text=True,
+        encoding="utf-8",
+        errors="replace",
         timeout=300,
         check=False,
     )
@@ -66,7 +67,7 @@ class Background:
         assert "Traceback" not in self.output(), self.output()
 
     def output(self):
-        return self._log.read_text(errors="replace")
+        return self._log.read_text(encoding="utf-8", errors="replace")
 
     def until(self, condition):
         """Wait for a condition, which must hold before the process ends."""

@@ -43,6 +43,7 @@ def test_a_backup_of_a_running_server_can_be_restored(tmp_path):
         same_port = run([sys.executable, *serve, "--directory", "other"], tmp_path)
     python(tmp_path, "-m", "shoal", "store", "restore", "backup", "restored", "--name", "n1")
 
+    assert "dätä" in same_directory.stderr
     assert "in use by another process" in same_directory.stderr
     assert "Address already in use" in same_port.stderr
     for name in ("dätä", "restored"):

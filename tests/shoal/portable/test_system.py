@@ -158,7 +158,7 @@ def count_durably():
         count = int(path.read_bytes()) + 1 if path.exists() else 1
         files.replace(path, b"%d" % count)
         print("counted", socket.gethostname(), count)
-        time.sleep(1)
+        time.sleep(5)
 
 
 @shoal.testing.faults(servers=1, seeds=3, without=KINDS.keys() - {"all"})
