@@ -92,6 +92,18 @@ class Memberlist:
     `poll` returns one by one. An output is either an event or an effect. An effect is an I/O
     operation that the caller must perform. Options are keyword arguments.
 
+    Examples:
+        >>> from random import Random
+        >>> from memberlist import Config
+        >>> member = Memberlist("a", ("10.0.0.1", 7946), Config.lan(), rng=Random(), now=0.0)
+        >>> request = member.join([("10.0.0.2", 7946)], 0.0)
+        >>> output = member.poll()
+        >>> type(output).__name__, output.to  # the caller opens this connection
+        ('OpenStream', ('10.0.0.2', 7946))
+        >>> member.stream_opened(output.stream, 0.1)
+        >>> type(member.poll()).__name__  # the caller sends this output's bytes
+        'SendStream'
+
     Args:
         name: The member's name, which must be unique in the cluster and 1 to 512 bytes of UTF-8.
             The `serfevents` package allows at most 128 bytes.

@@ -67,6 +67,23 @@ class Raft:
     A new server does nothing until it is bootstrapped, asked for its vote, or contacted by the
     leader of a cluster to which it was added.
 
+    Examples:
+        >>> from random import Random
+        >>> from raft import Config, Configuration, EntriesCommitted, Persist
+        >>> server = Raft("n1", Config(), rng=Random(), now=0.0)
+        >>> server.bootstrap(Configuration(voters=["n1"]), 0.0)
+        >>> def drive(now):
+        ...     server.handle_timeout(now)
+        ...     while (output := server.poll()) is not None:
+        ...         if isinstance(output, Persist):
+        ...             server.persisted(output.seq, now)  # after writing and syncing it
+        ...         elif isinstance(output, EntriesCommitted):
+        ...             yield from output.entries
+        >>> entries = [*drive(0.0), *drive(2.0)]  # the server elects itself
+        >>> proposal = server.propose(b"x=1", 2.0)
+        >>> [entry.payload for entry in drive(2.0)]
+        [b'x=1']
+
     Args:
         id: The server's ID, unique in the cluster. A server that lost its disk must use a new ID.
         config: The server's settings.

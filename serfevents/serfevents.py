@@ -96,6 +96,18 @@ class SerfEvents:
     time in seconds as their last positional argument. These methods queue outputs (events to report
     and I/O to perform), which `poll` returns one by one. Options are keyword arguments.
 
+    Examples:
+        >>> from random import Random
+        >>> from serfevents import Broadcast, UserEventReceived
+        >>> web = SerfEvents("web", ("10.0.0.1", 7946), rng=Random(), now=0.0)
+        >>> db = SerfEvents("db", ("10.0.0.2", 7946), rng=Random(), now=0.0)
+        >>> ltime = web.fire("deploy", b"v2", 1.0)
+        >>> for output in iter(web.poll, None):
+        ...     if isinstance(output, Broadcast):  # normally gossiped by memberlist
+        ...         db.receive(output.payload, ("10.0.0.1", 7946), 1.1)
+        >>> [each.name for each in iter(db.poll, None) if isinstance(each, UserEventReceived)]
+        ['deploy']
+
     Args:
         name: The member's name, which must be unique in the cluster and at most 128 bytes.
         address: The IP and port at which peers reach this member, and to which they send responses.

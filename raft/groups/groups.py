@@ -42,6 +42,34 @@ class Groups(Generic[M]):
     later returns one `GroupOutput` with a `RequestCompleted` or a `RequestFailed` that carries the
     number and the `context`. Call `next_timeout` after `poll`.
 
+    Examples:
+        >>> from random import Random
+        >>> from raft.groups import PersistGroups
+        >>> from raft.statemachine import InlineStateMachine
+        >>> from raft.testing import SimulatedDisk
+        >>> from raft.wal import GroupStorage, WalStorage
+        >>> class Register:
+        ...     value = b""
+        ...     def apply(self, index, command):
+        ...         self.value = command
+        ...         return b""
+        ...     def snapshot(self):
+        ...         return self.value
+        ...     def restore(self, data):
+        ...         self.value = data
+        >>> def make(group, server, stored, now):
+        ...     return InlineStateMachine(Register(), server, rng=Random(), now=now, stored=stored)
+        >>> storage = GroupStorage(WalStorage(SimulatedDisk(Random()), log_id=bytes(16)))
+        >>> groups = Groups(host="a", storage=storage, make=make, now=0.0, idle_timeout=None)
+        >>> request = groups.create("shard7", ["a"], 0.0)
+        >>> for now in (0.0, 3.0):
+        ...     groups.handle_timeout(now)
+        ...     while (output := groups.poll()) is not None:
+        ...         if isinstance(output, PersistGroups):
+        ...             groups.persisted(storage.write([output]), now)
+        >>> groups["shard7"].raft.leader  # the ID of this host's replica
+        'a#g1r1'
+
     Args:
         host: This host's name, to which peers send frames. A host that lost its disk must use a new
             name.

@@ -54,8 +54,14 @@ class CoordinationAPI(KeyValueAPI):
         and a normal exit from the block raises `LockLost`.
 
         On a Shoal store, holding the lock means that a store session has acquired the key `name`,
-        as in Consul. On an etcd store, the key `name` is not used. Instead, each contender writes
-        `value` to its own key under the prefix `name + "/"`.
+        as in Consul. On etcd and PostgreSQL, each contender instead writes `value` to its own key,
+        under `NAME/` or `NAME.lock/` respectively.
+
+        Example:
+            ```python
+            async with node.lock("report", timeout=10) as hold:
+                await node.transact(shoal.txn.put("total", b"7"), when=[shoal.txn.holding(hold)])
+            ```
 
         Args:
             name: The name of the lock.
@@ -102,6 +108,12 @@ class CoordinationAPI(KeyValueAPI):
     ) -> Semaphore:
         """Return a semaphore with `limit` permits, which are granted in request order; see `lock`.
 
+        Example:
+            ```python
+            async with node.semaphore("downloads", 4) as permit:
+                print(permit.is_held)  # True
+            ```
+
         Args:
             name: The name of the semaphore.
             limit: The number of permits. Acquiring raises `ValueError` if the semaphore is in use
@@ -130,6 +142,13 @@ class CoordinationAPI(KeyValueAPI):
     def election(self, name: str, *, ttl: float = 5.0) -> Election:
         """Return a leader election, which has the methods `lead`, `leader` and `observe`.
 
+        Example:
+            ```python
+            election = node.election("scheduler")
+            async with election.lead(b"10.0.0.1:8000"):
+                print((await election.leader()).value)  # b'10.0.0.1:8000'
+            ```
+
         Args:
             name: The name of the election.
             ttl: Seconds after which a disconnected leader steps down; at least 1. Its successor is
@@ -139,6 +158,12 @@ class CoordinationAPI(KeyValueAPI):
 
     def barrier(self, name: str, parties: int, *, ttl: float = 5.0) -> Barrier:
         """Return a reusable barrier, whose `wait` returns when `parties` callers are waiting.
+
+        Example:
+            ```python
+            barrier = node.barrier("start", 2)
+            await asyncio.gather(barrier.wait(timeout=30), barrier.wait(timeout=30))
+            ```
 
         Args:
             name: The name of the barrier.
@@ -160,6 +185,14 @@ class CoordinationAPI(KeyValueAPI):
     ) -> Queue:
         """Return a work queue that delivers each job at least once; see `Queue`.
 
+        Example:
+            ```python
+            queue = node.queue("mail", retry=shoal.RetryPolicy(max_attempts=10))
+            await queue.put(b"receipt")
+            async with queue.take() as job:  # a normal exit deletes the job
+                print(job.value)  # b'receipt'
+            ```
+
         Args:
             name: The name of the queue, whose keys begin with `NAME/`.
             ttl: Seconds after which a disconnected worker loses its job; at least 1. Another worker
@@ -179,6 +212,12 @@ class CoordinationAPI(KeyValueAPI):
         deleted, or if it expires during an outage. If another process registers the same key, that
         process takes over the key, and this registration no longer deletes it.
 
+        Example:
+            ```python
+            async with node.register("web/n1", b"10.0.0.1:8000"):
+                print(await node.keys("web/"))  # ['web/n1']
+            ```
+
         Args:
             key: The key.
             value: The key's value.
@@ -196,6 +235,13 @@ class CoordinationAPI(KeyValueAPI):
 
         The mapping is fully loaded when the block is entered, and is updated in the background.
 
+        Example:
+            ```python
+            await node.put("limits/requests", b"100")
+            async with node.view("limits/", decode=int) as limits:
+                print(limits["limits/requests"])  # 100
+            ```
+
         Args:
             prefix: The key prefix to mirror. The mapping's keys are full keys, including the
                 prefix.
@@ -211,6 +257,11 @@ class CoordinationAPI(KeyValueAPI):
         """Atomically add to a counter, and return its new value.
 
         The counter is stored as a decimal number. A missing key is treated as 0.
+
+        Example:
+            ```python
+            print(await node.increment("orders", by=10))  # 10
+            ```
 
         Raises:
             ValueError: The key's value is not an integer, or the sum does not fit in a signed

@@ -139,6 +139,14 @@ class KeyValueAPI:
     ) -> TxnOk:
         """Run operations atomically: either all of them are applied, or none is.
 
+        Example:
+            ```python
+            created = await node.transact(
+                shoal.txn.put("users/17", b"active"), when=[shoal.txn.missing("users/17")]
+            )
+            print(bool(created))  # True
+            ```
+
         Args:
             operations: Operations from `shoal.txn`, or `kvstore.Operation` commands.
             when: Conditions from `shoal.txn`. `operations` run only if every condition is true.
@@ -170,6 +178,15 @@ class KeyValueAPI:
         that occurs before the watch starts. To wait for the deletion of a key that you have read,
         pass the entry's `mod_revision` as `after`. The iterator raises `WatchLost` if it cannot
         deliver every change. Call `close` on the iterator to end the watch.
+
+        Example:
+            ```python
+            await node.put("colour", b"blue")
+            async with node.watch("colour") as watch:
+                async for event in watch:
+                    print(event.kind, event.key)  # put colour
+                    break
+            ```
 
         Args:
             key: The key.

@@ -37,12 +37,22 @@ _Stream = TypeVar("_Stream", Events, StateEvents, QueryResponses)
 
 
 class Member(PublicObject):
-    """A member of a cluster: `async with Member("web1", join=["db.internal"]) as member: ...`.
+    """A member of a cluster, which tracks the live members and exchanges events and queries.
 
     The protocols run on a background thread, so that other members do not declare this member
     failed while the application is busy. You can call the methods from any event loop. Programs
     without an event loop use `shoal.sync`. The member leaves the cluster at the end of the `async
     with` block.
+
+    Example:
+        ```python
+        async with (
+            shoal.Member("db1", bind="127.0.0.1:0") as db1,
+            shoal.Member("web1", bind="127.0.0.1:0") as web1,
+        ):
+            await web1.join([db1.address])
+            print(sorted(peer.name for peer in web1.members))  # ['db1', 'web1']
+        ```
 
     Args:
         name: The member's name, which must be unique in the cluster.
@@ -434,6 +444,11 @@ class Member(PublicObject):
 
         Look up keys with the ring's `owner` and `owners` methods. Ownership does not provide mutual
         exclusion, because processes with different member lists can compute different owners.
+
+        Example:
+            ```python
+            print(node.ring().owner("user:17").name)  # n1
+            ```
 
         Args:
             tags: Include only members that have exactly these values for these tags.

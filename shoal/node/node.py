@@ -51,7 +51,14 @@ _T = TypeVar("_T")
 class Node(Member, Coordinator):
     """A member of a cluster with a replicated store.
 
-    `async with Node("n1", directory="data", bind="0.0.0.0:7946", join=["10.0.0.2"], expect=3): ...`
+    To replicate the store, start three servers with `join=` and `expect=3`.
+
+    Example:
+        ```python
+        async with shoal.Node("n1", directory="data", bind="127.0.0.1:0") as node:
+            await node.put("colour", b"blue")
+            print((await node.get("colour")).value)  # b'blue'
+        ```
 
     Args:
         name: The node's name, which must be unique in the cluster.
@@ -64,10 +71,7 @@ class Node(Member, Coordinator):
         store_port: The TCP port on which a server accepts store requests and Raft messages; 0
             selects any free port. Other nodes learn the port through gossip.
         timeout: Seconds after which a request to the store fails.
-        consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids`,
-            which lets a removed server rejoin with the same Raft ID, is always enabled. Reuse is
-            safe only if the server rejoins with its persisted state. A server that has lost its
-            data directory gets a new Raft ID, and so never reuses its old ID.
+        consensus: Raft's timeouts and limits. `reuse_ids` is always on.
         bind: The address on which the node listens for gossip; see `Member`.
         advertise: The gossip address that other members use to reach this node; see `Member`.
         join: The addresses of existing members through which to join the cluster; see `Member`.

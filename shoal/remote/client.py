@@ -148,6 +148,13 @@ def connect(
 ) -> Client:
     """Return a client of a store, for use with `async with`. The client opens no listening port.
 
+    Example:
+        ```python
+        async with shoal.connect(url) as store:  # such as "postgresql://app@db/shop"
+            async with store.lock("migration"):
+                await store.put("schema", b"v2")
+        ```
+
     Args:
         url: `shoal://HOST:PORT,...` with the gossip addresses of any members of a Shoal cluster,
             or `etcd://HOST:PORT,...` with the client addresses of etcd. Use `etcds://` for etcd

@@ -32,6 +32,13 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
     each step that only the holder may take. If the lock was lost, exiting the block raises
     `LockLost`, unless the block has raised another exception.
 
+    Example:
+        ```python
+        with shoal.sync.Node("n1", directory="data", bind="127.0.0.1:0") as node:
+            with node.lock("report") as hold:
+                print(hold.is_held)  # True
+        ```
+
     Args:
         name: The node's name, which must be unique in the cluster.
         directory: The directory for this node's replica of the store. A node with a directory is a
@@ -43,17 +50,13 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
         store_port: The TCP port on which a server accepts store requests and Raft messages; 0
             selects any free port. Other nodes learn the port through gossip.
         timeout: Seconds after which a request to the store fails.
-        consensus: A `raft.Config` with the timeouts and limits of Raft. The option `reuse_ids`,
-            which lets a removed server rejoin with the same Raft ID, is always enabled. A server
-            that has lost its Raft log must not reuse its ID. That rule is met automatically: a
-            server that loses its data directory gets a new Raft ID.
+        consensus: Raft's timeouts and limits. `reuse_ids` is always on.
         bind: The address on which the node listens for gossip; see `Member`.
         advertise: The gossip address that other members use to reach this node; see `Member`.
         join: The addresses of existing members through which to join the cluster; see `Member`.
         tags: The node's gossip tags; see `Member`. The tag name `shoal` is reserved.
         key: The cluster's gossip encryption key; see `Member`. Unless `tls` is given, the key also
-            encrypts and authenticates the connections to the store. Plaintext is still allowed
-            during a rolling upgrade from a Shoal version without TLS.
+            encrypts and authenticates the connections to the store.
         profile: The gossip timing profile; see `Member`.
         limits: The `serfevents.Config` for events and queries; see `Member`.
         tls: Certificates for connections to the store, instead of the certificates derived from
