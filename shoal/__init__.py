@@ -1,4 +1,7 @@
-"""Shoal's runtime, which connects the sans-I/O protocol packages to sockets, clocks and files.
+"""Locks, elections and shared state for Python processes.
+
+`Node` runs or uses the replicated store, `Member` provides gossip alone, and `connect` reaches an
+existing Shoal cluster, etcd or PostgreSQL. `shoal.sync` has blocking versions.
 
     async with shoal.Member("web1", join=["db.internal"]) as member:
         await member.fire("deploy", b"v1.2")
@@ -7,35 +10,6 @@
         await node.put("config", b"v2")
         async with node.lock("cron") as lock:
             print(lock.fencing)
-
-The subpackages are listed from the top layer down. No subpackage imports one that is above it:
-
-    command       one module for each subcommand of `shoal`
-    demos         the demonstrations behind `shoal cluster` and `shoal coordinates`
-    consul        the Consul-compatible agent
-    etcd          the etcd-compatible server
-    zookeeper     the ZooKeeper-compatible server
-    frontend      code that the etcd and ZooKeeper servers share
-    process       terminal output, signals, child processes and systemd
-    testing       deterministic simulation of programs under faults
-    visualise     HTML replays of traces
-    compat        module names from version 0.1
-    sync          the blocking API
-    remote        clients that use a store without joining its cluster
-    node          `Node`: a member that also uses the replicated store
-    coordination  the key-value API, watches, locks and the other recipes
-    member        `Member`: membership, events, queries and coordinates
-    serf          the Serf agent
-    etcd_api      the messages of etcd's API, for the server and the client
-    storage       the log directory and its lock
-    engine        the background I/O thread, and helpers that run functions on that thread
-    drivers       drivers that run the sans-I/O state machines
-    metrics       Prometheus output
-    net           local addresses and address formatting
-    parsing       durations, text files and configuration values
-
-The five sans-I/O packages (`memberlist`, `serfevents`, `vivaldi`, `raft`, `kvstore`) never import
-`shoal`. The public names of `shoal` are imported on first use, so that `import shoal` is fast.
 """
 
 from __future__ import annotations
