@@ -275,7 +275,7 @@ def _check_membership(
 
 def _check_tls(texts: Mapping[str, str], given: Given) -> dict[str, str]:
     """Refuse the TLS settings that Shoal cannot honour, and return the unused ones."""
-    unused = {}
+    unused: dict[str, str] = {}
     for prefix, flags in _LISTENERS.items():
         if not any(url.is_encrypted for flag in flags for url in read_urls(flag, texts[flag], 0)):
             names = (prefix + name for name in ("cert-file", "trusted-ca-file"))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import re
 from typing import TYPE_CHECKING, Any, Final
 from uuid import uuid4
@@ -17,6 +18,8 @@ from shoal.consul.web.routes import route
 
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
+
+LOGGER = logging.getLogger("shoal.consul")
 
 _FAILOVER: Final = Shape("QueryDatacenterOptions", {"NearestN": number, "Datacenters": texts})
 _SERVICE: Final = Shape(
@@ -57,6 +60,8 @@ def _read(request: Request) -> dict[str, Any]:
     body = request.decode(_QUERY)
     template, service = body.get("Template", {}), body.get("Service", {})
     failover = service.get("Failover", {})
+    if service.get("Connect"):
+        LOGGER.warning("Service.Connect of a prepared query has no effect in Shoal")
     return {
         "ID": body.get("ID", ""),
         "Name": body.get("Name", ""),

@@ -146,5 +146,8 @@ def test_a_registration_is_refused_or_its_ignored_fields_are_logged(caplog):
             with refused.value as response:
                 assert (response.code, b"H2PING" in response.read()) == (400, True)
         register("service", Connect={"Native": True})
+        query = b'{"Name": "q", "Service": {"Service": "api", "Connect": true}}'
+        urlopen(f"{consul.url}/v1/query", query).close()
 
+    assert "Service.Connect of a prepared query has no effect" in caplog.text
     assert "have no effect in Shoal: connect" in caplog.text
