@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import atexit
 import errno
+import io
 import logging
 import os
 import pickle
@@ -55,6 +56,10 @@ def _read(descriptor: int, size: int) -> bytes:
     return bytes(data)
 
 
+def _close(descriptor: int) -> None:
+    io.FileIO(descriptor).close()  # gevent's `os.close` waits for its event loop to run
+
+
 def _import_path() -> list[str]:
     return [str(Path(entry).absolute()) for entry in sys.path]
 
@@ -85,8 +90,8 @@ class Child:
             self.detach("the test server's process did not start")
             raise
         finally:
-            os.close(stdin)
-            os.close(stdout)
+            _close(stdin)
+            _close(stdout)
 
     def call(self, operation: str, *arguments: Any) -> None:
         """Run an operation in the child; log the child's records and raise its exception."""
@@ -110,6 +115,8 @@ class Child:
             send(self._requests, request)
             return receive(self._responses)
         except BaseException as error:
+            if self.ended:  # by another thread, at exit
+                raise NotRunning(self.ended) from None
             is_closed = getattr(error, "errno", 0) in {errno.EPIPE, errno.EINVAL}  # EINVAL: Windows
             self.end("the test server's process was ended, because a call was interrupted")
             if not is_closed and not isinstance(error, EOFError):
@@ -121,8 +128,8 @@ class Child:
         if not self.ended:
             self.ended = reason
             _children.discard(self)
-            os.close(self._requests)
-            os.close(self._responses)
+            _close(self._requests)
+            _close(self._responses)
 
     def end(self, reason: str = "the test server's process has ended") -> None:
         self.detach(reason)
