@@ -73,6 +73,21 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the store uses more than 95% of its quota; at the quota, writes that add data fail"
 
+      - alert: StateDiverged
+        expr: >
+          shoal_store_diverged > 0 or shoal_store_disputed > 0 or shoal_objects_diverged > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the store or a replicated object differs between servers"
+
+      - alert: ServerBlocked
+        expr: >
+          shoal_store_halted > 0 or shoal_objects_blocked > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the server cannot apply its log or save a replicated object; run shoal store status"
+
       - alert: SlowDisk
         expr: >
           histogram_quantile(0.99, sum by (job, instance, le) (rate(shoal_store_sync_seconds_bucket[5m]))) > 0.1

@@ -81,7 +81,7 @@ def _row(server: ServerStatus) -> list[str]:
     contact = None if server.last_contact is None else f"{server.last_contact:.1f} s"
     cells = server.name, server.address, server.role, server.release, server.lag, contact
     shown = ["-" if cell is None else printable(str(cell)) for cell in cells]
-    return [*shown, printable(server.problem) or "healthy"]
+    return [*shown, printable(server.problem or server.object_problem) or "healthy"]
 
 
 def _usage(overview: Overview) -> list[str]:
@@ -102,6 +102,8 @@ def mebibytes(size: int) -> str:
 def _tolerance(overview: Overview) -> str:
     voters = [each for each in overview.servers if each.role in ("leader", "follower")]
     healthy = f"{sum(not each.problem for each in voters)} of {len(voters)} voters are healthy"
+    if any(each.object_problem for each in voters):
+        healthy += ", apart from replicated objects"
     if not overview.has_quorum:
         return f"{healthy}: the cluster has no quorum."
     spare = overview.failure_tolerance

@@ -140,6 +140,7 @@ class Report(Struct, frozen=True, kw_only=True):
     active_versions: dict[str, int] = {}
     versions_held: bool = False
     supported_versions: dict[str, Ranges] = {}
+    object_problem: str = ""
 
 
 class ServerStatus(Struct, frozen=True, kw_only=True):
@@ -150,6 +151,8 @@ class ServerStatus(Struct, frozen=True, kw_only=True):
         lag: The number of committed entries that the server lacks.
         last_contact: Seconds since the server's last response to the leader.
         problem: Why the server is not healthy; "" if it is.
+        object_problem: Why the server cannot serve or save a replicated object, or "". Such a
+            server still counts towards the quorum.
     """
 
     name: str
@@ -162,6 +165,7 @@ class ServerStatus(Struct, frozen=True, kw_only=True):
     last_contact: float | None
     sizes: Sizes | None
     problem: str
+    object_problem: str = ""
 
 
 class Overview(Struct, frozen=True, kw_only=True):

@@ -91,4 +91,5 @@ def _server(
         last_contact=last_contact,
         sizes=report.sizes if isinstance(report, Report) else None,
         problem=problem,
+        object_problem=report.object_problem if isinstance(report, Report) else "",
     )

@@ -157,7 +157,12 @@ class AdminService:
     # --- snapshots
 
     async def _take_snapshot(self) -> Snapshot:
-        await self._perform(self._store.take_snapshot)
+        try:
+            await self._perform(self._store.take_snapshot)
+        except TryAgain:
+            if (objects := self._server.objects) is not None and objects.snapshot_problem:
+                raise Refused(f"{self._machine.name} {objects.snapshot_problem}") from None
+            raise
         if self._raft.snapshot is None:
             raise TryAgain(f"{self._machine.name} has no data yet")
         return self._raft.snapshot
@@ -211,8 +216,7 @@ class AdminService:
         problem = "" if self.is_caught_up else "is catching up"
         if status.leader is None:
             problem = "has no leader"
-        elif self._server.objects is not None:
-            problem = problem or self._server.objects.problem
+        objects = self._server.objects
         return Report(
             release=release(),
             term=status.term,
@@ -222,6 +226,7 @@ class AdminService:
             voters=tuple(status.configuration.all_voters),
             learners=tuple(status.configuration.learners),
             problem=self._store.machine.problem or problem,
+            object_problem="" if objects is None else objects.problem or objects.snapshot_problem,
             sizes=messages.Sizes(sizes.data, sizes.quota, sizes.history, sizes.log, sizes.snapshot),
             active_versions=dict(control.active),
             versions_held=control.is_held,

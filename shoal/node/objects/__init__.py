@@ -15,6 +15,7 @@ Raft and the store keep running during a slow command.
 | `messages` | the formats of requests, log entries and responses |
 | `exceptions` | how a method's exception reaches its caller |
 | `values` | detects values that encoding would change |
+| `sharing` | preserves shared references across a snapshot |
 | `state_codec` | incremental snapshots and checksums of an object's state |
 | `instance` | one server's copy of one object |
 | `replica` | a server's replicated state: the store and the objects, saved in one snapshot |

@@ -10,7 +10,6 @@ import msgspec
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import name_in
 from shoal.node.objects.definition import Method, ServerDefinition
-from shoal.node.objects.fingerprints import differ
 from shoal.node.objects.manifests import Manifest, find_obstacle, read_manifest, signature_in
 from shoal.node.objects.messages import Body
 from shoal.node.objects.replica import ObjectReplica
@@ -75,16 +74,18 @@ class Admission:
                 return obstacle
         if (method := self._own(call)) is None or not method.writes:  # the manifest is outdated
             return f"server {self._machine.name} lacks the method"
-        # Classes that declare different versions keep each other's behaviour.
-        code = {method.signature.version: (method.signature.fingerprint, self._raft.id)}
+        signatures = [(self._raft.id, method.signature)]
         for voter in voters:
             signature = signature_in(self._manifest(voter), call)
-            if signature is not None and signature.fingerprint:
-                first, owner = code.setdefault(signature.version, (signature.fingerprint, voter))
-                if differ(first, signature.fingerprint):
+            if signature is None or not signature.fingerprint:
+                continue
+            code = signature.fingerprints
+            for owner, first in signatures:
+                if first.conflicts(code) or signature.conflicts(first.fingerprints):
                     other = "it has published" if owner == voter else f"server {name_in(owner)}"
                     return f"server {name_in(voter)} has other code for the method than {other}"
-        return {version: fingerprint for version, (fingerprint, _) in code.items()}
+            signatures.append((voter, signature))
+        return {key: each for _, it in signatures[::-1] for key, each in it.fingerprints.items()}
 
     def _awaits_activation(self, call: Body) -> bool:
         """Return whether a new object, or a single server's, is about to get a higher version."""

@@ -14,6 +14,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
+from math import inf
 from typing import Any, Final, NamedTuple, TypeAlias
 from zlib import crc32
 
@@ -98,7 +99,11 @@ class CatchUp:
         assert machine.store is not None
         self._machine, self._raft, self._replica = machine, machine.store.raft, replica
         self._client, self._on_thread, self._propose = client, on_thread, propose
-        self._stopped_cleanly = stopped_cleanly
+        # By object, the index of the last command in the snapshot of the clean stop.
+        self._stopped_cleanly = {
+            name: replica.instances[name].executed if name in replica.instances else 0
+            for name in stopped_cleanly
+        }
         self._last_at_start = self._raft.last_index
         self._time = asyncio.get_running_loop().time
         self._offers: dict[str, _Offer] = {}
@@ -119,7 +124,7 @@ class CatchUp:
     def _progress(self, name: str, instance: Instance, applied: int) -> Progress:
         through = instance.through(applied)
         # An earlier run cannot have executed an entry that was not in its log.
-        is_complete = name in self._stopped_cleanly or through >= self._last_at_start
+        is_complete = through >= min(self._last_at_start, self._stopped_cleanly.get(name, inf))
         schema = "" if instance.definition is None else instance.definition.state.schema
         return Progress(through, instance.blocked_at, is_complete, crc32(schema.encode()))
 
@@ -199,7 +204,7 @@ class CatchUp:
                 return f"server {name_in(peer)} has executed them, but its snapshot cannot be used"
         assert instance.definition is not None
         signatures = {key: method.signature for key, method in instance.definition.methods.items()}
-        code = {key: {it.version: it.fingerprint} for key, it in signatures.items() if it.writes}
+        code = {key: it.fingerprints for key, it in signatures.items() if it.writes}
         if not await self._resolve(name, first, code):
             return None
         LOGGER.warning("%s: replayed calls of %r with edited code", self._machine.name, name)

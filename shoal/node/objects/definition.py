@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Mapping
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, ClassVar, Final, NamedTuple, TypeVar, get_type_hints, overload
 from zlib import crc32
 
@@ -16,9 +16,9 @@ from msgspec.inspect import AnyType, DateTimeType
 from msgspec.msgpack import Decoder, encode
 
 from raft.statemachine.control import VERSION_MAX
-from shoal.node.objects.fingerprints import fingerprint, read_source
+from shoal.node.objects.fingerprints import differ, fingerprint, read_source
 from shoal.node.objects.state_codec import StateCodec, check_annotation, mentions, outline
-from shoal.node.objects.values import check_decoded, encode_exact, encode_with_offsets
+from shoal.node.objects.values import check_decoded, encode_argument, encode_with_offsets
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
@@ -100,6 +100,9 @@ class Signature(msgspec.Struct, array_like=True, frozen=True):
 
     Attributes:
         version: The version that the class declares.
+        since: The lowest version for which the fingerprint stands. A class that never calls
+            `command_version` behaves alike in all its versions, so raising its `version` must not
+            hide an edit.
     """
 
     writes: bool
@@ -107,6 +110,19 @@ class Signature(msgspec.Struct, array_like=True, frozen=True):
     required: tuple[str, ...]
     fingerprint: str = ""
     version: int = 1
+    since: int = 1
+
+    @property
+    def fingerprints(self) -> dict[int, str]:
+        """The fingerprint, in the form of `Body.fingerprints`."""
+        return {self.since: self.fingerprint, self.version: self.fingerprint}
+
+    def conflicts(self, fingerprints: Mapping[int, str]) -> bool:
+        """Return whether `fingerprints` has other code for a version for which this one stands."""
+        return any(
+            self.since <= version <= self.version and differ(other, self.fingerprint)
+            for version, other in fingerprints.items()
+        )
 
 
 class Method:
@@ -117,7 +133,7 @@ class Method:
             or a positional-only parameter.
     """
 
-    def __init__(self, name: str, function: Callable[..., Any], version: int) -> None:
+    def __init__(self, name: str, function: Callable[..., Any], versions: tuple[int, int]) -> None:
         self.name = name
         self.function = function
         self.writes, self.raises, self._source = getattr(function, _MARK)
@@ -140,11 +156,8 @@ class Method:
                 raise TypeError(f"{subject} needs a type annotation")
             check_annotation(hints[each], subject)
         required = tuple(each.name for each in parameters if each.default is each.empty)
-        self._names, self._required, self._version = names, required, version
-        # Under `Any`, only the exact type of a value says what the caller meant.
-        self._parameters = {
-            each: (Decoder(hints[each]), not mentions(hints[each], AnyType)) for each in names
-        }
+        self._names, self._required, self._versions = names, required, versions
+        self._encoders = {each: _argument_encoder(hints[each]) for each in names}
         self._positional = [each.name for each in parameters if each.kind is not each.KEYWORD_ONLY]
         fields: list[Any] = [
             (each, hints[each]) if each in required else (each, hints[each], msgspec.UNSET)
@@ -164,7 +177,8 @@ class Method:
     @cached_property
     def signature(self) -> Signature:
         code = fingerprint(self.function, self._source) if self.writes else ""
-        return Signature(self.writes, self._names, self._required, code, self._version)
+        since, version = self._versions
+        return Signature(self.writes, self._names, self._required, code, version, since)
 
     def encode_arguments(
         self, args: tuple[Any, ...], kwargs: Mapping[str, Any]
@@ -186,8 +200,7 @@ class Method:
             decoded = self._arguments.decode(data)
             for name, value in named.items():
                 if type(value) not in _SCALARS or type(getattr(decoded, name)) is not type(value):
-                    decoder, coerce = self._parameters[name]
-                    named[name] = msgspec.Raw(encode_exact(value, decoder, coerce=coerce))
+                    named[name] = msgspec.Raw(self._encoders[name](value))
                     data = b""
         except (TypeError, OverflowError, msgspec.MsgspecError) as error:
             raise TypeError(f"invalid arguments for {self.title}(): {error}") from None
@@ -205,6 +218,14 @@ class Method:
         return values
 
 
+def _argument_encoder(annotation: Any) -> Callable[[Any], bytes]:
+    root = msgspec.inspect.type_info(annotation)
+    root = root.type if isinstance(root, msgspec.inspect.Metadata) else root
+    is_any = isinstance(root, (AnyType, msgspec.inspect.CustomType))
+    has_any = mentions(annotation, AnyType)
+    return partial(encode_argument, decoder=Decoder(annotation), has_any=has_any, is_any=is_any)
+
+
 class Definition:
     """Describes a replicated object's class: its `@shoal.writes` and `@shoal.reads` methods.
 
@@ -219,10 +240,14 @@ class Definition:
         self.cls = cls
         self.versions = _declared_versions(cls)
         members = {name: value for base in cls.__mro__[::-1] for name, value in vars(base).items()}
+        functions = {name: value for name, value in members.items() if inspect.isfunction(value)}
+        lowest, highest = self.versions
+        if lowest < highest and any(map(_may_test_version, functions.values())):
+            lowest = highest
         self.methods = {
-            name: Method(name, value, self.versions[1])
-            for name, value in members.items()
-            if inspect.isfunction(value) and hasattr(value, _MARK)
+            name: Method(name, value, (lowest, highest))
+            for name, value in functions.items()
+            if hasattr(value, _MARK)
         }
         if not self.methods:
             raise TypeError(
@@ -272,6 +297,12 @@ class ServerDefinition(Definition):
                         f"{method.title} calls command_version(), but {cls.__name__}.version is not"
                         " a declared version: assign a positive integer, without an annotation"
                     )
+
+
+def _may_test_version(function: Callable[..., Any]) -> bool:
+    """Return whether a method, or the file of a command, mentions `command_version`."""
+    source = getattr(function, _MARK).source if hasattr(function, _MARK) else []
+    return any("command_version" in each for each in (*function.__code__.co_names, *source))
 
 
 def _constant(cls: type, name: str) -> int | None:

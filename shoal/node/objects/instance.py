@@ -18,8 +18,8 @@ from shoal.node.objects import messages
 from shoal.node.objects.context import CURRENT, VERSION, CommandContext
 from shoal.node.objects.definition import Method, ServerDefinition
 from shoal.node.objects.exceptions import encode_exception
-from shoal.node.objects.fingerprints import differ
 from shoal.node.objects.messages import Body, Resolution
+from shoal.node.objects.sharing import Shared
 from shoal.node.objects.state_codec import ConstructorError, canonical_encoder
 
 #: Maximum size in bytes of the encoded result of a command (`RESULT_BYTES_MAX`) and of a read
@@ -27,7 +27,7 @@ from shoal.node.objects.state_codec import ConstructorError, canonical_encoder
 RESULT_BYTES_MAX: Final = 4 << 20
 READ_BYTES_MAX: Final = 32 << 20
 
-#: Maximum total size in bytes of the results that one object retains for client retries.
+#: Maximum total size in bytes of one object's results, including those that are about to be sent.
 RETAINED_BYTES_MAX: Final = 64 << 20
 
 _LOST: Final = "a server of version 0.1 wrote the snapshot and omitted the object"
@@ -70,6 +70,7 @@ class Header(msgspec.Struct, array_like=True):
         resolved: The `first` of the latest `Resolution`.
         formats: A checksum of the types of the results in `history`.
         at_default: The attributes that have their initial value.
+        shared: The references that the encoded state has as separate copies.
     """
 
     version: int = 0
@@ -83,6 +84,7 @@ class Header(msgspec.Struct, array_like=True):
     resolved: int = 0
     formats: int = _UNKNOWN
     at_default: list[str] = []
+    shared: Shared = []
 
 
 class Instance:
@@ -97,6 +99,7 @@ class Instance:
         snapshot_problem: Why the last snapshot or digest failed; "" after a successful snapshot.
         executed: A log index. The state reflects the commands up to it, and no later one.
         saved: The value of `executed` in the server's latest snapshot.
+        result_bytes: The total size of the cached results.
     """
 
     def __init__(self) -> None:
@@ -138,7 +141,7 @@ class Instance:
         """
         if not self.problem or through < (self.blocked_at or self.executed):
             return ""
-        value, problem = self._decode(header.version, state, header.at_default)
+        value, problem = self._decode(header.version, state, header.at_default, header.shared)
         if not problem:
             self._replace(header, state, through)
             self._value, self._encoded = value, None
@@ -151,12 +154,12 @@ class Instance:
         self._encoded, self.executed = state, executed
         self._version, self._time, self._history = header.version, header.time, header.history
         self._formats, self._at_default = header.formats, header.at_default
-        self._resolved = header.resolved
+        self._resolved, self._shared = header.resolved, header.shared
         self._is_lost, self._is_overruled = header.is_lost, False
         self._results: dict[CommandId, bytes] = {}
         # The commands whose results are still held in memory, oldest first.
         self._sizes: OrderedDict[CommandId, int] = OrderedDict()
-        self._retained = 0
+        self.result_bytes = 0
         for command, response in header.results:
             self._retain(command, response)
 
@@ -170,19 +173,23 @@ class Instance:
         if self._is_lost:
             self.problem = _LOST
             return
-        value, problem = self._decode(self._version, self._encoded, self._at_default)
+        value, problem = self._decode(self._version, self._encoded, self._at_default, self._shared)
         if problem:
             self.problem = problem
         else:
             self._value, self._encoded = value, None
             self._continue_after(0)
 
-    def _decode(self, version: int, data: memoryview, at_default: list[str]) -> tuple[Any, str]:
+    def _decode(
+        self, version: int, data: memoryview, at_default: list[str], shared: Shared
+    ) -> tuple[Any, str]:
         if self.definition is None:
             return None, "the class is not in `replicated=`"
         codec = self.definition.state
         try:
-            return codec.decode(version, data, at_default) if version else codec.create(), ""
+            return codec.decode(
+                version, data, at_default, shared
+            ) if version else codec.create(), ""
         except ConstructorError as error:
             return None, str(error)
         except BaseException as error:  # noqa: BLE001 - the application's code may raise anything
@@ -240,13 +247,14 @@ class Instance:
         assert self.definition is not None
         method = self.definition.methods.get(body.method)
         lowest, highest = self.definition.versions
-        if not lowest <= version <= highest:
+        exact = bool(body.fingerprints)  # the entries of Shoal 0.3 replay as they did
+        if version > highest or (version < lowest and exact):
             self.problem = f"the log has a call under version {version}, which the class lacks"
             return False
         if method is None or not method.writes:
             self.problem = f"the log has a call of `{body.method}`, which the class lacks"
             return False
-        if differ(body.fingerprints.get(highest, ""), method.signature.fingerprint):
+        if method.signature.conflicts(body.fingerprints):
             self.is_edited = True
             self.problem = (
                 f"the log has a call of {method.title} from before its source changed: start a"
@@ -254,7 +262,6 @@ class Instance:
                 " `accept_replay()`"
             )
             return False
-        exact = bool(body.fingerprints)  # the entries of Shoal 0.3 replay as they did
         try:
             calls = [method.decode_arguments(data, exact=exact) for data in (body.data, *body.more)]
         except BaseException as error:  # noqa: BLE001 - `__post_init__` may raise anything
@@ -321,10 +328,20 @@ class Instance:
     def _retain(self, command: CommandId, response: bytes) -> None:
         self._results[command] = response
         self._sizes[command] = len(response)
-        self._retained += len(response)
-        while self._retained > RETAINED_BYTES_MAX:
+        self.result_bytes += len(response)
+        self._expire_results(RETAINED_BYTES_MAX)
+
+    def trim_results(self, retained: AbstractSet[CommandId], size_max: int) -> None:
+        """Keep only the latest `size_max` bytes of the results that clients may still ask for."""
+        for command in self._results.keys() - retained:
+            del self._results[command]
+            self.result_bytes -= self._sizes.pop(command, 0)
+        self._expire_results(size_max)
+
+    def _expire_results(self, size_max: int) -> None:
+        while self.result_bytes > size_max:
             oldest, size = self._sizes.popitem(last=False)
-            self._retained -= size
+            self.result_bytes -= size
             self._results[oldest] = messages.TOO_LARGE + b"the command ran, but its result expired"
 
     def digest(self, index: int) -> tuple[str, bytes] | None:
@@ -392,15 +409,14 @@ class Instance:
         """
         if self._is_overruled:  # keep the log, from which a restart can rebuild the copy
             return None
-        for command in self._results.keys() - retained:
-            del self._results[command]
-            self._retained -= self._sizes.pop(command, 0)
+        self.trim_results(retained, RETAINED_BYTES_MAX)
         pieces: list[Any] = [self._encoded]
         if self._encoded is None:
             assert self.definition is not None
             try:
                 pieces = self.definition.state.encode(self._value)
                 self._at_default = self.definition.state.at_default(self._value)
+                self._shared = self.definition.state.shared(self._value)
             except BaseException as error:  # noqa: BLE001 - `to_snapshot` may raise anything
                 self.snapshot_problem = str(error) or repr(error)
                 return None
@@ -417,6 +433,7 @@ class Instance:
             resolved=self._resolved,
             formats=self._formats,
             at_default=self._at_default,
+            shared=self._shared,
         )
         return header, pieces
 

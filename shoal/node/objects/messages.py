@@ -58,8 +58,8 @@ class Body(msgspec.Struct, array_like=True, frozen=True):
         parameters: The names of the arguments that the caller has passed.
         data: The encoded arguments.
         more: The encoded arguments of each additional call in a batch.
-        fingerprints: The voters' fingerprints of the command, by the declared version of their
-            class. The leader sets this field; it is empty in the entries of Shoal 0.3.
+        fingerprints: The voters' fingerprints of the command, by version; see
+            `Signature.since`. The leader sets this field; it is empty in the entries of Shoal 0.3.
         seen: For a watch, the `response_hash` of the result that the caller already has.
     """
 

@@ -36,6 +36,7 @@ from shoal.node.objects.replica import ObjectReplica, Task, control_name
 from shoal.node.objects.watches import Watches
 from shoal.node.server.log_writer import Worker
 from shoal.node.server.watches import Reply
+from shoal.node.state.limits import RESPONSE_BYTES
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Retry
 
@@ -125,6 +126,12 @@ class ObjectService:
         return next(
             (f"cannot serve the object {name!r}: {why}" for name, why in reasons if why), ""
         )
+
+    @property
+    def snapshot_problem(self) -> str:
+        """Why one of the objects has prevented the last snapshot, or ""."""
+        reasons = ((name, each.snapshot_problem) for name, each in self._replica.instances.items())
+        return next((f"cannot save the object {name!r}: {why}" for name, why in reasons if why), "")
 
     async def wait_applied(self) -> None:
         """Wait until each object's thread has executed the entries that are queued for it."""
@@ -505,6 +512,7 @@ class ObjectService:
                     replica.schedule(name, partial(self._expire_watches, name, now))
                 if replica.instances[name].problem:
                     self._unblock(name)
+            self._trim_results()
             self.flush()
             self._catch_up.expire()
             self._report_all()
@@ -512,6 +520,31 @@ class ObjectService:
                 for server in keys_under(replica.store, MANIFESTS):
                     if server not in raft.configuration.members:
                         self._propose(encode_command(Delete(MANIFESTS + server)))
+                self._hand_over_if_diverged()
+
+    def _trim_results(self) -> None:
+        """Share `RESPONSE_BYTES` among the objects. The first replies are already queued."""
+        replica = self._replica
+        sizes = {name: each.result_bytes for name, each in replica.instances.items()}
+        if sum(sizes.values()) <= RESPONSE_BYTES:
+            return
+        retained, left = frozenset(replica.sessions.retained()), RESPONSE_BYTES
+        for done, name in enumerate(sorted(sizes, key=sizes.__getitem__)):
+            share = left // (len(sizes) - done)
+            left -= min(share, sizes[name])
+            replica.schedule(name, partial(replica.instances[name].trim_results, retained, share))
+
+    def _hand_over_if_diverged(self) -> None:
+        """A leader's snapshot would spread its copy, until the wrong one has the majority."""
+        raft = self._raft
+        diverged = set[str]().union(*self._replica.control.diverged.values())
+        if raft.id in diverged and any(
+            raft.configuration.is_electable(peer.id)
+            and peer.id not in diverged
+            and peer.silent_for < raft.config.election_timeout
+            for peer in raft.status().peers
+        ):
+            self._hand_over()
 
     def _report_all(self) -> None:
         """Report each new problem once."""
@@ -521,8 +554,8 @@ class ObjectService:
                 LOGGER.error("%s cannot run on this server: %s", subject, problem)
             if self._is_new(name, "snapshot", instance.snapshot_problem):
                 self.on_defect(
-                    f"{subject} cannot be saved, so the log is not compacted:"
-                    f" {instance.snapshot_problem}"
+                    f"{subject} cannot be saved, so the log is not compacted and backups fail:"
+                    f" {instance.snapshot_problem}. Deploy the fix before you edit any command"
                 )
             if self._is_new(name, "diverged", index := self._differs_at(name)):
                 self.on_defect(

@@ -12,6 +12,9 @@ MessagePack data. The frames follow this grammar:
          | (DICT | LIST) part* END    # a container
     part:  BATCH(items)               # several items of the container
          | ITEM(key) value            # one item that is itself a large container
+
+A frame's kind is written in two bytes if the frame has an integer whose annotation is `float` or
+`Decimal`. Shoal 0.3 reads both forms alike, but would reject another field.
 """
 
 from __future__ import annotations
@@ -37,12 +40,14 @@ from msgspec import Raw
 from msgspec.msgpack import Decoder, Encoder, encode
 
 from shoal.node.objects.fingerprints import fingerprint, read_source
+from shoal.node.objects.sharing import Shared, find_shared, share
 from shoal.node.objects.values import (
     ValueChanged,
     check_decoded,
     check_same,
     encode_exact,
     encode_with_offsets,
+    restore_integers,
 )
 
 _FIELD, _WHOLE, _DICT, _LIST, _BATCH, _ITEM, _END = range(7)
@@ -59,7 +64,10 @@ _WORD: Final = 8
 _FRAME: Final = Decoder(tuple[int, Raw])
 _SORTING: Final = Encoder(order="deterministic")
 
-_Frames: TypeAlias = Iterator[tuple[int, Raw]]
+_UINT8: Final = b"\xcc"
+
+#: The kind and data of each frame, and whether the data needs `restore_integers`.
+_Frames: TypeAlias = Iterator[tuple[int, Raw, bool]]
 
 #: Encodes one frame from its kind, value and annotation.
 _Pack: TypeAlias = Callable[[int, Any, Any], "_Part"]
@@ -233,7 +241,7 @@ class StateCodec:
             if not self._is_custom:
                 raise
         # `from_snapshot` may convert the changed values back.
-        frames = [part.frame for part in self._parts(instance, _pack_plain)]
+        frames = [part.frame for part in self._parts(instance, _pack_custom)]
         restored = self.decode(self.version, memoryview(b"".join(frames)))
         try:
             check_same(self._fields(instance), self._fields(restored))
@@ -249,6 +257,10 @@ class StateCodec:
             return []
         initial = self._fields(self._initial)
         return [name for name, value in initial.items() if getattr(instance, name, ...) == value]
+
+    def shared(self, instance: object) -> Shared:
+        """Return the shared references, which `encode` omits."""
+        return find_shared(self._fields(instance))
 
     def _parts(self, instance: object, pack: _Pack) -> Iterator[_Part]:
         fields = self._fields(instance)
@@ -282,7 +294,13 @@ class StateCodec:
             text = f"the constructor {self._cls.__name__}() raised {error!r} at {where}"
             raise ConstructorError(text) from error
 
-    def decode(self, version: int, data: memoryview, at_default: Collection[str] = ()) -> Any:
+    def decode(
+        self,
+        version: int,
+        data: memoryview,
+        at_default: Collection[str] = (),
+        shared: Shared | None = None,
+    ) -> Any:
         """Create an instance from the output of `encode`, after migrating an older `version`.
 
         The class may lack the attributes in `at_default`, so that a deploy that only added an
@@ -298,9 +316,10 @@ class StateCodec:
                 f"{cls.__name__}.snapshot_version ({self.version}): deploy the newer class"
             )
         if version < self.version:
-            frames = self._migrate(version, frames)
+            frames, shared = self._migrate(version, frames), None
         instance = None if self._is_custom else self.create()
-        for _, raw in frames:
+        values = {}
+        for _, raw, _ in frames:
             name = _decoder(str).decode(raw)
             if name not in self._types and name in at_default and not self._is_custom:
                 _read(frames, Any)
@@ -319,15 +338,18 @@ class StateCodec:
                     f"{cls.__name__}.{name or 'to_snapshot()'} does not fit the snapshot ({error}):"
                     " increase `snapshot_version` and define `migrate_snapshot`"
                 ) from None
-            if self._is_custom:
-                return cls.from_snapshot(value)
             if type(value) is dict and type(initial) in _MAPPINGS[1:]:
                 # An annotation such as `MutableMapping` is decoded as a plain dictionary.
                 items, value = value, initial.copy()
                 value.clear()
                 value.update(items)
+            values[name] = value
+        share(values, shared or [])
+        if self._is_custom:
+            return cls.from_snapshot(values[""]) if values else self.create()
+        for name, value in values.items():
             object.__setattr__(instance, name, value)
-        return self.create() if instance is None else instance
+        return instance
 
     def _migrate(self, version: int, frames: _Frames) -> _Frames:
         if not hasattr(self._cls, "migrate_snapshot"):
@@ -335,19 +357,18 @@ class StateCodec:
                 f"the snapshot has version {version}, which is older than "
                 f"{self._cls.__name__}.snapshot_version ({self.version}): define `migrate_snapshot`"
             )
-        old = {_decoder(str).decode(raw): _read(frames, Any) for _, raw in frames}
+        old = {_decoder(str).decode(raw): _read(frames, Any) for _, raw, _ in frames}
         new = self._cls.migrate_snapshot(version, old.get("", old))
         for name, value in ({"": new} if self._is_custom else new).items():
-            yield _FIELD, Raw(encode(name))
+            yield _FIELD, Raw(encode(name)), False
             for part in _write(value, self._types.get(name, Any), _pack_migrated):
                 yield from _frames(memoryview(part.frame))
 
     def checksum(self, instance: object) -> int:
-        """Return a checksum of the state that `instance` would have after a snapshot and restore.
+        """Return a checksum of the state, converted to the annotated types: `0` equals `0.0`.
 
-        That state can differ from the current state; for example, `0` may be restored as `0.0`. The
-        checksum does not depend on the iteration order of sets. It also does not depend on how a
-        large container is split into batches for encoding.
+        The checksum depends neither on the iteration order of sets, nor on how a large container is
+        split into batches.
         """
         total, to_bytes = 0, self._canonical
         for kind, _, value in self._parts(instance, _pack_plain):
@@ -361,8 +382,8 @@ class StateCodec:
         return total
 
 
-def _frame(kind: int, value: object) -> bytes:
-    data = encode((kind, value))
+def _frame(kind: int, value: object, has_integers: bool = False) -> bytes:
+    data = encode((Raw(_UINT8 + bytes([kind])) if has_integers else kind, value))
     return len(data).to_bytes(_WORD, "big") + data
 
 
@@ -371,7 +392,7 @@ def _frames(data: memoryview) -> _Frames:
     while offset < len(data):
         start = offset + _WORD
         offset = start + int.from_bytes(data[offset:start], "big")
-        yield _FRAME.decode(data[start:offset])
+        yield *_FRAME.decode(data[start:offset]), data[start + 1 : start + 2] == _UINT8
 
 
 class _Part(NamedTuple):
@@ -383,7 +404,12 @@ class _Part(NamedTuple):
 
 
 def _pack_exact(kind: int, value: Any, annotation: Any) -> _Part:
-    return _Part(kind, _frame(kind, Raw(encode_exact(value, _decoder(annotation)))))
+    data, has_integers = encode_exact(value, _decoder(annotation))
+    return _Part(kind, _frame(kind, Raw(data), has_integers))
+
+
+def _pack_custom(kind: int, value: Any, _: Any) -> _Part:
+    return _Part(kind, _frame(kind, value, has_integers=True))
 
 
 def _pack_migrated(kind: int, value: Any, _: Any) -> _Part:
@@ -450,10 +476,10 @@ def _write(value: Any, annotation: Any, pack: _Pack, initial: Any = None) -> Ite
     yield pack(_END, None, None)
 
 
-def _decode(data: Raw | bytes, annotation: Any) -> Any:
+def _decode(data: Raw | bytes, annotation: Any, has_integers: bool = False) -> Any:
     value = _decoder(annotation).decode(data)
     check_decoded(bytes(data), value)
-    return value
+    return restore_integers(value, bytes(data)) if has_integers else value
 
 
 def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
@@ -464,9 +490,9 @@ def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
     This does not apply to a container that was encoded as a single frame, for example because its
     annotation is `MutableMapping`; `StateCodec.decode` restores the class of such a mapping.
     """
-    kind, raw = next(frames)
+    kind, raw, has_integers = next(frames)
     if kind == _WHOLE:
-        return _decode(raw, annotation)
+        return _decode(raw, annotation, has_integers)
     shape = _Shape(annotation)
     if shape.container is None:  # a migration, or an annotation that has changed
         shape = _Shape(dict if kind == _DICT else list)
@@ -476,9 +502,9 @@ def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:
     value = _empty(shape.container, initial)
     while (part := next(frames))[0] != _END:
         if part[0] == _BATCH:
-            batch = _decode(part[1], shape.batch)
+            batch = _decode(part[1], shape.batch, part[2])
         elif shape.is_mapping:
-            (key,) = _decode(part[1], shape.keys)
+            (key,) = _decode(part[1], shape.keys, part[2])
             batch = {key: _read(frames, shape.item)}
         else:
             batch = [_read(frames, shape.item)]

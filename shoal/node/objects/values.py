@@ -2,8 +2,8 @@
 
 msgspec decodes by annotation. Without an error, it turns a `Decimal` under `Any` into a string,
 drops unknown fields, runs `__post_init__` again, and converts an aware `datetime` to UTC. The
-writer of a value therefore calls `encode_exact`, and the reader, whose classes may differ, calls
-`check_decoded`.
+writer of a value therefore calls `encode_exact` or `encode_argument`, and the reader, whose classes
+may differ, calls `check_decoded`.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ from __future__ import annotations
 import dataclasses
 from collections import Counter, defaultdict, deque
 from collections.abc import Hashable, Iterator, Sequence
-from datetime import datetime, time
+from datetime import datetime, time, timezone
 from decimal import Decimal
 from enum import Enum
-from functools import cached_property
+from functools import cached_property, lru_cache
 from itertools import chain
 from typing import Any, Final
 
@@ -28,8 +28,8 @@ _SETS: Final = (set, frozenset)
 _BUILTINS: Final = (bytes, bytearray, memoryview, datetime)
 _ITEMS: Final = Decoder(list[Raw])
 
-#: The groups of types that may stand for each other in an argument whose annotation has no `Any`.
-_INTERCHANGEABLE: Final = ((list, tuple), _SETS, dict, str, int, (bytes, bytearray, memoryview))
+#: The types to which `Any` may convert a value.
+_UNTYPED: Final = (str, int, bytes, list, dict, tuple)
 
 
 class ValueChanged(TypeError):
@@ -40,19 +40,38 @@ class _OffsetChanged(ValueChanged):
     pass
 
 
-def encode_exact(value: Any, decoder: Decoder[Any], *, coerce: bool = False) -> bytes:
-    """Encode `value`, and raise `ValueChanged` unless `decoder` restores its types and contents.
+def encode_exact(value: Any, decoder: Decoder[Any]) -> tuple[bytes, bool]:
+    """Encode `value`, and raise `ValueChanged` unless decoding restores its types and contents.
 
-    An `int` may become an equal `float` or `Decimal`. With `coerce`, a type may also become a
-    similar one, such as a tuple a list.
+    Also return whether the reader must call `restore_integers`.
     """
+    comparison = _Comparison(widens=True)
+    data, decoded = _encode(value, decoder, comparison)
+    if comparison.has_widened:
+        check_same(value, restore_integers(decoded, data))
+    return data, comparison.has_widened
+
+
+def encode_argument(value: Any, decoder: Decoder[Any], *, has_any: bool, is_any: bool) -> bytes:
+    """Encode `value`, and raise `ValueChanged` if it would lose anything.
+
+    The value may be converted to the annotated type, such as a string to a `UUID`. `has_any` says
+    whether the annotation contains `Any`, and `is_any` whether it is `Any`.
+    """
+    comparison = _Arguments(has_any=has_any, is_any=is_any)
+    data, decoded = _encode(value, decoder, comparison)
+    # The server's `check_decoded` accepts only the annotated form.
+    return _encode(decoded, decoder, comparison)[0] if comparison.has_converted else data
+
+
+def _encode(value: Any, decoder: Decoder[Any], comparison: _Comparison) -> tuple[bytes, Any]:
     data = encode(value)
     try:
-        check_same(value, decoder.decode(data), coerce=coerce)
+        comparison.check(value, decoded := decoder.decode(data))
     except _OffsetChanged:
         data = encode_with_offsets(value)
-        check_same(value, decoder.decode(data), coerce=coerce)
-    return data
+        comparison.check(value, decoded := decoder.decode(data))
+    return data, decoded
 
 
 def encode_with_offsets(value: Any) -> bytes:
@@ -74,17 +93,24 @@ def _spell_offsets(value: Any) -> Any:
 # --- the writer's check
 
 
-def check_same(before: Any, after: Any, *, coerce: bool = False) -> None:
+def check_same(before: Any, after: Any) -> None:
     """Raise `ValueChanged` unless two values have the same types and contents at every depth."""
-    _Comparison(coerce).columns([before], [after], "")
+    _Comparison(widens=False).check(before, after)
 
 
 class _Comparison:
-    """Compares all values of one level together, so that the loops run in C."""
+    """Compares all values of one level together, so that the loops run in C.
 
-    def __init__(self, coerce: bool) -> None:
-        self._coerce = coerce
+    With `widens`, an `int` may become an equal `float` or `Decimal`.
+    """
+
+    def __init__(self, *, widens: bool) -> None:
+        self._widens, self.has_widened = widens, False
         self._seen: set[tuple[int, int]] = set()
+
+    def check(self, before: Any, after: Any) -> None:
+        self._seen.clear()
+        self.columns([before], [after], "")
 
     def columns(self, before: list[Any], after: list[Any], where: str) -> None:
         if len(set(map(type, before))) == 1 == len(set(map(type, after))):
@@ -103,14 +129,18 @@ class _Comparison:
         new: type = type(after[0])
         if old is not new and not self._may_convert(old, new):
             advice = "annotate its exact type"
-            if _fields(old) is not None and issubclass(old, new):
+            if fields_of(old) is not None and issubclass(old, new):
                 advice = "its fields would be lost"
             raise ValueChanged(f"{old.__name__}{where} would become {new.__name__}: {advice}")
+        self._contents(before, after, where)
+
+    def _contents(self, before: list[Any], after: list[Any], where: str) -> None:
+        old: type = type(before[0])
         if issubclass(old, Enum):
             _check_equal(before, after, where)
         elif issubclass(old, (dict, *_SEQUENCES, *_SETS)):
             self._containers(before, after, where)
-        elif (fields := _fields(old)) is not None:
+        elif (fields := fields_of(old)) is not None:
             self._records(fields, before, after)
         elif issubclass(old, (datetime, time)):
             _check_times(before, after, where)
@@ -118,10 +148,9 @@ class _Comparison:
             _check_equal(before, after, where)
 
     def _may_convert(self, old: type, new: type) -> bool:
-        if old is int and new in (float, Decimal):
-            return True
-        groups = _INTERCHANGEABLE if self._coerce else ()
-        return any(issubclass(old, group) and issubclass(new, group) for group in groups)
+        is_widened = self._widens and old is int and new in (float, Decimal)
+        self.has_widened |= is_widened
+        return is_widened
 
     def _containers(self, before: list[Any], after: list[Any], where: str) -> None:
         _check_equal(list(map(len, before)), list(map(len, after)), f"{where} (a length)")
@@ -160,12 +189,75 @@ class _Comparison:
             self.columns(old, new, where)
 
 
-def _fields(cls: type) -> tuple[str, ...] | None:
+class _Arguments(_Comparison):
+    """Allows conversions to the annotated type, and from a subclass of `dict` to `dict`."""
+
+    def __init__(self, *, has_any: bool, is_any: bool) -> None:
+        super().__init__(widens=True)
+        self._has_any, self._is_any = has_any, is_any
+        self._root: Any = None
+        self.has_converted = False
+
+    def check(self, before: Any, after: Any) -> None:
+        self._root = before
+        super().check(before, after)
+
+    def _uniform(self, before: list[Any], after: list[Any], where: str) -> None:
+        old, new = type(before[0]), type(after[0])
+        may_be_any = self._is_any if before[0] is self._root else self._has_any
+        is_annotated = not may_be_any or new not in _UNTYPED
+        if issubclass(old, datetime):
+            before = list(map(_with_fixed_offset, before))
+        if old is new or (issubclass(old, dict) and issubclass(new, dict)):
+            self._contents(before, after, where)
+        elif not is_annotated or fields_of(old) is not None or issubclass(old, datetime):
+            super()._uniform(before, after, where)
+        elif old is dict and (names := fields_of(new)) and not issubclass(new, msgspec.Struct):
+            self.has_converted = True
+            for first, second in zip(before, after, strict=True):
+                if unknown := first.keys() - names:
+                    raise ValueChanged(f"the unknown field `{unknown.pop()}`{where} would be lost")
+                self.columns(list(first.values()), [getattr(second, it) for it in first], where)
+        elif any(issubclass(old, it) and issubclass(new, it) for it in (_SEQUENCES, _SETS)):
+            self._contents(before, after, where)
+        else:
+            self.has_converted = True
+            for first, second in zip(before, after, strict=True):
+                _check_converted(first, second, where)
+
+
+def _with_fixed_offset(value: datetime) -> datetime:
+    offset = value.utcoffset()
+    return value if offset is None else value.replace(tzinfo=timezone(offset))
+
+
+def _check_converted(before: Any, after: Any, where: str) -> None:
+    """Accept a value of another type if it contains `before`, or was parsed from that text."""
+    if isinstance(before, str):
+        return
+    if isinstance(before, (int, float)) and isinstance(after, Decimal):
+        before = Decimal(str(before))
+    data = encode_with_offsets(before)
+    if isinstance(after, _SETS):  # duplicates are no loss
+        data = encode(list(map(Raw, set(_split(data)[1]))))
+    _check_contains(data, encode_with_offsets(after), where)
+
+
+@lru_cache(maxsize=1024)
+def fields_of(cls: type) -> tuple[str, ...] | None:
     if issubclass(cls, msgspec.Struct):
         return cls.__struct_fields__
     if dataclasses.is_dataclass(cls):
         return tuple(field.name for field in dataclasses.fields(cls))
     return tuple(field.name for field in attrs.fields(cls)) if attrs.has(cls) else None
+
+
+def set_field(record: Any, name: str, value: Any) -> None:
+    """Set a field, even of a frozen record."""
+    if isinstance(record, msgspec.Struct):
+        msgspec.structs.force_setattr(record, name, value)
+    else:
+        object.__setattr__(record, name, value)
 
 
 def _align(before: set[Any], after: set[Any]) -> tuple[list[Any], list[Any]]:
@@ -206,6 +298,62 @@ def check_decoded(data: bytes, value: Any) -> None:
     """
     if encode(value) != data:
         _check_contains(data, encode_with_offsets(value), "")
+
+
+def restore_integers(value: Any, data: bytes) -> Any:
+    """Return `value`, decoded from `data`, with the integers that became floats or decimals.
+
+    Python accepts `total: float = 0`, and `0` and `0.0` give different results. Records are changed
+    in place.
+    """
+    if type(value) in (float, Decimal):
+        return number if type(number := decode(data)) is int else value
+    if isinstance(value, (str, int, Enum)) or encode(value) == data:
+        return value
+    kind, items = _split(data)
+    if isinstance(value, dict):
+        keys = map(restore_integers, value, items[::2])
+        return dict(zip(keys, map(restore_integers, value.values(), items[1::2]), strict=True))
+    if isinstance(value, (list, tuple)):
+        restored = [*map(restore_integers, value, items), *value[len(items) :]]
+        return restored if isinstance(value, list) else tuple.__new__(type(value), restored)
+    if isinstance(value, _SETS):
+        stored = {_as_text(item): item for item in items}
+        pairs = ((each, stored.get(_as_text(encode(each)))) for each in value)
+        return type(value)(restore_integers(each, item) if item else each for each, item in pairs)
+    if (names := fields_of(type(value))) is not None:
+        _restore_fields(value, names, kind, items)
+    return value
+
+
+def _restore_fields(
+    record: Any, names: Sequence[str], kind: type | None, items: list[bytes]
+) -> None:
+    if kind is dict:
+        by_key = dict(zip(items[::2], items[1::2], strict=True))
+        keys = map(encode, getattr(record, "__struct_encode_fields__", names))
+        stored = {name: by_key[key] for name, key in zip(names, keys, strict=True) if key in by_key}
+    else:  # an array-like `Struct`, whose tag comes first
+        stored = dict(zip(names, items[record.__struct_config__.tag is not None :], strict=False))
+
+    def restore() -> None:
+        for name, item in stored.items():
+            set_field(record, name, restore_integers(getattr(record, name), item))
+
+    restore()
+    # Attributes that are not fields were derived from the converted numbers.
+    if hasattr(record, "__post_init__") and getattr(record, "__dict__", {}).keys() - stored.keys():
+        record.__post_init__()
+        restore()
+
+
+def _as_text(data: bytes) -> Hashable:
+    """Return a form of an encoded value that does not depend on the types of its numbers."""
+    kind, items = _split(data)
+    if kind is not None:
+        return tuple(map(_as_text, items))
+    value = decode(data)
+    return str(int(value) if type(value) is float and value.is_integer() else value)
 
 
 def _split(data: bytes) -> tuple[type | None, list[bytes]]:

@@ -2,13 +2,14 @@
 
 Run this once for each release, with that release's code first on the path:
 
-    PYTHONPATH=RELEASE python tests/shoal/logs/record.py tests/shoal/logs/VERSION
+    PYTHONPATH=RELEASE python tests/shoal/logs/record.py tests/shoal/logs/VERSION [WORKLOAD...]
 
 Never record a published release again: `test_replay.py` holds later code to these files.
 """
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import json
 import lzma
@@ -16,6 +17,9 @@ import sys
 import tempfile
 import time
 from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from decimal import Decimal
 from pathlib import Path
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
@@ -31,6 +35,8 @@ import shoal.consul.testing
 import shoal.etcd
 import shoal.sync
 import shoal.zookeeper
+from shoal.node.objects.definition import ServerDefinition
+from shoal.node.objects.replica import ObjectReplica
 from shoal.node.state.replica import Replica
 
 #: Seconds for the shortest TTLs to run out, so that the log has expiries too.
@@ -184,6 +190,72 @@ def consul():
             send("kv/after", b"restored")
 
 
+@dataclass
+class Payment:
+    amount: Decimal
+    due: datetime
+    tags: frozenset[int] = frozenset()
+
+
+@dataclass
+class Ledger:
+    """The logs contain the fingerprints of these commands, so never edit them."""
+
+    payments: dict[str, Payment] = field(default_factory=dict)
+    times: list[float] = field(default_factory=list)
+
+    @shoal.writes
+    def pay(self, payment: Payment, prefix: str = "p") -> str:
+        code = prefix + shoal.command_random().randbytes(4).hex()
+        self.payments[code] = payment
+        self.times.append(shoal.command_time())
+        return code
+
+    @shoal.writes
+    def refund(self, code: str) -> Payment:
+        self.times.append(0.5)
+        return self.payments.pop(code)
+
+
+def objects():
+    async def main(directory):
+        options = {"bind": "127.0.0.1:0", "replicated": {"ledger": Ledger}, "timeout": 60}
+        async with shoal.Node("n1", directory=directory, **options) as server:
+            ledger, due = server.replicated("ledger", Ledger), datetime(2030, 1, 1, tzinfo=UTC)
+            payments = [Payment(Decimal(n) / 4, due, frozenset(range(n % 3))) for n in range(12)]
+            code = await ledger.call(Ledger.pay, payments[0], prefix="é")
+            await asyncio.gather(*(ledger.call(Ledger.pay, each) for each in payments))
+            for _ in range(2):
+                with suppress(KeyError):
+                    await ledger.call(Ledger.refund, code)
+
+    with tempfile.TemporaryDirectory() as directory:
+        asyncio.run(main(directory))
+
+
+def ledger_replica():
+    replica = ObjectReplica()
+    replica.instance("ledger").define(ServerDefinition(Ledger))
+    replica.instance("ledger").load()
+    return replica
+
+
+def ledger_digest(replica):
+    """Return the object's state, its checksum, and the results that are kept for retries."""
+    ledger = replica.instances["ledger"]
+    results = [ledger.response(command) for command in sorted(replica.sessions.retained())]
+    return [repr(ledger._value), ledger.definition.state.checksum(ledger._value), results]
+
+
+def with_objects(rows):
+    """Return each entry with the object's digest and a snapshot, from a replay of the log."""
+    replica, replayed = ledger_replica(), []
+    for index, entry, *_ in list(rows):
+        replica.apply(index, entry)
+        replayed.append((index, entry, ledger_digest(replica), replica.snapshot()))
+    return replayed
+
+
 def compared(replica):
     """Return the digest that servers compare, which later releases must compute identically."""
     from shoal.node.state.digests import PendingDigest  # noqa: PLC0415 - 0.3.3 lacks it
@@ -194,7 +266,7 @@ def compared(replica):
     return digest
 
 
-def record(directory):
+def record(directory, *names):
     directory.mkdir(exist_ok=True)
     rows, apply = [], Replica.apply
 
@@ -205,12 +277,16 @@ def record(directory):
         return result
 
     Replica.apply = recorded
-    for workload in (node, etcd, zookeeper, consul):
+    for workload in (node, etcd, zookeeper, consul, objects):
+        if names and workload.__name__ not in names:
+            continue
         rows.clear()
         workload()
+        if workload is objects:
+            rows[:] = with_objects(rows)
         (directory / f"{workload.__name__}.xz").write_bytes(lzma.compress(msgpack.packb(rows)))
         print(workload.__name__, len(rows), "entries of", Path(shoal.__file__).parent)
 
 
 if __name__ == "__main__":
-    record(Path(sys.argv[1]))
+    record(Path(sys.argv[1]), *sys.argv[2:])

@@ -15,7 +15,7 @@ from shoal.etcd.state.replica import EtcdReplica
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.state.replica import STORE, VERSIONS
 from shoal.zookeeper.state.replica import ZookeeperReplica
-from tests.shoal.logs.record import compared
+from tests.shoal.logs.record import compared, ledger_digest, ledger_replica
 
 REPLICAS = {
     "node": ObjectReplica,
@@ -25,7 +25,9 @@ REPLICAS = {
 }
 HERE = Path(__file__).parent
 logs = pytest.mark.parametrize(
-    "path", sorted(HERE.glob("*/*.xz")), ids=lambda path: f"{path.parent.name}-{path.stem}"
+    "path",
+    sorted(path for name in REPLICAS for path in HERE.glob(f"*/{name}.xz")),
+    ids=lambda path: f"{path.parent.name}-{path.stem}",
 )
 
 
@@ -59,8 +61,22 @@ def test_a_server_that_restores_snapshots_agrees_with_one_that_replays(path):
         assert compared(restored) == compared(replayed), f"after entry {index}"
 
 
+@pytest.mark.parametrize("path", sorted(HERE.glob("*/objects.xz")), ids=lambda it: it.parent.name)
+def test_an_object_continues_from_each_recorded_snapshot_with_the_recorded_digests(path):
+    recorded = rows(path)
+    assert "Payment" in recorded[-1][2][0]
+
+    for start in range(len(recorded)):
+        replica = ledger_replica()
+        if start:
+            replica.restore(recorded[start - 1][3])
+        for index, entry, digest, _ in recorded[start:]:
+            replica.apply(index, entry)
+            assert ledger_digest(replica) == digest, f"entry {index}, from row {start}"
+
+
 def test_the_current_release_and_store_version_have_recorded_logs():
     release = shoal.__version__
-    assert {path.stem for path in HERE.glob(f"{release}/*.xz")} == set(REPLICAS)
+    assert {path.stem for path in HERE.glob(f"{release}/*.xz")} == {*REPLICAS, "objects"}
     activation = control_entry(ACTIVATE, STORE, max(VERSIONS))
     assert any(row[1] == activation for path in HERE.glob("*/node.xz") for row in rows(path))

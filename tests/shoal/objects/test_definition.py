@@ -33,7 +33,7 @@ ROOT = Path(__file__).parents[3]
 def copy(value, cls=None):
     codec = StateCodec(type(value))
     data = memoryview(b"".join(codec.encode(value)))
-    return StateCodec(cls or type(value)).decode(codec.version, data)
+    return StateCodec(cls or type(value)).decode(codec.version, data, (), codec.shared(value))
 
 
 @dataclass(frozen=True)
@@ -188,8 +188,7 @@ class Account:
 def test_a_restored_copy_has_the_checksum_of_the_original():
     restored, codec = copy(Account()), StateCodec(Account)
 
-    assert type(restored.total) is float
-    assert codec.checksum(restored) == codec.checksum(Account())
+    assert codec.checksum(restored) == codec.checksum(Account()) == codec.checksum(Account(0.0))
 
 
 def test_a_snapshot_never_drops_the_fields_of_a_subclass():

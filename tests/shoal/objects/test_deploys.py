@@ -10,7 +10,7 @@ from uuid import uuid4
 import pytest
 
 import shoal
-from shoal.node.objects import catch_up
+from shoal.node.objects import catch_up, definition
 from shoal.testing.runner.decorator import Failed, play
 from shoal.testing.sim.fault_plan import Fault
 
@@ -70,6 +70,11 @@ class Declared(Old):
 @dataclass
 class Latest(Edited):
     version = min_version = 2
+
+
+@dataclass
+class Numbered(Edited):
+    version = 2
 
 
 async def serve(name, others, cls, *, is_clean=True, pause=1.0):
@@ -204,6 +209,18 @@ def test_a_class_without_the_active_version_pauses_the_object_until_all_servers_
         await cluster.deploy(release(Latest), virtual_minutes=0.8)
         assert cluster.found("n1 cannot run the object: version 1 is active")
         await check_history(cluster, 2)
+
+    simulate(test)
+
+
+def test_raising_a_version_that_the_class_never_tests_does_not_hide_an_edit(monkeypatch):
+    monkeypatch.setattr(definition, "_may_test_version", lambda _: False)  # `Declared` is here too
+
+    async def test(cluster):
+        await cluster.run(release(Old, is_clean=False), virtual_minutes=0.1)
+        await cluster.deploy(release(Numbered), virtual_minutes=0.8)
+        await check_history(cluster, 2)
+        assert cluster.found("has other code for the method")
 
     simulate(test)
 

@@ -37,6 +37,7 @@ def test_an_idle_leader_that_differs_from_a_majority_stops_serving(monkeypatch, 
                 assert await shop.call(Shop.add, "pen") == 51
                 return
             assert flags == [True, False, False]
+            assert cores[0].machine.store.raft.leader != cores[0].machine.store.raft.id
             assert [core.is_caught_up for core in cores] == [False, True, True]
             assert (
                 await shop.call(Shop.stock, "pen") == await shop.stale.call(Shop.stock, "pen") == 1

@@ -121,3 +121,19 @@ def test_a_version_that_would_be_ignored_is_rejected():
         ServerDefinition(Shop)
     with pytest.raises(TypeError, match="must not exceed"):
         Definition(type("Shop", (Counting,), {"version": 2, "min_version": 3}))
+
+
+def test_a_new_version_excuses_an_edit_only_if_the_class_tests_it(tmp_path):
+    def signature(name, version, source):
+        cls = type("Shop", (load(tmp_path / name, source),), {"version": version})
+        return Definition(cls).methods["sell"].signature
+
+    old = signature("old.py", 3, SOURCE)
+    edited = signature("edited.py", 4, SOURCE.replace("> 3", "> 30"))
+    both = signature("both.py", 4, SOURCE.replace("> 3", "> shoal.command_version()"))
+
+    assert edited.conflicts(old.fingerprints)
+    assert old.conflicts(edited.fingerprints)
+    assert not both.conflicts(old.fingerprints)
+    assert not old.conflicts(both.fingerprints)
+    assert edited.conflicts(both.fingerprints)

@@ -9,9 +9,10 @@ from decimal import Decimal
 from enum import StrEnum
 from functools import cached_property
 from math import isnan, nan
-from typing import Any, TypedDict
+from typing import Any, NamedTuple, TypedDict
 from uuid import UUID
 
+import msgspec
 import pytest
 
 import shoal
@@ -88,13 +89,11 @@ CHANGING = [
         for value in (Decimal("1.5"), date(2026, 1, 1), UUID(int=1), {1}, (1,), Colour.RED, EVENING)
     ],
     (dict, {"key": Order("pen", 1)}),
-    (list[str], [Decimal(1)]),
     (list[float], [(1 << 53) + 1]),
     (list[Scaled], [Scaled(1)]),
     (list[Tree], [Tree([changed(Tree(), visits=3)])]),
     (list[Order], [changed(Order("pen", 1), note="gift")]),
     (list[Row], [{"item": "pen", "count": 1}]),
-    (list[datetime], [datetime(2026, 1, 1, tzinfo=Regional())]),
 ]
 
 
@@ -114,6 +113,7 @@ def test_a_value_that_would_change_is_neither_saved_nor_sent(annotation, value):
         (dict[str, int], defaultdict(int)),
         (deque[int], deque(maxlen=3)),
         (list[str], [Colour.RED]),
+        (list[str], [Decimal(1)]),
         (list[Sequence[int]], [(1,)]),
         (list[tuple[int]], [namedtuple("Pair", "x")(1)]),  # noqa: PYI024
         (set[Any], {Colour.RED}),
@@ -146,10 +146,133 @@ def test_nan_is_no_change():
     assert isnan(through_call(set[float], {nan}).pop())
 
 
-def test_an_argument_may_become_a_similar_annotated_type():
-    assert through_call(Sequence[float], (1, 2)) == [1.0, 2.0]
-    assert through_call(Colour, "red") is Colour.RED
-    assert through_call(Decimal, 5) == Decimal(5)
+@dataclass
+class Event:
+    id: UUID
+    details: dict[str, Any]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "expected"),
+    [
+        (Sequence[float], (1, 2), [1.0, 2.0]),
+        (Sequence[Any], (1, "a"), [1, "a"]),
+        (Colour, "red", Colour.RED),
+        (Decimal, 5, Decimal(5)),
+        (Decimal, 0.5, Decimal("0.5")),
+        (UUID, UUID(int=1).hex, UUID(int=1)),
+        (str, UUID(int=1), str(UUID(int=1))),
+        (set[int], [2, 1, 2], {1, 2}),
+        (list[int], {1}, [1]),
+        (bytes, bytearray(b"a"), b"a"),
+        (datetime, EVENING.isoformat(), EVENING),
+        (list[Order], [{"item": "pen", "count": 1}], [Order("pen", 1)]),
+        (Event, {"id": UUID(int=1).hex, "details": {}}, Event(UUID(int=1), {})),
+        (dict[str, Any], {"key": Counter("a")}, {"key": {"a": 1}}),
+    ],
+)
+def test_an_argument_is_converted_to_its_annotated_type(annotation, value, expected):
+    assert repr(through_call(annotation, value)) == repr(expected)
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (Any, (1,)),
+        (Any, Decimal(1)),
+        (Order, {"item": "pen", "count": 1, "note": "gift"}),
+        (Scaled, {"cents": 1}),
+        (Event, {"id": UUID(int=1), "details": {"price": Decimal(1)}}),
+    ],
+)
+def test_a_conversion_must_not_lose_anything(annotation, value):
+    with pytest.raises(TypeError, match=r"invalid arguments .* would"):
+        through_call(annotation, value)
+
+
+def test_an_argument_keeps_the_offset_of_its_zone_but_the_state_cannot():
+    value = datetime(2026, 1, 1, tzinfo=Regional())
+    assert through_call(datetime, value).isoformat() == "2026-01-01T00:00:00+01:00"
+    with pytest.raises(TypeError, match="would lose its time zone"):
+        copy(holding(datetime, value))
+
+
+class Place(NamedTuple):
+    x: float
+    y: float
+
+
+class Packed(msgspec.Struct, array_like=True, tag=True, frozen=True):
+    size: float
+
+
+class Camel(msgspec.Struct, rename="camel"):
+    unit_price: Decimal
+
+
+@dataclass
+class Square:
+    side: float
+
+    def __post_init__(self):
+        self.area = self.side**2
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (float, 3),
+        (Decimal, 0),
+        (dict[float, list[float]], {1: [1, 1.0, 2.5], 2.0: []}),
+        (dict[str, Decimal | None], {"a": 0, "b": Decimal(0), "c": None}),
+        (set[Decimal], {1, Decimal(2)}),
+        (frozenset[tuple[float, float]], frozenset({(0, 1.0), (1, 0.0)})),
+        (tuple[Place, Packed, Camel], (Place(1, 1.0), Packed(2), Camel(3))),
+        (list[Square], [Square(2), Square(2.0)]),
+    ],
+)
+def test_an_integer_stays_an_integer_in_a_snapshot(annotation, value):
+    def text(each):
+        return sorted(map(repr, each)) if isinstance(each, set | frozenset) else repr(each)
+
+    assert text(copy(holding(annotation, value)).value) == text(value)
+
+
+def test_integers_are_converted_if_a_deploy_changes_their_annotation():
+    later = type(holding(list[Decimal], None))
+    assert repr(copy(holding(list[int], [1]), later).value) == "[Decimal('1')]"
+
+
+@dataclass
+class Book:
+    by_id: dict[int, Order] = field(default_factory=dict)
+    queue: list[tuple[int, Order]] = field(default_factory=list)
+    lines: defaultdict[str, list[Order]] = field(default_factory=lambda: defaultdict(list))
+    last: Order | None = None
+
+
+def test_shared_references_stay_shared():
+    book = Book({number: Order("pen", 1) for number in range(3000)})
+    book.queue = [(0, book.by_id[2999]), (1, Order("pen", 1))]
+    book.lines["a"] = book.lines["b"] = [book.by_id[7]]
+    book.last = book.by_id[7]
+
+    restored = copy(book)
+    for each in book, restored:
+        each.by_id[2999].count = 2
+        each.last.count = 3
+        each.lines["a"].append(Order("ink", 1))
+
+    assert restored == book
+
+
+def test_a_shared_reference_may_get_another_type():
+    old = make_dataclass("Box", [(name, list[int] | None, None) for name in "abc"])
+    new = make_dataclass("Box", [("a", tuple[int] | None, None)], bases=(old,))
+    value = [1]
+    assert dataclasses.astuple(copy(old(value, value, value), new)) == ((1,), [1], [1])
+    restored = copy(old(value, value, value), new)
+    assert restored.b is restored.c
 
 
 def test_a_class_with_any_starts_whatever_its_initial_value():
