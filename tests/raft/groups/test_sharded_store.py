@@ -1,4 +1,4 @@
-"""Runs `sharded_store.py` in real processes, and checks a history for linearizability."""
+"""Runs `examples/sharded_store.py` in real processes, and checks it for linearizability."""
 
 import random
 import socket
