@@ -65,13 +65,7 @@ class Event:
 
 
 def make_event(change: Change, *, previous: bool = False, keys_only: bool = False) -> Event:
-    """Convert an internal `Change` tuple to the public `Event`.
-
-    Args:
-        change: The change.
-        previous: Whether to include the key's previous `Entry` (value and metadata).
-        keys_only: Whether to replace the values in the event's entries with `b""`.
-    """
+    """Convert an internal `Change` tuple to the public `Event`."""
     revision, key, new, old, cause, _ = change
     return Event(
         "delete" if new is None else "put",

@@ -26,20 +26,17 @@ TIME_MAX: Final = 1e12
 
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
-    """Raise `TypeError` unless `value` is a `kind`; `what` names the value in the error."""
     if not isinstance(value, kind):
         raise TypeError(f"{what} must be a {kind.__name__}, not {type(value).__name__}")
 
 
 def check_bytes(value: bytes, what: str) -> bytes:
-    """Return `value` if it is `bytes`; otherwise raise a `TypeError` that names `what`."""
     if not isinstance(value, bytes):
         raise TypeError(f"{what} must be bytes, not {type(value).__name__}")
     return value
 
 
 def check_text(value: str, what: str) -> str:
-    """Return `value` if it is a `str`; otherwise raise a `TypeError` that names `what`."""
     if not isinstance(value, str):
         raise TypeError(f"{what} must be a string, not {type(value).__name__}")
     return value
@@ -222,7 +219,6 @@ def check_time(now: float) -> float:
 
 
 def check_timeout(timeout: float) -> None:
-    """Raise an error unless `timeout` is a positive, finite number of seconds."""
     if not isinstance(timeout, (int, float)):
         raise TypeError(f"timeout must be a number of seconds, not {type(timeout).__name__}")
     if not 0 < timeout < math.inf:

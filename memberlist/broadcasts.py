@@ -321,7 +321,6 @@ class OrderedQueue:
         return key in self._keyed
 
     def remove(self, number: int) -> Broadcast | None:
-        """Remove a broadcast and return it; return None if it is not queued."""
         for tier in self._tiers:
             if (broadcast := tier.pop(number, None)) is not None:
                 self._finish(broadcast)

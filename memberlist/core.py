@@ -81,7 +81,6 @@ class Core:
             self.now = max(check_time(now), self.now)
 
     def emit(self, output: Output) -> None:
-        """Queue one output."""
         self.outputs.append(output)
 
     def adjust_health(self, delta: int, cause: str) -> None:

@@ -105,7 +105,6 @@ class Probe:
         self.health = health
 
     def record(self, now: float) -> ProbeRecord:
-        """Return a `ProbeRecord` of this probe, with `now` as its end time."""
         return ProbeRecord(
             node=self.node.name,
             sent_at=self.sent_at,

@@ -40,14 +40,6 @@ class Dissemination:
     def __init__(
         self, core: Core, table: MemberTable, packets: PacketCodec, transport: Sockets | Messages
     ) -> None:
-        """Initialise the broadcast queues for membership messages and application messages.
-
-        Args:
-            core: Clock, timers and outputs.
-            table: The member table, from which gossip receivers are chosen.
-            packets: Encodes the packets.
-            transport: Sends the packets.
-        """
         self._core = core
         self._table = table
         self._packets = packets

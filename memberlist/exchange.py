@@ -286,7 +286,6 @@ class Exchanges:
 
     @property
     def open_count(self) -> int:
-        """The number of streams that are open or opening."""
         return len(self._streams)
 
     # --- application requests ----------------------------------------------------------------

@@ -98,7 +98,6 @@ class Timers:
         return fired
 
     def clear(self) -> None:
-        """Cancel all timers."""
         for timer in self._heap:
             timer[2] = None
         self._heap.clear()

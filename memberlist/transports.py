@@ -76,7 +76,6 @@ class Sockets:
         self._outputs = core.outputs
 
     def datagram(self, to: Address, data: bytes) -> None:
-        """Send a packet."""
         self._outputs.append(SendDatagram(to, data))
 
     def open(self, stream: int, to: Address, timeout: float) -> bool:
@@ -89,7 +88,6 @@ class Sockets:
         self._outputs.append(SendStream(stream, data, eof))
 
     def close(self, stream: int) -> None:
-        """Close a stream."""
         self._outputs.append(CloseStream(stream))
 
 

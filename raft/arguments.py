@@ -34,7 +34,6 @@ def check_type(value: object, kind: type, name: str) -> None:
 
 
 def check_time(now: Time) -> float:
-    """Return `now` after checking that it is a number from `-TIME_MAX` to `TIME_MAX`."""
     if type(now) is float and -TIME_MAX <= now <= TIME_MAX:
         return now  # The common case.
     if isinstance(now, bool) or not isinstance(now, (int, float)):
@@ -45,7 +44,6 @@ def check_time(now: Time) -> float:
 
 
 def check_stored(stored: Stored) -> Stored:
-    """Return `stored` after checking the types of its hard state, entries and snapshot."""
     check_type(stored, Stored, "stored")
     check_type(stored.hard_state, HardState, "stored.hard_state")
     check_type(stored.entries, Entries, "stored.entries")
@@ -115,7 +113,6 @@ def check_change(change: Change | Iterable[SingleChange]) -> Change:
 
 
 def check_configuration(configuration: Configuration) -> Configuration:
-    """Return `configuration` after checking that it is a `Configuration` with voters."""
     if not isinstance(configuration, Configuration):
         raise TypeError(
             "configuration must be a Configuration, such as Configuration(voters=['n1']), not"

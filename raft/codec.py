@@ -110,7 +110,6 @@ _Unpack: TypeAlias = Callable[[Any], Any]
 
 
 def _priority(value: Any) -> int:
-    """Validate and return a priority."""
     if type(value) is not int or not -_PRIORITY_MAX <= value <= _PRIORITY_MAX:
         raise ValueError(
             f"a priority field has the wrong type or is out of range (got {type(value).__name__})"
@@ -119,14 +118,12 @@ def _priority(value: Any) -> int:
 
 
 def _flag(value: Any) -> bool:
-    """Validate and return a bool."""
     if type(value) is not bool:
         raise ValueError(f"a flag field must be a bool, not {type(value).__name__}")
     return value
 
 
 def _id(value: Any) -> str:
-    """Validate and return a server ID."""
     if type(value) is not str or not 0 < len(value) <= ID_BYTES_MAX:
         raise ValueError(
             f"a server ID field has the wrong type or length (got {type(value).__name__})"
@@ -135,7 +132,6 @@ def _id(value: Any) -> str:
 
 
 def _bytes(value: Any) -> bytes:
-    """Return `value`; raise `ValueError` if its type is not `bytes`."""
     if type(value) is not bytes:
         raise ValueError(f"a data field must be bytes, not {type(value).__name__}")
     return value

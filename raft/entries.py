@@ -246,7 +246,6 @@ class Entries(Sequence[Entry]):
         return self._entry(indexes) if isinstance(indexes, int) else list(map(self._entry, indexes))
 
     def _entry(self, index: int) -> Entry:
-        """Return the entry at log index `index`."""
         term, payload = self.term_at(index), self.payloads[index - self.first_index]
         at = bisect_left(self.marks, index, key=index_of)
         if at == len(self.marks) or self.marks[at][0] != index:

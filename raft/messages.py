@@ -350,9 +350,6 @@ class TransferLeadership(_Message):
     """A leadership transfer request that a follower forwards to the leader.
 
     The message's `term` field is 0.
-
-    Attributes:
-        transferee: The server that should become the leader.
     """
 
     transferee: str

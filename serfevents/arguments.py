@@ -74,7 +74,6 @@ def check_keys(keys: object) -> None:
 
 
 def check_forget_after(forget_after: object) -> None:
-    """Raise TypeError unless `forget_after` is None or a function."""
     if forget_after is not None and not callable(forget_after):
         raise TypeError(
             "forget_after must be a function that takes a member and a timeout, not "

@@ -111,7 +111,6 @@ class Core:
     # --- outputs -----------------------------------------------------------------------------
 
     def emit(self, output: Output) -> None:
-        """Queue one output."""
         self.outputs.append(output)
 
     def reject(self, source: Source, reason: str, detail: str = "") -> None:

@@ -40,14 +40,7 @@ class _Step(Enum):
 
 
 class Departure:
-    """Runs one graceful leave at a time.
-
-    Args:
-        core: The current time, the timers and the output queue of the `SerfEvents` state machine.
-        roster: The table of known members and their statuses.
-        membership: The component that broadcasts the leave intent, and marks this member as left.
-        finish: Called to stop the state machine when the leave is complete.
-    """
+    """Runs one graceful leave at a time."""
 
     __slots__ = ("_awaited", "_core", "_finish", "_membership", "_roster", "_step", "_timer")
 

@@ -73,7 +73,6 @@ class Entry:
 
     @property
     def status(self) -> Status:
-        """The member's status."""
         return self.member.status
 
 
@@ -141,7 +140,6 @@ class Roster:
         return True
 
     def set_status(self, entry: Entry, status: Status) -> None:
-        """Change a member's status."""
         member = entry.member
         if member.status == status:
             return
@@ -154,7 +152,6 @@ class Roster:
         entry.member = make_member(member.name, member.address, entry.meta, status, member.versions)
 
     def remove(self, entry: Entry) -> None:
-        """Remove a member."""
         name = entry.member.name
         del self._entries[name]
         self.failed.pop(name, None)

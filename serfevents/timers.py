@@ -81,7 +81,6 @@ class Timers:
         return action, argument
 
     def clear(self) -> None:
-        """Cancel all timers."""
         for timer in self._heap:
             timer[2] = None
         self._heap.clear()

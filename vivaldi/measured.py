@@ -163,7 +163,6 @@ def _separators(lines: Sequence[tuple[int, str]]) -> Iterator[str]:
 
 
 def _split(lines: Sequence[tuple[int, str]], separator: str) -> _Cells:
-    """Return the cells of each line."""
     if separator == " ":
         return [(number, line.split()) for number, line in lines]
     try:

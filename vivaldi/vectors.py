@@ -85,7 +85,6 @@ def difference_and_length(a: Vector, b: Vector) -> tuple[Vector, float, float]:
 
 
 def scaled(a: Vector, factor: float) -> Vector:
-    """Return `a * factor`."""
     return tuple([x * factor for x in a])
 
 

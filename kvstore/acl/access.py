@@ -138,7 +138,6 @@ class Acl:
 
     @property
     def roles(self) -> Mapping[str, Role]:
-        """All roles by name."""
         return MappingProxyType(self._roles)
 
     @property

@@ -305,11 +305,6 @@ class Authorizer:
         no matching key exists in the store. Rules for single keys can deny access to a range, but
         can never grant access to a range.
 
-        Args:
-            start: The first key of the range.
-            end: The exclusive end of the range, or None for no upper bound.
-            level: The requested access level: `READ`, `LIST` or `WRITE`.
-
         Source: Consul acl/policy_authorizer.go KeyWritePrefix.
         """
         return self._decision(self._keys.find_range(start, end, level), "key", start, level)

@@ -128,17 +128,14 @@ def set_token(state: State, command: SetToken) -> Ok | Refusal:
 
 
 def drop_policy(state: State, command: DropPolicy) -> Ok | Refusal:
-    """Remove a policy."""
     return _drop(state, "drop_policy", "name", command.name, state.acl.drop_policy)
 
 
 def drop_role(state: State, command: DropRole) -> Ok | Refusal:
-    """Remove a role."""
     return _drop(state, "drop_role", "name", command.name, state.acl.drop_role)
 
 
 def drop_token(state: State, command: DropToken) -> Ok | Refusal:
-    """Remove a token."""
     return _drop(state, "drop_token", "accessor", command.accessor, state.acl.drop_token)
 
 

@@ -41,9 +41,6 @@ class Draft:
     The writes modify the store's state directly, and the draft keeps the previous records.
 
     The caller must finish the transaction by calling `commit` or `roll_back`.
-
-    Attributes:
-        state: The state, including the draft's writes so far.
     """
 
     __slots__ = ("_before", "_causes", "_forced", "_numbers", "_rearmed", "state")

@@ -98,7 +98,6 @@ def value_fault(value: object, config: Config) -> Refusal | None:
 def number_fault(
     field: str, number: object, low: int = 0, high: int = INTEGER_MAX
 ) -> Refusal | None:
-    """Return a refusal unless `number` is an integer from `low` to `high`."""
     if type(number) is not int:
         return Malformed(field, f"must be a whole number, not {type(number).__name__}")
     if not low <= number <= high:
@@ -119,7 +118,6 @@ def written(number: int) -> str:
 def optional_fault(
     field: str, number: object, low: int = 0, high: int = INTEGER_MAX
 ) -> Refusal | None:
-    """Return a refusal unless `number` is None or an integer from `low` to `high`."""
     return None if number is None else number_fault(field, number, low, high)
 
 

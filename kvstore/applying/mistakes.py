@@ -52,7 +52,6 @@ def check_types(command: object) -> None:
 
 
 def check_text(name: str, text: object) -> None:
-    """Raise TypeError if an argument is not a `str`."""
     if type(text) is not str:
         raise TypeError(f"{name} must be a string, not {type(text).__name__}")
 

@@ -45,7 +45,6 @@ _DELAYS: Final = 1000
 
 
 def open_session(state: State, command: SessionOpen) -> SessionOk | Refusal:
-    """Open a session."""
     if (refusal := session_fault(state.config, command)) is not None:
         return refusal
     config = state.config
@@ -88,7 +87,6 @@ def renew_sessions(state: State, command: SessionRenew) -> RenewOk | Refusal:
 
 
 def close_session(state: State, command: SessionClose) -> CloseOk | Refusal:
-    """End a session."""
     if (refusal := text_fault("id", command.id, NAME_SIZE_MAX)) is not None:
         return refusal
     session = state.sessions.table.get(command.id)

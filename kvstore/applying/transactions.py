@@ -65,7 +65,6 @@ MAY_CHANGE: Final = Malformed("command", "may change something")
 
 
 def transact(state: State, command: Txn) -> TxnOk | AnswerTooLarge | Refusal:
-    """Run a transaction."""
     if _room_left(command, state.config.operations_max, state.config.depth_max) < 0:
         return _shape_fault(state, command)
     return _run(state, command)

@@ -241,7 +241,6 @@ def _getter(names: list[str]) -> Callable[[Any], tuple[Any, ...]]:
 
 
 def fields(types: tuple[type, ...], *names: str, default: object = REQUIRED) -> list[Field]:
-    """Return one `Field` for each name, all with the same `types` and `default`."""
     return [Field(name, types, default) for name in names]
 
 

@@ -421,7 +421,6 @@ def config_scalars(config: Config) -> dict[str, Scalar]:
 
 
 def _cut(rows: Iterable[Any]) -> Iterator[list[Any]]:
-    """Yield rows in batches of at most `BATCH`."""
     rows = iter(rows)
     while piece := list(islice(rows, BATCH)):
         yield piece

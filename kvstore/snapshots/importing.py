@@ -261,9 +261,6 @@ def _check_order(section: str, names: list[str]) -> None:
 class Importer(_Import):
     """Builds a new state from a full export.
 
-    Args:
-        header: The `View.header` of the view that was exported.
-
     Raises:
         ImportRefused: `header` is not a valid `View.header`.
     """

@@ -113,10 +113,6 @@ class EntriesDigest:
 
         Changes that the sum already includes are skipped. The call has no effect unless
         `is_tracking` is true.
-
-        Args:
-            changes: The changes, in order.
-            first: The sequence number of the first change.
         """
         if self._sequence is None:
             return

@@ -71,7 +71,6 @@ def _is_behind(command: Range, key: str) -> bool:
 
 
 def _passes(command: Range, entry: Entry) -> bool:
-    """Return whether an entry passes the revision filters of a `Range` command."""
     return (
         (command.min_mod_revision is None or entry.mod_revision >= command.min_mod_revision)
         and (command.max_mod_revision is None or entry.mod_revision <= command.max_mod_revision)
@@ -152,7 +151,6 @@ _FIELDS: Final = {
 
 
 def _check_revision(run: Run, revision: int | None) -> None:
-    """Raise `Refused` if `revision` is compacted or in the future."""
     if revision is not None and revision > run.newest:
         raise Refused(Future(revision, run.newest))
     if revision is not None and revision < run.past.floor:

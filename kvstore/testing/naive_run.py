@@ -20,9 +20,6 @@ class Refused(Exception):
 
     `NaiveStore.apply` catches this exception and reports `refusal` in the `Applied` object that it
     returns.
-
-    Attributes:
-        refusal: The command's result, which gives the reason for the rejection.
     """
 
     def __init__(self, refusal: Refusal) -> None:
@@ -208,7 +205,6 @@ class Run:
         return new
 
     def remove(self, entry: Entry, cause: Cause) -> None:
-        """Delete an entry."""
         self._note(entry.key, cause)
         del self.state.entries[entry.key]
 

@@ -59,7 +59,6 @@ class State:
     offset: int = 0
 
     def copy(self) -> State:
-        """Return an independent copy of the state."""
         return State(
             self.config,
             dict(self.entries),
@@ -109,7 +108,6 @@ class Past:
     deletions: list[tuple[str, int]] = attrs.Factory(list)
 
     def at(self, revision: int) -> Entries:
-        """Return the entries as of a revision."""
         return [entries for at, entries in self.states if at <= revision][-1]
 
     def add(self, revision: int, changes: Sequence[Change], entries: Entries) -> None:

@@ -259,7 +259,6 @@ def configure(run: Run, command: Configure) -> ConfigureOk:
 
 
 def increment(run: Run, command: Increment) -> PutOk:
-    """Apply an `Increment` command."""
     if run.state.config.feature_level < 3:
         raise Refused(TOO_EARLY)
     run.allow("get", command.key)

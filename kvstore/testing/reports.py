@@ -130,7 +130,6 @@ class Report:
         return lines
 
     def _violation(self, part: Part) -> list[str]:
-        """Return lines that describe the linearizability violation on one key."""
         window, stuck = part.window, part.stuck
         assert window is not None
         assert stuck is not None
@@ -147,7 +146,6 @@ class Report:
         return lines
 
     def _described(self, operation: Operation) -> str:
-        """Describe an operation with its client and its times."""
         label = short(self.model.describe_operation(operation.input, operation.output))
         label = label.replace("→", "->")  # for terminals without Unicode
         until = "never returned" if operation.returned is None else f"to {operation.returned}"

@@ -102,10 +102,6 @@ class WatchCursor:
 
         If compaction has discarded the next change that the watch would read, the exact revision
         may be unknown. This method returns 0 if the revision is unknown.
-
-        Args:
-            history: The store's history of changes.
-            newest: The revision up to which changes were dispatched to the watches.
         """
         if self.pending:
             return self.pending[0][REVISION] - 1

@@ -142,10 +142,6 @@ class WatchIndex(Generic[WatchT]):
         cached in `remembered`, but a result with more than `TOGETHER_MAX` watches may be left
         uncached.
 
-        Args:
-            number: The directory's numeric ID.
-            directories: The store's directory table, in which `number` is looked up.
-
         Returns:
             The watches, or None if the directory is `LEVELS_MAX` levels deep. Such a directory has
             the same ID as its subdirectories, which may have different watches.
@@ -268,7 +264,6 @@ class _Ranges(Generic[WatchT]):
         self._ranges[id_] = self._new[id_] = (low, high, watch)
 
     def remove(self, id_: int) -> None:
-        """Remove the range of the watch with the ID `id_`."""
         del self._ranges[id_]
         if self._new.pop(id_, None) is None:
             self._gone += 1

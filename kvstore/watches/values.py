@@ -173,7 +173,6 @@ def _check_selected(spec: WatchSpec) -> None:
 
 
 def check_whole(name: str, number: object, low: int) -> None:
-    """Raise TypeError or ValueError unless `number` is an integer from `low` to 2**63 - 1."""
     if type(number) is not int:
         raise TypeError(f"{name} must be an integer, not {type(number).__name__}")
     if not low <= number <= INTEGER_MAX:

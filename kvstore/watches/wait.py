@@ -59,7 +59,6 @@ class Wait:
 
 
 def selected_by(query: Query) -> WatchSpec:
-    """Return a `WatchSpec` that selects the keys that `query` reads."""
     match query:
         case Get(key=key):
             return WatchSpec(key=key)

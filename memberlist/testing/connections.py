@@ -66,12 +66,6 @@ class Connections:
     """
 
     def __init__(self, network: Any, *, chunk: int) -> None:
-        """Initialise with no connections.
-
-        Args:
-            network: The simulated `Network` that connects the members.
-            chunk: Maximum number of bytes that one `stream_received` call delivers.
-        """
         self.opened = self.bytes = 0
         self._network = network
         self._chunk = chunk

@@ -32,7 +32,6 @@ def nearest(word: str, words: Iterable[str]) -> str:
 
 
 def check_span(seconds: tuple[float, float], name: str) -> None:
-    """Raise ValueError unless `seconds` is (minimum, maximum) with 0 <= minimum <= maximum."""
     match seconds:
         case (int() | float() as least, int() | float() as greatest) if 0 <= least <= greatest:
             return

@@ -636,7 +636,6 @@ def read_ack(data: bytes) -> tuple[int, bytes]:
 
 
 def encode_nack(sequence: int) -> bytes:
-    """Encode a nack."""
     return _NACK_PREFIX + encode_uint(sequence)
 
 
@@ -658,7 +657,6 @@ def encode_user(payload: bytes) -> bytes:
 
 
 def encode_error(text: str) -> bytes:
-    """Encode an error reply."""
     return b"\x0d\x81\xa5Error" + encode_text(text)
 
 

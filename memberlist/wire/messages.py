@@ -147,11 +147,7 @@ class Ack(Message):
 
 
 class Nack(Message):
-    """The response to an `IndirectPing` request if the member to be pinged did not respond.
-
-    Attributes:
-        sequence: The indirect ping's sequence number (u32).
-    """
+    """The response to an `IndirectPing` request if the member to be pinged did not respond."""
 
     __slots__ = __match_args__ = ("sequence",)
 

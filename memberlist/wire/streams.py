@@ -494,7 +494,6 @@ def encode_push_pull(join: bool, nodes: Iterable[Node], user_state: bytes) -> by
 
 
 def encode_user_message(payload: bytes) -> bytes:
-    """Encode a user message for a stream."""
     return b"\x08\x81\xaaUserMsgLen" + encode_uint(len(payload)) + payload
 
 

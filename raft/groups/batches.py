@@ -47,7 +47,6 @@ class Batches:
         self._persists.setdefault(group, []).append((writer, persist))
 
     def store(self, group: str, record: Record) -> None:
-        """Replace a group's record."""
         self._records[group] = record.encode()
 
     def delete(self, group: str, record: Record) -> None:

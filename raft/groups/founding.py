@@ -56,7 +56,6 @@ class Founding:
     first_index: int
 
     def replica(self, host: str) -> str:
-        """Return the ID of the founding replica on `host`."""
         return Replica(host, self.generation, 1).id
 
     def cluster_id(self) -> str:

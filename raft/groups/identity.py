@@ -64,7 +64,6 @@ def _parse(server: str) -> Replica:
 
 
 def host_of(server: str) -> str:
-    """Return the host of a server ID."""
     return _parse(server).host if "#" in server else server
 
 
@@ -75,7 +74,6 @@ def rank(server: str) -> tuple[int, int]:
 
 
 def check_host(host: str) -> str:
-    """Return `host` if it is a valid host name."""
     if len(check_id(host).encode()) > HOST_BYTES_MAX:
         raise ValueError(f"a host name must have at most {HOST_BYTES_MAX} bytes")
     if host_of(host) != host:
@@ -126,7 +124,6 @@ class View:
         return is_same and replica.number <= self.index and server not in configuration.members
 
     def encode(self) -> bytes:
-        """Return the view as bytes."""
         numbers = (self.generation, self.index, self.commit, self.commit_term)
         return bytes(msgpack.packb((self.configuration.encode(), *numbers)))
 
@@ -173,7 +170,6 @@ class Record:
     tombstones: tuple[Tombstone, ...] = ()
 
     def tombstone(self, server: str, cluster_id: str) -> Tombstone | None:
-        """Return the tombstone that covers `server`, or None."""
         return next((each for each in self.tombstones if each.covers(server, cluster_id)), None)
 
     def with_tombstone(self, new: Tombstone) -> Record:

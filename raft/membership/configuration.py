@@ -576,19 +576,16 @@ class _Draft:
         (self.learners_next if server in self.voters_outgoing else self.learners).add(server)
 
     def _add_witness(self, server: str) -> None:
-        """Make a server a witness."""
         self._remove(server)
         self.witnesses.add(server)
         self.voters.add(server)
 
     def _promote(self, server: str) -> None:
-        """Promote a learner to a voter."""
         if server not in self.learners and server not in self.learners_next:
             raise ChangeRefused(ChangeRefusal.NOT_A_LEARNER)
         self._add_voter(server)
 
     def _demote(self, server: str) -> None:
-        """Demote a voter to a learner."""
         if server not in self.voters:
             raise ChangeRefused(ChangeRefusal.NOT_A_VOTER)
         self._add_learner(server)

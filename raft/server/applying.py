@@ -126,7 +126,6 @@ class Applying:
         core.applied = upto
 
     def _switch(self, configuration: Configuration, index: int, context: bytes = b"") -> None:
-        """Switch to the cluster configuration `configuration`; emit `ConfigurationChanged`."""
         core = self._core
         # Entries after this one go into a new batch, after ConfigurationChanged.
         self._open = None

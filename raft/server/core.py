@@ -129,7 +129,6 @@ class Core:
             self.now = time
 
     def emit(self, output: Output) -> None:
-        """Queue one output."""
         self.outputs.append(output)
 
     def send(self, message: Message) -> None:

@@ -34,14 +34,6 @@ from raft.server.transfer import Transfer
 class Leader:
     """A leader's state for one term, from the election until the server steps down.
 
-    Args:
-        core: This server's Raft state, such as its term, log and configuration.
-        durability: Tracks how much of the local log is durable.
-        applying: Advances the commit index and delivers committed entries to the application.
-        transfer: Tracks a pending leadership transfer.
-        step_down: A callback that makes this server a follower. Its argument is the `Cause`.
-        confirmed: Called with the latest round of heartbeats that a quorum acknowledged.
-
     Attributes:
         first_index: Index of the no-op entry that begins the term.
         replication: Replicates the log to the followers.

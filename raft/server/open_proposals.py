@@ -110,10 +110,6 @@ class OpenProposals:
         - The proposal at `index` expires if it has the snapshot's term. Otherwise that proposal is
           lost, and so are the later proposals from the same term as that proposal.
         - Any other proposal after `index` is lost if its term is earlier than the snapshot's term.
-
-        Args:
-            index: Last index that the snapshot covers.
-            term: Term of the snapshot's last entry.
         """
         ranges, self.ranges = self.ranges, []
         for ids in ranges:

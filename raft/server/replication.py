@@ -57,12 +57,6 @@ class Replication:
 
     A server creates a new `Replication` each time it becomes the leader.
 
-    Args:
-        core: The server's basic Raft state, such as its term, log and commit index.
-        durability: Tracks how much of the local log is durable.
-        applying: Receives each new commit index, and delivers the committed entries.
-        transfer: Tracks a pending leadership transfer.
-
     Attributes:
         peers: The replication progress of every other cluster member, by server ID in sorted order.
     """

@@ -68,7 +68,6 @@ def _committed_cluster_id(core: Core) -> str:
 
 
 def _check_hard_state(state: HardState) -> None:
-    """Raise `StoredInvalid` for a negative term or commit index, or for a vote in term 0."""
     if min(state.term, state.commit) < 0:
         raise StoredInvalid(
             f"the stored term {state.term} and commit index {state.commit} must be at least 0"

@@ -32,11 +32,6 @@ class Rounds:
     A round is one numbered heartbeat to every follower. When a quorum acknowledges a round, the
     leader knows that it was still the leader when the round began.
 
-    Args:
-        core: The server's basic Raft state, such as its term, log and commit index.
-        replication: Sends the heartbeats to the followers.
-        confirmed: Called with the number of the latest round that a quorum has acknowledged.
-
     Attributes:
         latest: Number of the round that began last; the first is 1.
     """

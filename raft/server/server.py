@@ -67,19 +67,7 @@ _FROM_LEADERS = frozenset((AppendEntries, Heartbeat, InstallSnapshot))
 
 
 class Server:
-    """One Raft server, composed of objects that each implement a part of the protocol.
-
-    Attributes:
-        core: The server's basic Raft state, such as its term, log and commit index.
-        durability: Tracks disk writes, and holds back the messages that depend on those writes.
-        applying: Delivers committed entries to the application.
-        elections: Runs the election timer, starts elections and responds to vote requests.
-        leader: The leader state if this server is the leader, otherwise None.
-        reads: Tracks the pending linearizable read requests.
-        forwarding: Forwards proposals from a follower to the leader, and tracks their outcomes.
-        transfer: Tracks a pending leadership transfer.
-        retention: Decides when snapshot files may be deleted.
-    """
+    """One Raft server, composed of objects that each implement a part of the protocol."""
 
     def __init__(
         self, own_id: str, config: Config, rng: Random, now: float, stored: Stored

@@ -148,7 +148,6 @@ class SnapshotReceiving:
             self._forget()
 
     def _is_sound(self, message: InstallSnapshot) -> bool:
-        """Return whether the message's offset, size, indexes, terms and configuration are valid."""
         return (
             0 <= message.offset <= message.size
             and len(message.chunk) <= message.size - message.offset

@@ -36,7 +36,6 @@ class Ledger:
         return b"%d" % len(self.commands)
 
     def query(self, _query: bytes, /) -> list[bytes]:
-        """Return the commands."""
         return list(self.commands)
 
     def snapshot(self) -> bytes:
@@ -44,7 +43,6 @@ class Ledger:
         return b" ".join(self.commands)
 
     def restore(self, data: bytes, /) -> None:
-        """Replace the commands."""
         self.commands = data.split()
 
 
@@ -65,7 +63,6 @@ class Call:
 
     @property
     def succeeded(self) -> bool:
-        """Whether the outcome is a `RequestCompleted`."""
         return isinstance(self.outcome, RequestCompleted)
 
 

@@ -62,10 +62,6 @@ def essence(stored: Stored) -> tuple[HardState, Snapshot | None, list[Entry]]:
 class PersistModel:
     """Generates random `Persist` outputs, and tracks what the storage must hold after each one.
 
-    Args:
-        rng: The random generator that chooses the writes.
-        start: The initial state.
-
     Attributes:
         states: The initial state, followed by the state after each `Persist`.
     """
@@ -191,7 +187,6 @@ class PersistModel:
 
 
 def _same(found: Stored, expected: Stored) -> None:
-    """Assert that the loaded state equals the written state."""
     assert essence(found) == essence(expected), (
         f"the storage loaded\n{found}\nbut the written state is\n{expected}"
     )
@@ -215,7 +210,6 @@ def _opened(open_storage: Open) -> Iterator[Storage]:
 
 
 def _check_place(open_storage: Open, expected: Stored) -> None:
-    """Open the storage, and assert that `load` returns `expected`."""
     with _opened(open_storage) as storage:
         _same(storage.load(), expected)
 
@@ -233,7 +227,6 @@ def _writes(open_storage: Open, *written: tuple[HardState, Entries, Snapshot | N
 
 
 def _log(first: int, *terms: int) -> Entries:
-    """Return one entry for each of `terms`, with consecutive indexes from `first` on."""
     return Entries.of(
         Entry(term, index, b"%d/%d" % (term, index)) for index, term in enumerate(terms, first)
     )

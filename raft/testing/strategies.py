@@ -220,7 +220,6 @@ def _begun(cluster: Cluster, servers: int) -> Run:
 
 
 def _recover(cluster: Cluster) -> None:
-    """End all faults, and check that the cluster recovers."""
     end_faults(cluster)
     check_agreement(cluster)
     check_rest(cluster, REST)

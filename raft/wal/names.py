@@ -15,7 +15,6 @@ WATERMARK: Final = "watermark"
 
 
 def segment_name(segment: int) -> str:
-    """Return the file name of a segment."""
     return f"{segment:08}.wal"
 
 

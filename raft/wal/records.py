@@ -248,7 +248,6 @@ def decode_header(data: bytes, seed: int) -> Header | None:
 
 
 def is_body(header: Header, body: bytes, seed: int) -> bool:
-    """Return whether `body` has the checksum in `header`."""
     return crc32(body, seed & _U32) == header.checksum
 
 
@@ -256,7 +255,6 @@ def is_body(header: Header, body: bytes, seed: int) -> bool:
 
 
 def encode_body(body: Body) -> bytes:
-    """Return the body of a record as bytes."""
     state, marker = body.hard_state, body.snapshot
     packed = None
     supplement: tuple[bytes, ...] = ()

@@ -293,14 +293,12 @@ _RELAY = bytes([MessageType.RELAY])
 
 
 def encode_join(intent: JoinIntent) -> bytes:
-    """Encode a join intent."""
     return _JOIN + encode_map(
         [("LTime", encode_uint(intent.ltime)), ("Node", encode_text(intent.node))]
     )
 
 
 def encode_leave(intent: LeaveIntent) -> bytes:
-    """Encode a leave intent."""
     return _LEAVE + encode_map(
         [
             ("LTime", encode_uint(intent.ltime)),
@@ -311,7 +309,6 @@ def encode_leave(intent: LeaveIntent) -> bytes:
 
 
 def encode_user_event(event: UserEvent) -> bytes:
-    """Encode a user event."""
     return _USER_EVENT + encode_map(
         [
             ("CC", encode_bool(event.coalesce)),
@@ -349,7 +346,6 @@ def nanoseconds(seconds: float) -> int:
 
 
 def encode_query_response(response: QueryResponse) -> bytes:
-    """Encode a response to a query."""
     return _QUERY_RESPONSE + encode_map(
         [
             ("Flags", encode_uint(response.flags)),
@@ -374,7 +370,6 @@ def encode_relay(relay: Relay) -> bytes:
 
 
 def encode_filter(each: Filter) -> bytes:
-    """Encode one filter."""
     if isinstance(each, NodeFilter):
         return bytes([FilterType.NODE]) + encode_array(map(encode_text, each.names))
     fields = [("Expr", encode_text(each.expression)), ("Tag", encode_text(each.tag))]

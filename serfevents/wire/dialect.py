@@ -100,7 +100,6 @@ def encode_uint(value: int) -> bytes:
 
 
 def encode_bool(value: bool) -> bytes:
-    """Encode a bool."""
     return TRUE if value else FALSE
 
 
@@ -111,7 +110,6 @@ def _encode_count(count: int, fix: int, first: int) -> bytes:
 
 
 def encode_array(values: Iterable[bytes]) -> bytes:
-    """Encode an array of values that are already encoded."""
     values = list(values)
     return _encode_count(len(values), 0x90, 0xDC) + b"".join(values)
 

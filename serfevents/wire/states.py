@@ -142,7 +142,6 @@ class _StateReader:
         return state
 
     def ltime(self) -> int:
-        """Read a Lamport time."""
         first = self._peek()
         value: object = None
         if first < 0x80 or 0xCC <= first <= 0xD3:
@@ -154,7 +153,6 @@ class _StateReader:
         )
 
     def names(self) -> tuple[str, ...]:
-        """Read an array of member names."""
         count = self._count(self._unpacker.read_array_header())
         return tuple(self._text() for _ in range(count))
 
@@ -164,7 +162,6 @@ class _StateReader:
         return {self._text(): self.ltime() for _ in range(count)}
 
     def events(self) -> tuple[UserEvent, ...]:
-        """Decode the list of recent user events in a push/pull state."""
         events: list[UserEvent] = []
         slots = self._unpacker.read_array_header()
         if slots > SLOTS_MAX:

@@ -247,8 +247,6 @@ async def serve(node: Node, expect: int, port: Address | None = None) -> int:
 
 
 async def offer_metrics(node: Node, expect: int, at: Address) -> None:
-    """Start serving `/metrics` and `/ready`."""
-
     def missing() -> str:
         state = state_of(node, expect)
         return "" if state.startswith(READY) else state
@@ -347,11 +345,6 @@ def describe_leader_wait(
     voters: AbstractSet[str], names: Mapping[str, str], here: AbstractSet[str]
 ) -> str:
     """Describe what a cluster without a leader is waiting for.
-
-    Args:
-        voters: The IDs of the voters.
-        names: The names of all known servers, by their IDs.
-        here: The IDs of the servers that are alive.
 
     >>> describe_leader_wait({"a.1", "b.1", "c.1"}, {"a.1": "a", "b.1": "b"}, {"a.1"})
     'waiting for a leader; 2 of 3 servers must be reachable, and b, c are not'

@@ -60,7 +60,6 @@ def main(arguments: Sequence[str], program: str) -> int:
 
 
 def _nodes(text: str) -> int:
-    """Parse the `--nodes` argument."""
     if not text.isdecimal() or not 3 <= int(text) <= NODES_MAX:
         raise argparse.ArgumentTypeError(f"{text!r} is not a number from 3 to {NODES_MAX}")
     return int(text)

@@ -48,9 +48,6 @@ class Deadline:
     original deadline.
 
     If the caller's timeout is 0, the `Deadline` does not limit the first attempt.
-
-    Attributes:
-        scope: The `asyncio.timeout` context manager in which to run the call.
     """
 
     def __init__(self, timeout: float | None) -> None:

@@ -12,7 +12,6 @@ TTL_MIN: Final = 1.0
 
 
 def check_text(argument: str, text: object) -> str:
-    """Return `text`; raise `TypeError`, naming `argument`, if `text` is not a `str`."""
     if not isinstance(text, str):
         raise TypeError(f"{argument} must be a str, not {type(text).__name__}")
     return text

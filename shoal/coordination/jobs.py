@@ -68,7 +68,6 @@ class QueueKeys:
         self.dead, self.errors = f"{name}/jobs.dead/", f"{name}/jobs.errors/"
 
     def delayed_key(self, slot: Slot) -> str:
-        """Return the key of a delayed job."""
         return f"{self._due(slot.due)}/{slot.attempts}/{slot.id}"
 
     def _due(self, due: int) -> str:

@@ -140,7 +140,6 @@ class Lease:
         return not self._is_retired and self._users < USERS_MAX and self.remaining > margin
 
     async def open(self, name: str, *, has_margin: bool = False) -> None:
-        """Open the session in the store."""
         store, sent = self._store, (self._loop.time(), boot_time())
         if has_margin:
             if self.ttl <= store.session_ttl_max:  # the margin must not cause a refusal

@@ -125,7 +125,6 @@ class Process:
         self._reader: asyncio.Task[None] | None = None
 
     async def start(self, *options: str) -> None:
-        """Start the process."""
         pipe = asyncio.subprocess.PIPE
         self._process = await asyncio.create_subprocess_exec(
             *self._command, *options, stdin=pipe, stdout=pipe, stderr=asyncio.subprocess.STDOUT

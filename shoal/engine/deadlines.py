@@ -77,7 +77,6 @@ class DeadlineClock:
             self._look_at(alarm.until + self._held_up)
 
     def forget(self, alarm: Timer) -> None:
-        """Cancel a timer."""
         self._waiting.pop(alarm, None)
 
     def _look_at(self, due: float) -> None:
@@ -136,12 +135,7 @@ class Timer:
 
 
 class Limit(Timer):
-    """A context manager like `asyncio.timeout_at` that measures time with a `DeadlineClock`.
-
-    Args:
-        patience: The clock that measures the timeout.
-        until: The deadline of the `with` block, in seconds on the clock `patience`.
-    """
+    """A context manager like `asyncio.timeout_at` that measures time with a `DeadlineClock`."""
 
     __slots__ = ("_cancelling", "_has_ended", "_patience", "_task")
 

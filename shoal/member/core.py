@@ -179,11 +179,7 @@ class MemberCore(Running):
         return tuple(sorted(others, key=lambda member: self.distance(member.name))[:count])
 
     def distance(self, name: str | Peer) -> float:
-        """Return the estimated round-trip time to a member in seconds; `inf` without an estimate.
-
-        Args:
-            name: The member's name, or its `Peer` record.
-        """
+        """Return the estimated round-trip time in seconds; `inf` without an estimate."""
         if isinstance(name, Peer):
             name = name.name
         if not isinstance(name, str):

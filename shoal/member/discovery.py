@@ -100,7 +100,6 @@ class Discovery:
             await self._first_search.wait()
 
     def stop(self) -> None:
-        """Cancel the background tasks."""
         while self._tasks:
             self._tasks.pop().cancel()
 

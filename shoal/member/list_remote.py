@@ -99,13 +99,7 @@ def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Nod
 
 @contextmanager
 def explained(address: Address, key: bytes | None, patience: float) -> Iterator[None]:
-    """Convert timeouts, decoding errors and socket errors in the block into `Unreachable`.
-
-    Args:
-        address: The member's address.
-        key: The gossip encryption key, or None if the cluster does not use encryption.
-        patience: The request's timeout in seconds, used only in the error message.
-    """
+    """Convert timeouts, decoding errors and socket errors in the block into `Unreachable`."""
     try:
         yield
     except TimeoutError:
@@ -134,11 +128,6 @@ async def list_remote_members(
     The caller does not join, so the other members do not notice the request. The remote member may
     be a Serf agent, a Consul agent or a plain memberlist node. Clusters that use a memberlist label
     are not supported.
-
-    Args:
-        address: The member's address.
-        key: The gossip encryption key, or None if the cluster does not use encryption.
-        patience: The timeout in seconds.
 
     Raises:
         Unreachable: No member responded at the address, the member rejected the request, or the

@@ -58,10 +58,6 @@ class MemberLogger(Journal):
 
     This class extends `Journal`, the Serf agent's log class, so that `SnapshotFile` can write to
     the same log.
-
-    Args:
-        name: The member's name.
-        logger: The logger to write to.
     """
 
     def __init__(self, name: str, logger: logging.Logger) -> None:
@@ -81,11 +77,9 @@ class MemberLogger(Journal):
         self.log(logging.DEBUG, text)
 
     def warn(self, source: str, text: str) -> None:  # noqa: ARG002
-        """Log a warning for operators."""
         self.log(logging.WARNING, text)
 
     def error(self, source: str, text: str) -> None:  # noqa: ARG002
-        """Log an error."""
         self.log(logging.ERROR, text)
 
     def complain(self, about: str, reason: str, text: str, level: int = logging.WARNING) -> None:

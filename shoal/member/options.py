@@ -96,7 +96,6 @@ def check_nodes(nodes: Iterable[str] | None) -> Iterable[str] | None:
 
 
 def read_directory(directory: str | PathLike[str] | None) -> Path | None:
-    """Validate and return a directory path."""
     if directory is None:
         return None
     if not isinstance(directory, (str, PathLike)):
@@ -107,7 +106,6 @@ def read_directory(directory: str | PathLike[str] | None) -> Path | None:
 
 
 def check_limits(limits: serfevents.Config | None) -> None:
-    """Raise `TypeError` unless `limits` is a `serfevents.Config` or None."""
     if limits is not None and not isinstance(limits, serfevents.Config):
         raise TypeError(f"limits must be a serfevents.Config, not {type(limits).__name__}")
 
@@ -122,7 +120,6 @@ def check_port(argument: str, port: int) -> int:
 
 
 def check_timeout(seconds: float | None) -> None:
-    """Raise `TypeError` unless `seconds` is a number or None."""
     if seconds is not None and (isinstance(seconds, bool) or not isinstance(seconds, (int, float))):
         raise TypeError(f"timeout must be a number of seconds, not {seconds!r}")
 

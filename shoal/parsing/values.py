@@ -131,7 +131,6 @@ def read_count(value: object) -> int:
 
 
 def read_seconds(value: object) -> float:
-    """Read a duration, and return it in seconds."""
     if isinstance(value, int | float) and not isinstance(value, bool):
         raise TypeError(f'{value} has no unit: write "{value}s" for seconds')
     return read_duration(typed(value, str))

@@ -23,10 +23,6 @@ def run_and_report(command: Callable[[], int], program: str) -> int:
     The exit code is 130 after a `KeyboardInterrupt` (Ctrl-C) and 141 after a `BrokenPipeError` (a
     closed output pipe). In both cases, no message is printed. After a `ShoalError` or an `OSError`,
     the exit code is 1 and a one-line message is printed. Other errors propagate.
-
-    Args:
-        command: Runs the command, and returns its exit code.
-        program: The program name with which error messages begin.
     """
     _open_missing()
     configure_streams()

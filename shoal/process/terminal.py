@@ -149,9 +149,6 @@ class Progress:
 
     In a terminal, each update overwrites the same line. Otherwise a new line is printed at most
     every `REPEAT` seconds.
-
-    Args:
-        what: The name of the operation, such as "importing".
     """
 
     def __init__(self, what: str) -> None:

@@ -92,7 +92,6 @@ class RemoteStore(Backend):
         raise NotRunning(self.stopped)
 
     def check_running(self) -> None:
-        """Raise `NotRunning` unless the client is running in this process."""
         if self.stopped:
             raise NotRunning(self.stopped)
         if self.engine is not None and self.engine.is_forked:

@@ -210,7 +210,6 @@ def connect(
 
 
 def _login(url: Url, user: str | None, password: str | None) -> tuple[str, str] | None:
-    """Return (user, password) from the arguments or the URL; None if neither is given."""
     if (user is not None and url.user is not None) or None not in (password, url.password):
         raise ValueError("pass the user and the password in the URL or as arguments, not both")
     user, password = url.user or user, password if url.password is None else url.password

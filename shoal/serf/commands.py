@@ -54,11 +54,7 @@ _GO_ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64", "i686": "386"}
 
 
 class Commands:
-    """Executes the requests of Serf RPC clients on one running Serf agent.
-
-    Args:
-        service: The agent.
-    """
+    """Executes the requests of Serf RPC clients on one running Serf agent."""
 
     def __init__(self, service: Service) -> None:
         self._service = service

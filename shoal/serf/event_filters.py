@@ -17,7 +17,6 @@ KINDS = (*(change.value for change in Change), "user", "query")
 
 
 def kind_of(happening: Happening) -> str:
-    """Return the kind of an event, one of `KINDS`."""
     match happening:
         case MembersChanged(change):
             return change.value

@@ -132,13 +132,7 @@ def write_tags(path: Path, tags: Mapping[str, str]) -> None:
 
 @frozen
 class Document:
-    """The content of a JSON file.
-
-    Attributes:
-        title: A description for error messages, such as "the tags file /etc/serf/tags".
-        text: The file as text.
-        content: The parsed JSON value.
-    """
+    """The content of a JSON file."""
 
     title: str
     text: str
@@ -155,11 +149,6 @@ class Document:
 
 def read_json(path: Path, what: str, example: str) -> Document:
     """Read a JSON file in UTF-8, UTF-16 or UTF-32, with or without a byte-order mark.
-
-    Args:
-        path: The file.
-        what: The kind of file, such as "tags file", for error messages.
-        example: An example of valid content, for error messages.
 
     Raises:
         FileError: The file can't be read, or is not JSON. The message omits the content, which may

@@ -68,7 +68,6 @@ class Journal:
         self._sinks[listener] = rank(level), self._sinks[listener][1]
 
     def forget(self, listener: int) -> None:
-        """Remove a listener."""
         self._sinks.pop(listener, None)
 
     def debug(self, source: str, text: str) -> None:
@@ -84,7 +83,6 @@ class Journal:
         self._say("WARN", source, text)
 
     def error(self, source: str, text: str) -> None:
-        """Log an error."""
         self._say("ERR", source, text)
 
     def _say(self, level: str, source: str, text: str) -> None:

@@ -153,7 +153,6 @@ class Options:
 
     @property
     def bind_address(self) -> Address:
-        """The address to listen on."""
         return parse_address(self.bind, DEFAULT_PORT)
 
     @property
@@ -163,7 +162,6 @@ class Options:
 
     @property
     def rpc_address(self) -> Address:
-        """The address of the RPC server."""
         return parse_address(self.rpc_addr, 7373)
 
     @property
@@ -179,14 +177,7 @@ class Options:
 
 @frozen
 class Setting:
-    """Describes how one field of `Options` is configured.
-
-    Attributes:
-        key: The setting's key in a configuration file.
-        read: The function that parses the setting's value.
-        flag: The command-line flag; "" if there is none.
-        help: The help text; "" if there is none.
-    """
+    """Describes how one field of `Options` is configured."""
 
     key: str
     read: values.Read
@@ -376,7 +367,6 @@ def doubts(options: Options) -> list[str]:
 
 
 def usage(program: str = "shoal agent") -> str:
-    """Return the text for `-help`."""
     flags = {setting.flag: setting.help for setting in _BY_FLAG.values()} | _OTHER_FLAGS
     lines = [f"  -{flag:<18} {about}" for flag, about in flags.items()]
     return "\n".join([f"usage: {program} [-flag value ...]", "", *lines])

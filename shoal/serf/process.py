@@ -25,9 +25,6 @@ from shoal.serf.service import Service
 class Process:
     """Runs one Serf agent as an operating system process, with signal handling and RPC.
 
-    Args:
-        arguments: The command line.
-
     Raises:
         OptionError: The command line or a configuration file is invalid.
     """

@@ -48,7 +48,6 @@ class Client:
 
     @property
     def is_gone(self) -> bool:
-        """Whether the connection is closed."""
         return self._writer.is_closing()
 
     def answer(self, asked: Asked, error: str = "", body: dict[str, Any] | None = None) -> None:
@@ -155,7 +154,6 @@ class RpcServer:
     async def _serve(
         self, client: Client, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        """Read and execute a client's requests in order."""
         session, begun = client.session, asyncio.get_running_loop().time()
         while not session.over and (data := await self._read(session, reader, begun)):
             session.receive(data)

@@ -51,10 +51,6 @@ Listener = Callable[[Happening], None]
 class Service(Running):
     """A running Serf agent, which owns the sockets, the files and the event handler scripts.
 
-    Args:
-        options: The agent's settings.
-        journal: The agent's log.
-
     Attributes:
         listeners: Called with each member event, user event and query.
         over: An `asyncio.Event` that is set when the agent must shut down: after the RPC command
@@ -161,7 +157,6 @@ class Service(Running):
 
     @property
     def own(self) -> Member:
-        """The local member."""
         return self.machine.events.own
 
     # --- actions -----------------------------------------------------------------------------

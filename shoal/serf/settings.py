@@ -26,7 +26,6 @@ PROFILES: dict[str, Callable[..., memberlist.Config]] = {
 
 
 def membership_config(options: Options) -> memberlist.Config:
-    """Return the configuration of `memberlist`."""
     own = ("gossip_interval", "gossip_nodes", "push_pull_interval", "retransmit_mult")
     return PROFILES[options.profile](
         app_versions=(2, 5, options.protocol),

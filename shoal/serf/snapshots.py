@@ -148,7 +148,6 @@ class SnapshotFile:
             sync_file(self._file.fileno())
 
     def _replace(self) -> None:
-        """Replace the file with a compacted snapshot."""
         if not RENAMES_OPEN_FILES:
             self._file.close()
         try:

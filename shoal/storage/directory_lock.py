@@ -28,9 +28,6 @@ class DirectoryInUse(Exception):
 class DirectoryLock:
     """An exclusive lock on the file named `lock` in a directory.
 
-    Args:
-        path: The directory.
-
     Raises:
         DirectoryInUse: The lock is already held.
         OSError: The file can't be opened.

@@ -25,12 +25,6 @@ class Span:
     """A period in which a simulated process holds a resource, such as a lock.
 
     The period is inferred from the lines that the process prints.
-
-    Attributes:
-        what: The resource's name, as extracted from the output line.
-        since: The start of the period, in virtual seconds.
-        until: The end of the period, in virtual seconds.
-        line: The output line in which the process announced that it holds the resource.
     """
 
     what: str

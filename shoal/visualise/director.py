@@ -22,12 +22,7 @@ CHECKED_MAX = 9
 
 
 class Director:
-    """Creates the simulated clusters of a scenario, and records their traces for visualisation.
-
-    Attributes:
-        film: The recording of the scenario, to which the clusters' trace records are added.
-        nodes: The requested number of nodes for each simulated cluster.
-    """
+    """Creates the simulated clusters of a scenario, and records their traces for visualisation."""
 
     def __init__(self, film: Film, nodes: int) -> None:
         self.film = film

@@ -87,7 +87,6 @@ class _Recorder:
             part.poll = self._seen(part.poll)
 
     def stop(self) -> None:
-        """Stop recording."""
         for part in self._parts:
             del part.poll
         self._record("ended", {"recorded": True})

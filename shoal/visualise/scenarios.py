@@ -176,13 +176,7 @@ SCENARIOS: dict[str, Scenario] = {
 
 
 def shoot(name: str, *, seed: int = 1, nodes: int | None = None) -> Film:
-    """Run a scenario in the simulator, and return the recorded trace.
-
-    Args:
-        name: A key of `SCENARIOS`.
-        seed: The seed of the simulation.
-        nodes: The number of nodes; None for the scenario's default.
-    """
+    """Run a scenario in the simulator, and return the recorded trace."""
     scenario = SCENARIOS[name]
     film = Film(
         name,

@@ -26,12 +26,7 @@ Verb: TypeAlias = Literal[
 
 
 class ConsulError(Exception):
-    """An error response. The request changed nothing.
-
-    Attributes:
-        status: The HTTP status code.
-        message: Consul's error message.
-    """
+    """An error response. The request changed nothing."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)

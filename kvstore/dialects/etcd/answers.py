@@ -144,12 +144,6 @@ def txn_response(request: TxnRequest, result: TxnOk, before: int, after: int) ->
     The response to each operation contains a revision. The revision is `after` for the first
     operation that changes a key and for all later operations, and `before` for earlier operations.
     The response to a nested transaction has revision 0, as in etcd.
-
-    Args:
-        request: The transaction.
-        result: The result of the transaction.
-        before: The revision before the transaction.
-        after: The revision after the transaction.
     """
     revision = before
     responses: list[ResponseOp] = []

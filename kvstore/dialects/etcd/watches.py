@@ -63,11 +63,7 @@ class _Watch:
 
 
 class WatchHub:
-    """Distributes one store's changes to the watches of several `WatchStream` objects.
-
-    Args:
-        store: The store to watch.
-    """
+    """Distributes one store's changes to the watches of several `WatchStream` objects."""
 
     def __init__(self, store: Store) -> None:
         self.store = store

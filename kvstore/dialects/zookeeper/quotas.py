@@ -103,11 +103,6 @@ class Allowance:
 
         The caller must already have validated the request.
 
-        Args:
-            request: The request.
-            result: The result of the request.
-            size_before: The size in bytes of the node's data before the request.
-
         Raises:
             ZookeeperError: The request exceeds a hard limit (QuotaExceeded).
         """

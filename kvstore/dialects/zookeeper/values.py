@@ -55,12 +55,7 @@ _WORDS: Final = {
 
 
 class ZookeeperError(Exception):
-    """An error with ZooKeeper's code and message. The request changed no node.
-
-    Attributes:
-        code: The error code.
-        path: The path that the error concerns, or None.
-    """
+    """An error with ZooKeeper's code and message. The request changed no node."""
 
     def __init__(self, code: Code, path: str | None = None) -> None:
         super().__init__(f"KeeperErrorCode = {code}" + ("" if path is None else f" for {path}"))

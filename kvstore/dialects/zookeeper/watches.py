@@ -42,7 +42,6 @@ class _Table:
             self._recursive.setdefault(path, {})[session] = None
 
     def remove(self, session: int, path: str) -> bool:
-        """Remove a watch, and return whether it existed."""
         at = self._modes.get(path, {})
         if session not in at:
             return False
@@ -125,7 +124,6 @@ class Watches:
         return bool(of_children or of_data)
 
     def has(self, session: int, path: str, kind: int) -> bool:
-        """Return whether a session has a watch of this `WatcherType` on a path."""
         of_children = kind & WatcherType.CHILDREN and path in self._children.paths.get(session, {})
         return bool(
             of_children or (kind & WatcherType.DATA and path in self._data.paths.get(session, {}))

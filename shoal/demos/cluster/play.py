@@ -52,11 +52,7 @@ class Options:
 
 
 class CantStart(Exception):
-    """The cluster can't start; the message gives the reason, in one line.
-
-    Attributes:
-        code: The exit code.
-    """
+    """The cluster can't start; the message gives the reason, in one line."""
 
     def __init__(self, reason: str, code: int) -> None:
         super().__init__(reason)

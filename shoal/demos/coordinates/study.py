@@ -55,13 +55,6 @@ def run(
     """Simulate Vivaldi with one configuration; return the simulation and its error curve.
 
     The curve contains `(round, median relative error)` for a sample of the rounds.
-
-    Args:
-        model: The latency model.
-        config: The Vivaldi configuration of every node.
-        rounds: The number of pings per node.
-        seed: The random seed of the simulation.
-        report: Called after each round with the number of completed rounds.
     """
     simulation = Simulation(
         model, lambda node: Client(config, rng=Random(f"{seed} {node}")), rng=Random(seed)

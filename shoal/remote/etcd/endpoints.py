@@ -111,14 +111,7 @@ def _is_rejection(error: RpcError, request: bytes) -> bool:
 
 
 class Link:
-    """A connection to an endpoint that is considered healthy.
-
-    Attributes:
-        address: The endpoint's address.
-        channel: The connection.
-        metadata: The gRPC headers sent with each request, including the authentication token, if
-            any.
-    """
+    """A connection to an endpoint that is considered healthy."""
 
     def __init__(self, address: Address, channel: Channel) -> None:
         self.address = address
@@ -369,7 +362,6 @@ class Endpoints:
             await self.call(RANGE, self.probe, is_repeatable=True)
 
     def close(self) -> None:
-        """Close all connections."""
         self.link = None
         for channel in dict.fromkeys(self._channels.values()) | self._failed:
             channel.close()

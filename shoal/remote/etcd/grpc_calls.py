@@ -31,7 +31,6 @@ _CODES: Final = {code.value[0]: code.name for code in grpc.StatusCode}
 
 
 def convert_error(error: Any) -> RpcError:
-    """Return the `RpcError` for a `grpc.RpcError`."""
     return _make_error(error.code().name, error.details())
 
 

@@ -135,7 +135,6 @@ class GrpcChannel:
         return _Stream(self._channel.stream_stream(path), metadata, receive)
 
     def close(self) -> None:
-        """Close the connection."""
         self._is_closed = True
         self._channel.close()
         if (main := self._main) is not None:

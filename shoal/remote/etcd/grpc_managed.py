@@ -146,7 +146,6 @@ class ManagedStream:
         self._send_next()
 
     def close(self) -> None:
-        """Cancel the stream."""
         _cancel(self._call)
 
     def _send_next(self) -> None:

@@ -31,11 +31,7 @@ from shoal.remote.etcd.transport import RpcError
 
 @attrs.frozen(eq=False, repr=False)
 class Rejected(Refusal):
-    """etcd rejected a request, for example because the request exceeds a limit.
-
-    Attributes:
-        reason: etcd's message.
-    """
+    """etcd rejected a request, for example because the request exceeds a limit."""
 
     reason: str
 

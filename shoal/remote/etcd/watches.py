@@ -180,7 +180,6 @@ class WatchStream:
         self._was_used = False
 
     def close(self, reason: RpcError) -> None:
-        """End the stream and all subscriptions."""
         if self.end is None:
             self.end = reason
             self._stream.close()

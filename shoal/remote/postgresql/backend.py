@@ -180,7 +180,6 @@ class PostgresqlBackend(RemoteStore):
         return True
 
     def line_prefix(self, kind: str, name: str) -> str:
-        """Return `NAME.KIND/`."""
         return requests.line_prefix(kind, name)
 
     async def open_session(self, ttl: float, name: str) -> str:

@@ -242,16 +242,7 @@ async def _verified(test: Test, cluster: Cluster) -> None:
 
 @frozen
 class _Runner:
-    """Runs the seeds of one test.
-
-    Attributes:
-        test: The test function. Its only argument is the `Cluster`.
-        names: The names of the hosts.
-        without: The kinds of faults to leave out.
-        twice: Whether to run each seed twice and compare the traces.
-        picture: The path of the HTML page to write when a seed fails; the page replays the failure.
-        command: The command that reruns this test.
-    """
+    """Runs the seeds of one test."""
 
     test: Test
     names: Sequence[str]

@@ -95,7 +95,6 @@ class EtcdCluster(ExternalStore):
                 exchange.fail(RpcError("UNAVAILABLE", _RESET))
 
     def keys(self) -> list[str]:
-        """Return all keys."""
         found = self.etcd.range(RangeRequest(b"\0", b"\0"))
         return [each.key.decode(errors="surrogateescape") for each in found.kvs]
 
@@ -123,7 +122,6 @@ class EtcdCluster(ExternalStore):
             exchange.flush()
 
     def header(self, revision: int) -> Any:
-        """Return the header of a response."""
         return pb.ResponseHeader(cluster_id=1, revision=revision, raft_term=self._term)
 
     def execute(self, method: str, data: bytes) -> bytes | RpcError:
@@ -183,7 +181,6 @@ class _Exchange:
             self.fail(RpcError("UNAVAILABLE", "Connection refused", is_sent=False))
 
     def send(self, message: bytes) -> None:
-        """Send a message to the server."""
         if not self.is_closed:
             self._enqueue(message, is_request=True)
 

@@ -260,13 +260,11 @@ class Host:
         self.disk.erase()
 
     def pause(self) -> None:
-        """Suspend the process."""
         self.process.is_paused = True
         for member in self.members:
             self.world.network.pause(member)
 
     def resume(self) -> None:
-        """Resume the process."""
         self.process.is_paused = False
         for member in self.members:
             self.world.network.resume(member)

@@ -157,11 +157,6 @@ class _Interest:
 class Loop(BaseSelectorEventLoop):
     """The event loop of a whole simulation.
 
-    Args:
-        network: The simulated network, which advances virtual time and delivers packets.
-        sockets: The simulated sockets.
-        rng: Decides the order of tasks that are ready at the same time.
-
     Attributes:
         enter: A callback that runs whenever the loop switches to another simulated process. The
             argument is the process that is about to run.

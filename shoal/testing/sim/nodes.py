@@ -94,12 +94,7 @@ class SimulatedDriver(Driver[Any]):
 
 @define
 class Member:
-    """The simulator's record of a running Shoal member or node.
-
-    Attributes:
-        host: The member's host.
-        core: The `MemberCore` that handles the outputs of the member's state machine.
-    """
+    """The simulator's record of a running Shoal member or node."""
 
     host: Host
     core: Simulated

@@ -114,7 +114,6 @@ class Sockets:
         return refuse("a host outside the simulation", self.world.loop, where=address)
 
     def free_port(self, host: Any, kind: type) -> int:
-        """Return an unused ephemeral port."""
         for _ in EPHEMERAL_PORTS:
             port = EPHEMERAL_PORTS[next(self._ports) % len(EPHEMERAL_PORTS)]
             if not self.bound.get((host.name, kind, port)):

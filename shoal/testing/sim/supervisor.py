@@ -76,10 +76,6 @@ class Supervisor:
     `OSError` (see `is_operational`). Any other `Exception` fails the test. A process is also
     restarted if it exits with a nonzero exit code other than `USAGE_ERROR`.
 
-    Args:
-        world: The simulation that contains the hosts.
-        fail: A function that fails the test with the given exception.
-
     Attributes:
         programs: The program that each host runs from its next start, by host name.
     """

@@ -265,7 +265,6 @@ _local = _Local()
 
 
 def current() -> SimulatedThread[Any] | None:
-    """Return the simulated thread that is running, if any."""
     return _local.thread
 
 

@@ -91,5 +91,4 @@ class Trace:
         return event
 
     def of(self, *kinds: Kind) -> list[Event]:
-        """Return the events of the given types."""
         return [event for event in self.events if event.kind in kinds]

@@ -44,10 +44,6 @@ def directory_prefix(process: int) -> str:
 class World:
     """The complete state of one simulation: its hosts, network, event loop and trace.
 
-    Args:
-        seed: The seed for all random choices.
-        names: The names of the hosts.
-
     Attributes:
         network: The simulated network. `network.now` is the current virtual time in seconds.
         loop: Runs the code of all hosts, and of the test.
@@ -232,7 +228,6 @@ class World:
         return []
 
     def isolate(self, host: Host) -> None:
-        """Partition a host from all other hosts."""
         members = [name for name in host.members if name in self.network.machines]
         self.network.partition([host.name, *members])
 
