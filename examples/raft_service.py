@@ -71,7 +71,7 @@ class Directory:
             file.write(data)
 
     def sync(self, name: str) -> None:
-        """Make a file durable."""
+        """Make a file durable on Linux. `shoal.disk.Directory` supports macOS and Windows too."""
         descriptor = os.open(self.path / name, os.O_RDONLY)
         try:
             os.fsync(descriptor)

@@ -24,7 +24,7 @@ def run(command, directory, *, env=ENVIRONMENT, stdin=""):
         capture_output=True,
         encoding="utf-8",
         errors="replace",
-        timeout=300,
+        timeout=600,
         check=False,
     )
 

@@ -133,5 +133,33 @@ def test_a_serf_agent_runs_its_handlers(tmp_path):
         agent.until((tmp_path / "handled").exists)
 
 
+FIXTURES = """
+import socket, pytest
+
+@pytest.mark.parametrize("name", ["etcd", "consul", "zookeeper", "cluster"])
+def test_restart(name, request):
+    server = request.getfixturevalue(f"shoal_{name}")
+    server.stop()
+    server.start()
+    server.reset()
+    socket.create_connection((server.host, server.port)).close()
+"""
+
+
+def test_the_pytest_fixtures(tmp_path):
+    (tmp_path / "test_fixtures.py").write_text(FIXTURES)
+
+    assert "4 passed" in python(tmp_path, "-m", "pytest", "-p", "shoal.pytest_plugin")
+
+
+def test_a_command_runs_under_a_lock(tmp_path):
+    at = free_place()
+    with Background(tmp_path, "-m", "shoal", "serve", "--bind", at, "--directory", "d") as server:
+        server.wait_for("the store is ready")
+        lock = ("-m", "shoal", "kv", "lock", "--at", at, "name", "--")
+
+        assert python(tmp_path, *lock, sys.executable, "-c", "print('held')") == "held\n"
+
+
 def test_the_readmes_demonstration(tmp_path):
     assert python(tmp_path, "-m", "shoal", "cluster", "--members", "3", "--duration", "2")

@@ -13,6 +13,8 @@ import pytest
 
 import shoal.sync
 import shoal.testing
+from serfevents.records import Clock
+from serfevents.snapshots.snapshot import SIZE_MIN
 from shoal import platforms
 from shoal.drivers.shared import bind
 from shoal.net.pipes import kill
@@ -20,6 +22,8 @@ from shoal.node import recovery
 from shoal.node.server.store_directory import replacing
 from shoal.process.run import run
 from shoal.serf import files
+from shoal.serf.journal import Journal
+from shoal.serf.snapshots import SnapshotFile
 from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
 from shoal.storage.log_directory import SYNCS_BEFORE_ROOM, Directory
 from shoal.testing.sim.fault_plan import KINDS
@@ -129,6 +133,37 @@ def test_a_child_process_is_killed():
         return child.returncode
 
     assert asyncio.run(main()) != 0
+
+
+@pytest.mark.skipif(sys.platform != "win32", reason="only Windows has `IocpProactor`")
+def test_a_listener_survives_a_client_that_leaves_before_it_is_accepted(monkeypatch):
+    accept = asyncio.IocpProactor.accept
+
+    def fail_once(*_):
+        monkeypatch.setattr(asyncio.IocpProactor, "accept", accept)
+        raise OSError(0, "The specified network name is no longer available", None, 64)
+
+    async def main():
+        async with await asyncio.start_server(lambda _, w: w.close(), "127.0.0.1", 0) as server:
+            reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
+            with closing(writer):
+                return await reader.read()
+
+    monkeypatch.setattr(asyncio.IocpProactor, "accept", fail_once)
+
+    assert platforms.run_server(main()) == b""
+
+
+def test_a_serf_snapshot_is_compacted(tmp_path):
+    async def main():
+        file = SnapshotFile(tmp_path / "snapshot", journal=Journal(), rejoin_after_leave=False)
+        for time_ in range(1, SIZE_MIN // 8):
+            file.append(Clock(time_))
+        file.close()
+
+    asyncio.run(main())
+
+    assert 0 < (tmp_path / "snapshot").stat().st_size < 100
 
 
 # --- the simulator
