@@ -298,23 +298,23 @@ def run_server(main: Coroutine[Any, Any, _T]) -> _T:
     """
     import asyncio  # noqa: PLC0415 - slow to import
 
-    if sys.platform != "win32":
-        return asyncio.run(main)
+    if sys.platform == "win32":
 
-    class Proactor(asyncio.IocpProactor):
-        def accept(self, listener: socket.socket) -> asyncio.Future[Any]:
-            return runner.get_loop().create_task(self._accept(listener))
+        class Proactor(asyncio.IocpProactor):
+            def accept(self, listener: socket.socket) -> asyncio.Future[Any]:
+                return runner.get_loop().create_task(self._accept(listener))
 
-        async def _accept(self, listener: socket.socket) -> Any:
-            while True:
-                try:
-                    return await super().accept(listener)
-                except OSError as error:
-                    if error.winerror not in _CLIENT_GONE:
-                        raise
+            async def _accept(self, listener: socket.socket) -> Any:
+                while True:
+                    try:
+                        return await super().accept(listener)
+                    except OSError as error:
+                        if error.winerror not in _CLIENT_GONE:
+                            raise
 
-    with asyncio.Runner(loop_factory=lambda: asyncio.ProactorEventLoop(Proactor())) as runner:
-        return runner.run(main)
+        with asyncio.Runner(loop_factory=lambda: asyncio.ProactorEventLoop(Proactor())) as runner:
+            return runner.run(main)
+    return asyncio.run(main)
 
 
 # --- signals and processes

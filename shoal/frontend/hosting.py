@@ -20,7 +20,7 @@ from memberlist import Address
 from shoal.errors import NotRunning
 from shoal.frontend.faults import Faults
 from shoal.frontend.server import FrontendServer
-from shoal.platforms import SHARES_RESERVED_PORTS, reuse_address
+from shoal.platforms import SHARES_RESERVED_PORTS, reuse_address, run_server
 from shoal.remote.base import needs_extra
 
 #: The module that defines `Hosted`, a subclass of `HostedServer`, for each kind of server.
@@ -259,7 +259,7 @@ def _start_loop(name: str, stack: ExitStack) -> asyncio.AbstractEventLoop:
         started.set_result((asyncio.get_running_loop(), over))
         await over.wait()
 
-    thread = threading.Thread(target=lambda: asyncio.run(run()), name=name, daemon=True)
+    thread = threading.Thread(target=lambda: run_server(run()), name=name, daemon=True)
     thread.start()
     loop, over = started.result()
     stack.callback(thread.join)
