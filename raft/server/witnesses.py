@@ -7,14 +7,31 @@ from raft.membership.configuration import Configuration
 from raft.server.core import Core
 
 
-def witnesses(core: Core) -> set[str]:
-    """Return the servers that were witnesses in the last known configuration that lists them."""
+def _configurations(core: Core) -> list[Configuration]:
     log = core.log
     configurations = [] if core.snapshot is None else [core.snapshot.configuration]
     marks = log.marks(log.base_index + 1, log.last_index)
-    configurations += [configuration for _, configuration in marks if configuration is not None]
+    return configurations + [each for _, each in marks if each is not None]
+
+
+def _is_joining_as_witness(core: Core) -> bool:
+    """Return whether this server has been sent a witness's log, but not yet the entry that adds it.
+
+    Such a log has a snapshot without data, or no-op entries that do not begin a term.
+    """
+    if any(core.id in configuration.members for configuration in _configurations(core)):
+        return False
+    log = core.log
+    return (core.snapshot is not None and not core.snapshot.data) or any(
+        configuration is None and log.term_at(index - 1) == log.term_at(index)
+        for index, configuration in log.marks(log.base_index + 1, log.last_index)
+    )
+
+
+def witnesses(core: Core) -> set[str]:
+    """Return the servers that were witnesses in the last known configuration that lists them."""
     found: set[str] = set()
-    for configuration in configurations:
+    for configuration in _configurations(core):
         found.difference_update(configuration.members)
         found.update(configuration.witnesses)
     return found
@@ -37,7 +54,7 @@ def promotes(core: Core, entries: Entries) -> bool:
 
 def check_roles(core: Core, configuration: Configuration) -> None:
     """Raise `ValueError` if a forced `configuration` makes a witness a full member."""
-    known = witnesses(core)
+    known = witnesses(core) | ({core.id} if _is_joining_as_witness(core) else set())
     _, last = core.configuration_at(core.log.last_index)
     for member in configuration.members:
         if member in configuration.witnesses or not (member in known or last.was_witness(member)):

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
+from random import Random
+
 import pytest
 from attrs import evolve
 
@@ -13,7 +16,14 @@ from raft import (
     ChangeRefused,
     Config,
     Configuration,
+    Entries,
+    Entry,
+    EntryKind,
+    HardState,
+    Raft,
     RemoveMember,
+    Snapshot,
+    Stored,
 )
 from raft.codec import decode, encode
 from raft.messages import InstallSnapshot
@@ -74,6 +84,23 @@ def test_a_forced_configuration_cannot_make_a_witness_a_full_member(members, is_
         servers["a"].unsafe_force_configuration(Configuration(**members), servers.now)
     kept = Configuration(voters=["a", "c"], witnesses=["c"])
     servers["a"].unsafe_force_configuration(kept, servers.now)
+
+
+@pytest.mark.parametrize("has_commands", [False, True])
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_a_witness_cannot_be_forced_to_lead_before_it_knows_its_role(has_snapshot, has_commands):
+    first = Configuration(voters=["a", "b"])
+    if has_snapshot:
+        data = b"state" if has_commands else b""
+        stored = Stored(hard_state=HardState(2, None, 3), snapshot=Snapshot(3, 2, first, 1, data))
+    else:
+        entries = Entries.of([Entry(2, 1, b"", EntryKind.EMPTY), Entry(2, 2, b"command")])
+        sent = entries if has_commands else entries.without_payloads()
+        stored = Stored(hard_state=HardState(2), entries=sent)
+    new = Raft("w", Config(), rng=Random(1), now=0.0, stored=stored)
+
+    with nullcontext() if has_commands else pytest.raises(ValueError, match="w is a witness"):
+        new.unsafe_force_configuration(Configuration(voters=["w"]), 0.0)
 
 
 def test_a_witness_that_a_forced_configuration_leaves_out_is_remembered():
