@@ -11,7 +11,7 @@ from typing import Final
 
 from attrs import define, field
 
-from raft.groups.identity import host_of
+from raft.groups.identity import host_of, rank
 from raft.groups.notices import Members
 
 #: The first and the longest interval between attempts, in seconds.
@@ -23,7 +23,16 @@ _INTERVAL_MAX: Final = 32.0
 class _Host:
     due: float = inf
     interval: float = _INTERVAL_MIN
-    notices: dict[tuple[str, str], Members] = field(factory=dict)
+    notices: dict[tuple[str, bool], Members] = field(factory=dict)
+
+
+def _key(group: str, replica: str) -> tuple[str, bool]:
+    """A later generation implies the end of every earlier one except 0; see `View.excludes`."""
+    return group, rank(replica)[0] == 0
+
+
+def _recency(notice: Members) -> tuple[int, int, tuple[int, int]]:
+    return notice.view.generation, notice.view.index, rank(notice.to)
 
 
 class Announcements:
@@ -35,18 +44,20 @@ class Announcements:
         self._hosts: dict[str, _Host] = {}
 
     def add(self, notice: Members, now: float) -> None:
-        """Send `notice` now and until `acknowledged` is called for it."""
+        """Send `notice` now, and until it is acknowledged or a newer one implies it."""
         name = host_of(notice.to)
         host = self._hosts.setdefault(name, _Host())
-        host.notices[notice.group, notice.to] = notice
+        key = _key(notice.group, notice.to)
+        host.notices[key] = max(notice, host.notices.get(key, notice), key=_recency)
         host.due, host.interval = min(host.due, now + _INTERVAL_MIN), _INTERVAL_MIN
         if name not in self._down:
             self._send(notice)
 
     def acknowledged(self, group: str, replica: str) -> None:
         """Stop telling `replica`."""
-        if (host := self._hosts.get(host_of(replica))) is not None:
-            host.notices.pop((group, replica), None)
+        host, key = self._hosts.get(host_of(replica)), _key(group, replica)
+        if host is not None and key in host.notices and host.notices[key].to == replica:
+            del host.notices[key]
             if not host.notices:
                 del self._hosts[host_of(replica)]
 

@@ -59,7 +59,9 @@ class LogBudget:
             group, share = next(by_size)
             self._total -= share.counted
             share.released += share.counted
-            share.counted, share.index = 0, share.index or group.raft.last_index
+            share.counted = 0
+            if share.index <= share.asked_at:  # The last request may have been skipped.
+                share.index = group.raft.last_index
             group.needs_measuring = True
             chosen.append(group)
         return chosen

@@ -116,10 +116,7 @@ class Group(Generic[M]):
     def send(self, message: Message) -> None:
         """Batch a message, preceded by an invitation if its receiver may not exist yet."""
         if message.to in self._invited:
-            raft = self.raft
-            # A group that has never had a leader needs the new members' votes.
-            if raft.role is Role.LEADER or raft.term_at(raft.last_index) == 1:
-                self._batches.notify(Invite(self.name, message.to, self.id, self.cluster_id))
+            self._batches.notify(Invite(self.name, message.to, self.id, self.cluster_id))
         self._batches.send(self.name, message)
 
     def emit(self, output: object) -> None:

@@ -179,7 +179,7 @@ class Groups(Generic[M]):
             hosts: The hosts of the first replicas, including this host.
             now: The current time.
             generation: To reuse the name of a group, pass a higher generation than before. **The
-                replicas of earlier generations are deleted.**
+                replicas of earlier generations are deleted before `state` is stored.**
             state: The initial state of a `raft.statemachine` application, as its `snapshot` or
                 `snapshot_chunks` returns it. Every replica restores it. It is read during the call.
             first_index: The log index of `state`. Commands get higher indexes.
@@ -217,8 +217,8 @@ class Groups(Generic[M]):
 
         Call this method on any host that has a replica. `source` may be down. The new replica
         catches up as a learner before it votes. The request completes when `target` has a voter and
-        `source` has no replica, so it can be repeated after a crash. A group runs one move at a
-        time, and finishes it even if the caller or the leader fails.
+        `source` has no replica, so it can be repeated after a crash, also on `source`. A group runs
+        one move at a time, and finishes it even if the caller or the leader fails.
 
         The move is rolled back, and its learner removed, after `timeout` seconds, or when `target`
         or a majority of the new voters has been silent for ten election timeouts.
@@ -227,7 +227,7 @@ class Groups(Generic[M]):
             The request number.
 
         Raises:
-            KeyError: This host has no replica of the group.
+            KeyError: This host has never had a replica of the group.
             ValueError: `source` equals `target`.
         """
         if check_host(source) == check_host(target):
@@ -250,7 +250,14 @@ class Groups(Generic[M]):
         return self._move(group, check_host(host), "", timeout, context, now)
 
     def _move(self, name: str, old: str, new: str, timeout: float, context: Any, now: float) -> int:
-        deadline, group = self._deadline(timeout, now), self._groups[name]
+        deadline = self._deadline(timeout, now)
+        if (group := self._groups.get(name)) is None:
+            tombstone = self._replicas.last_tombstone(name)
+            self._number -= 1
+            move = Move(self._number, context, deadline, old, new, b"")
+            outcome = move.on_removed(tombstone.replica, tombstone.view)
+            self._batches.outputs.append(GroupOutput(name, outcome))
+            return self._number
         now = self._clock(now)
         self._number -= 1
         unique = (group.id, group.raft.term, group.raft.last_index, self._number, now)
@@ -312,8 +319,9 @@ class Groups(Generic[M]):
             KeyError: This host has never had a replica of the group.
         """
         check_time(now)
-        if group in self._groups or not self._replicas.was_removed(group):
-            replica = self._groups[group]
+        if (replica := self._groups.get(group)) is None:
+            self._replicas.last_tombstone(group)
+        else:
             self._replicas.remove(replica, replica.view, self._clock(now))
 
     # --- outputs

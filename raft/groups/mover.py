@@ -103,12 +103,11 @@ class Mover:
             if reason := self._refusal(request, old, new):
                 return reason
             step = self._first_step(old, request.new_host)
-            self._start(now, timeout)
         if request.nonce:
-            with suppress(
-                RaftError
-            ):  # Another change or a transfer is pending; the sender retries.
+            with suppress(RaftError):  # Another change or a transfer is pending.
                 raft.change(Change([step], context=request.nonce), now)
+                if current is None:
+                    self._start(now, timeout)
         return ""
 
     def _refusal(self, request: MoveRequest, old: str, new: str) -> str:

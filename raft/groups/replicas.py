@@ -168,9 +168,7 @@ class Replicas(Generic[M]):
         elif generation == 0:
             raise ValueError(f"the group {name!r} was started with `add`: drop it first")
         elif (view := self._last_view(name, server, "")) is not None:
-            if view.generation != founding.generation:
-                view = evolve(view, index=DROPPED)
-            elif view.index != DROPPED:
+            if view.generation == founding.generation and view.index != DROPPED:
                 _check_same(founding, founding.cluster_id(), view.configuration.cluster_id)
             self._batches.outputs.append(GroupOutput(name, request.on_removed(server, view)))
         elif group is not None or name in self._batches.deleting:
@@ -255,9 +253,11 @@ class Replicas(Generic[M]):
         self._records[name] = record
         self._batches.delete(name, record)
 
-    def was_removed(self, name: str) -> bool:
-        """Return whether this host has a tombstone for the group."""
-        return bool(self._records.get(name, _EMPTY).tombstones)
+    def last_tombstone(self, name: str) -> Tombstone:
+        """Return the latest tombstone of a group, or raise `KeyError`."""
+        if not (tombstones := self._records.get(name, _EMPTY).tombstones):
+            raise KeyError(name)
+        return tombstones[0]
 
     def drop(self, name: str, generation: int, now: float) -> None:
         """End a generation of a group on this host, and tell the other members."""

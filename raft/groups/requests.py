@@ -6,7 +6,7 @@ from typing import Any, TypeAlias
 
 from attrs import define
 
-from raft.groups.identity import DROPPED, View, host_of
+from raft.groups.identity import DROPPED, View, host_of, rank
 from raft.groups.mover import LEAVING, PATIENCE, marked, member_on
 from raft.membership.configuration import Configuration
 from raft.raft import Raft
@@ -42,7 +42,7 @@ class Request:
 
     def on_removed(self, server: str, view: View) -> Outcome:
         """Return the outcome when this host's replica `server` is removed."""
-        if view.index == DROPPED:
+        if view.index == DROPPED or view.generation != rank(server)[0]:
             return self.failed("this generation of the group was dropped", indeterminate=False)
         if view.excludes(server, view.configuration.cluster_id) and self._is_shown_by(server, view):
             return self.completed()

@@ -1,0 +1,163 @@
+"""Creations, moves and drops that are interrupted, repeated or concurrent."""
+
+from random import Random
+
+import pytest
+
+from raft import Configuration, Raft
+from raft.groups import CompactionNeeded, GroupOutput
+from raft.groups.announcements import Announcements
+from raft.groups.identity import DROPPED, View
+from raft.groups.notices import Members
+from raft.statemachine import RequestFailed
+from tests.raft.groups.support import CONFIG, Hosts, Lone
+from tests.raft.vocabulary import of
+
+pytestmark = pytest.mark.slow
+
+ABC = ["a", "b", "c"]
+
+
+def cut_power_after(hosts, call, writes):
+    """Restart all hosts after they have made `writes` writes; return whether `call` was pending."""
+    left, write = writes, hosts._write
+
+    def counted(*arguments):
+        nonlocal left
+        left -= 1
+        if left >= 0:
+            write(*arguments)
+
+    hosts._write = counted
+    hosts.run_until(lambda: left < 0 or call.outcome is not None, 30.0, every=0.02)
+    del hosts._write
+    for host in list(hosts.machines):
+        hosts.restart(host)
+    return call.outcome is None
+
+
+@pytest.mark.parametrize("source", "ab")
+def test_a_move_can_be_repeated_on_its_source_after_a_power_cut(source):
+    for writes in range(0, 100, 5):
+        hosts = Hosts()
+        hosts.lead("a")
+        was_pending = cut_power_after(
+            hosts, hosts.request(source, "move", "g", source, "d"), writes
+        )
+        hosts.run(5.0)
+
+        hosts.do(source, "move", source, "d")
+
+        assert hosts.settles_on(sorted({*"abcd"} - {source}))
+        assert hosts.do("d", "query", b"") == [b"first"]
+        if not was_pending:
+            break
+    assert 10 < writes < 95
+
+
+def test_a_host_whose_replica_was_removed_cannot_move_others():
+    hosts = Hosts()
+    hosts.do("a", "move", "a", "d")
+
+    assert hosts.ask("a", "move", "b", "e").reason == "this host's replica was removed"
+    assert hosts.ask("a", "move", "a", "e").reason == "this host's replica was removed"
+    assert hosts.settles_on("bcd")
+
+
+@pytest.mark.parametrize("streaming", [False, True])
+def test_a_restore_can_be_repeated_after_a_power_cut(streaming):
+    backup = {"generation": 2, "state": b"backup"}
+    for writes in range(0, 100, 3):
+        hosts = Hosts(streaming=streaming)
+        was_pending = cut_power_after(
+            hosts, hosts.request("a", "create", "g", ABC, **backup), writes
+        )
+
+        hosts.do("a", "create", ABC, **backup)
+
+        assert hosts.settles_on("abc")
+        assert hosts.do("c", "query", b"") == [b"backup"]
+        if not was_pending:
+            break
+    assert 4 < writes < 99
+
+
+def test_a_backup_is_restored_twice_while_a_host_is_down():
+    hosts = Hosts("")
+    hosts.do("a", "create", ABC, state=b"backup")
+    hosts.do("c", "submit", b"old")
+    hosts.crash("c")
+    hosts.do("a", "create", ABC, state=b"backup", generation=2)
+    hosts.do("a", "submit", b"new")
+    hosts.crash("a")
+    hosts.restart("b")
+    hosts.restart("c")
+
+    hosts.run(10.0)
+    assert hosts.do("c", "query", b"") == [b"backup", b"new"]
+
+
+def test_a_creation_fails_when_a_later_generation_replaces_it():
+    host = Lone()
+    host.groups.create("g", ["a", "b"], 0.0)
+    host.pump()
+    later = View(2, 1, Configuration(voters=["b#g2r1"], cluster_id="later"))
+
+    outputs = host.notify(Members("g", "a#g1r1", "b#g2r1", "earlier", later))
+
+    [failure] = of(RequestFailed, [each.output for each in of(GroupOutput, outputs)])
+    assert "dropped" in failure.reason
+
+
+def test_a_waiting_move_does_not_shorten_the_move_in_progress():
+    hosts = Hosts()
+    hosts.lead("a")
+    hosts.crash("b")
+    hosts.request("c", "move", "g", "b", "d")
+    last = hosts.raft("a").last_index
+    assert hosts.run_until(lambda: hosts.raft("a").last_index > last, 1.0, every=0.0005)
+    hosts.request("a", "move", "g", "c", "e", timeout=0.001)
+    hosts.restart("c")  # The caller no longer repeats its deadline.
+    hosts.restart("b")
+
+    assert hosts.settles_on("acd")
+
+
+def test_failed_moves_to_a_dead_host_leave_one_notice():
+    hosts = Hosts(detector=False)
+    hosts.crash("d")
+    for _ in range(3):
+        assert "rolled back" in hosts.ask("a", "move", "c", "d", timeout=1.0).reason
+
+    assert len(hosts.machines["a"]._replicas.announcements._hosts["d"].notices) == 1
+
+
+def test_the_newest_notice_is_repeated_until_its_own_acknowledgement():
+    sent = []
+    announcements = Announcements(sent.append, ())
+    dropped, older = (
+        Members("g", to, "a#g1r1", "id", View(1, index, Configuration()))
+        for to, index in (("d#g1r5", DROPPED), ("d#g1r9", 10))
+    )
+    announcements.add(dropped, 0.0)
+    announcements.add(older, 0.0)
+    announcements.acknowledged("g", older.to)
+    sent.clear()
+
+    announcements.handle_timeout(1.0)
+
+    assert sent == [dropped]
+
+
+def test_a_group_that_skipped_a_snapshot_is_asked_again_when_its_log_grows():
+    def bare(_group, server, stored, now):
+        return Raft(server, CONFIG, rng=Random(1), now=now, stored=stored)
+
+    host = Lone(make=bare, log_bytes_max=100_000)
+    host.groups.create("g", ["a"], 0.0)
+    for now in range(5):
+        host.pump(now)
+
+    for _ in range(2):
+        host.groups["g"].propose(bytes(200_000), 5.0)
+        assert host.pump(5.0).count(GroupOutput("g", CompactionNeeded())) == 1
