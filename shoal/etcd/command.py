@@ -70,9 +70,9 @@ def run_command(arguments: Sequence[str], program: str) -> int:
         return 2
     if snapshot:
         unused = [given.spelling(name) for name in given if name not in ("data-dir", "name")]
-        if flags := [name for name in (*unused, *given.skipped) if name.startswith("--")]:
+        if passed := [name for name in (*unused, *given.skipped) if name.startswith("--")]:
             advice = "pass them to the server instead"
-            print(f"restore does not use {', '.join(flags)}; {advice}", file=sys.stderr)
+            print(f"restore does not use {', '.join(passed)}; {advice}", file=sys.stderr)
         return _restore(Path(snapshot), settings.data_dir, bump_revision)
     with printed_log(settings.log_level):
         collect_less_often()

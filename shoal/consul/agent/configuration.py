@@ -21,7 +21,7 @@ from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.files import FORMATS, read_files, read_hcl
 from shoal.consul.agent.flags import FlagError, parse_flags
 from shoal.consul.agent.journal import LEVELS
-from shoal.consul.agent.keys import DEFINITIONS, KEYS, Key, is_given
+from shoal.consul.agent.keys import DEFINITIONS, KEYS, TOKEN_NAMES, Key, is_given
 from shoal.consul.agent.options import LAN_PORT, with_port
 from shoal.consul.agent.settings import REQUEST_BYTES_MAX, Settings
 from shoal.consul.agent.tls_blocks import BLOCKS, resolve_tls
@@ -71,8 +71,11 @@ _ADDRESSES: Final = ("client_addr", "http_addr", "https_addr", "dns_addr")
 _SEEDS: Final = ("join", "retry_join", "join_wan", "retry_join_wan")
 
 
-def read_command_line(arguments: Sequence[str]) -> Settings:
+def read_command_line(arguments: Sequence[str], *, strict: bool = False) -> Settings:
     """Build `Settings` from command-line arguments and the configuration files that they name.
+
+    An unknown token name, log level or unused TLS version is an error if `strict` is true, and is
+    otherwise listed in `Settings.without_effect`.
 
     Raises:
         ConfigurationError: The configuration is rejected, for example because a flag is unknown or
@@ -102,7 +105,19 @@ def read_command_line(arguments: Sequence[str]) -> Settings:
     merge(values, {"without_effect": tuple(f"-{name}" for name, _ in flags if name in ignored)})
     if dict(flags).get("ui-dir"):
         merge(values, {"without_effect": ("the value of -ui-dir",)})
+    resolve_tls(values)
+    if invalid := (*values.pop("invalid", ()), *_invalid_values(values)):
+        if strict:
+            raise ConfigurationError(", ".join(invalid))
+        merge(values, {"without_effect": invalid})
     return _checked(values)
+
+
+def _invalid_values(values: Mapping[str, Any]) -> Iterator[str]:
+    if (level := values.get("log_level")) and level.upper() not in LEVELS:
+        yield f"log_level = {level} (unknown level)"
+    if not re.fullmatch("tls1[0-3]", version := values.get("tls_min_version", "tls12")):
+        yield f"tls_min_version = {version} (unknown version)"
 
 
 def _read_dev_flag(text: str) -> bool:
@@ -190,6 +205,10 @@ def _read_key(key: Key, written: str, value: Any) -> Iterator[tuple[str, Any]]:
         lacking = [field for field in value if f"{key.key}.{field.lower()}" in WITHOUT_EFFECT]
         yield "without_effect", tuple(f"{written}.{field}" for field in lacking)
         value = {field: part for field, part in value.items() if field not in lacking}
+        if key.key == "acl.tokens":
+            unknown = [field for field in value if field.lower() not in TOKEN_NAMES]
+            yield "invalid", tuple(f"{written}.{field} (unknown token name)" for field in unknown)
+            value = {field: part for field, part in value.items() if field not in unknown}
     read = _parse(key, written, value)
     if key.read is not is_given:
         yield key.name, read
@@ -229,9 +248,6 @@ def _checked(values: dict[str, Any]) -> Settings:
             settings conflict.
     """
     is_bootstrap = values.pop("bootstrap", False)
-    resolve_tls(values)
-    if (level := values.get("log_level", "")) and level.upper() not in LEVELS:
-        merge(values, {"without_effect": (f"log_level = {level} (info is used)",)})
     if encrypt := values.get("encrypt"):
         _check_key(encrypt)
     if values.get("verify_server_hostname"):  # a hostname check needs a verified certificate

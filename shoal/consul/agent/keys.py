@@ -66,7 +66,7 @@ def autopilot(value: Any) -> Any:
 
 
 #: Maps each name in `acl.tokens` to the name that Consul used before 1.11.
-_TOKENS: Final = {
+TOKEN_NAMES: Final = {
     **{name: name for name in ("agent", "agent_master", "default", "master", "replication")},
     "agent_recovery": "agent_master",
     "initial_management": "master",
@@ -78,10 +78,10 @@ def tokens(value: Any) -> dict[str, str]:
     if not isinstance(value, Mapping):
         raise TypeError(f"expected an object, got {type(value).__name__}")
     for name in value:
-        if name.lower() not in _TOKENS:
-            known = ", ".join(sorted(_TOKENS))
+        if name.lower() not in TOKEN_NAMES:
+            known = ", ".join(sorted(TOKEN_NAMES))
             raise ValueError(f"invalid config key acl.tokens.{name}: expected one of {known}")
-    return {_TOKENS[name.lower()]: read_secret(secret) for name, secret in value.items()}
+    return {TOKEN_NAMES[name.lower()]: read_secret(secret) for name, secret in value.items()}
 
 
 def fields(value: Any) -> Any:
@@ -132,10 +132,8 @@ def optional_path(value: Any) -> Path | None:
 
 
 def tls_version(value: Any) -> str:
-    """Parse a TLS version, spelled either `tls12` or `TLSv1_2`."""
+    """Convert the spelling `TLSv1_2` to `tls12`; an unknown version is not rejected."""
     word = small(value).replace("tlsv1_", "tls1")
-    if word not in {"", "tls_auto", "tls10", "tls11", "tls12", "tls13"}:
-        raise ValueError(f"{value!r} is not one of TLS_AUTO, TLSv1_0, TLSv1_1, TLSv1_2, TLSv1_3")
     return "tls12" if word in {"", "tls_auto"} else word
 
 

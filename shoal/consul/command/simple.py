@@ -120,7 +120,7 @@ def validate(line: Line) -> int:
     if not line.rest:
         raise CommandError("Must specify at least one config file or directory")
     try:
-        settings = read_command_line([f"-config-file={path}" for path in line.rest])
+        settings = read_command_line([f"-config-file={path}" for path in line.rest], strict=True)
         validate_definitions(settings)
     except ConfigurationError as error:
         raise CommandError(f"Config validation failed: {error}") from None

@@ -43,7 +43,6 @@ def validate(text, capsys):
         ('acl { tokens { DNS = "a" } }', "acl.tokens.DNS"),
         ('dns_config { recursor_strategy = "random" }', "dns_config.recursor_strategy"),
         ("autopilot { min_quorum = 3 }", "autopilot"),
-        ('log_level = "warning"', "log_level"),
         ('acl_datacenter = "dc2"', "acl_datacenter"),
         ('service { name = "a" connect { sidecar_service {} } }', "service.connect"),
         ('check { name = "a" ttl = "9s" failures_before_warning = 1 }', "failures_before_warning"),
@@ -62,7 +61,8 @@ def test_validate_names_a_setting_without_effect(text, name, capsys):
         ('acl { tokens { agnet = "a" } }', "acl.tokens.agnet"),
         ('acl { tokens = "a" }', "acl.tokens"),
         ("tls { defaults { verify_incomming = true } }", "tls.defaults.verify_incomming"),
-        ('tls { https { tls_min_version = "1.3" } }', "tls.https.tls_min_version"),
+        ('tls { https { tls_min_version = "1.3" } }', "tls_min_version = 1.3"),
+        ('log_level = "loud"', "log_level = loud"),
         ('check { name = "a" h2ping = "127.0.0.1:1" interval = "1s" }', "H2PING"),
         ('service { name = "a" check { udp = "127.0.0.1:1" interval = "1s" } }', "UDP"),
     ],
@@ -72,6 +72,13 @@ def test_validate_refuses(text, name, capsys):
 
     assert code == 1
     assert name in printed
+
+
+def test_an_agent_starts_with_a_warning_about_an_unknown_token_name():
+    found = read('acl { tokens { agnet = "a" default = "b" } }')
+
+    assert found.acl_tokens == {"default": "b"}
+    assert found.without_effect == ("acl.tokens.agnet (unknown token name)",)
 
 
 def test_the_tls_defaults_equal_the_top_level_keys():
