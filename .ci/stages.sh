@@ -111,6 +111,8 @@ stage_compiled_node() {
 
 stage_cron() { "$python" -m tests.shoal.cron_rounds --rounds 60; }
 
+stage_soak() { "$python" -m tests.soak; }
+
 # The tutorial and the servers on Windows CPython. Wine needs pipes as standard streams.
 stage_wine() {
   once install_wine
