@@ -120,8 +120,8 @@ def test_a_start_that_is_cancelled_frees_the_directory(
     is_reading, has_read = Event(), Event()
 
     class Long(LogDirectory):
-        def __init__(self, path: Path) -> None:
-            super().__init__(path)
+        def __init__(self, path: Path, **options: int) -> None:
+            super().__init__(path, **options)
             is_reading.set()
             has_read.wait(PATIENCE)
 
@@ -129,7 +129,7 @@ def test_a_start_that_is_cancelled_frees_the_directory(
         with monkeypatch.context() as patched:
             patched.setattr("shoal.node.server.store_directory.LogDirectory", Long)
             starting = asyncio.create_task(node("n1", tmp_path).start())
-            await asyncio.to_thread(is_reading.wait)
+            assert await asyncio.to_thread(is_reading.wait, PATIENCE)
             starting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await starting
