@@ -314,7 +314,8 @@ class Agent:
                 try:
                     return await work()
                 except Exception:
-                    LOGGER.exception("%s: a background task failed, restarting", self.node.name)
+                    if not self.node.has_ended:  # a node that stops reports its own reason
+                        LOGGER.exception("%s: a background task failed, restarting", self.node.name)
                 await asyncio.sleep(PAUSE)
 
         task = asyncio.create_task(go_on())
