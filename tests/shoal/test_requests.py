@@ -12,6 +12,7 @@ from shoal.node.client.client import StoreClient
 from shoal.node.client.connection import ClientConnection
 from shoal.node.client.pending import plain
 from shoal.node.client.request import ClientSessions, Request, Unsent, Write
+from shoal.node.wire.connection import FramedConnection
 from shoal.node.wire.messages import RequestKind, encode_reply
 from shoal.node.wire.messages import decode_request as decode_frame
 from shoal.node.wire.responses import Done, Gone, Opened, Refused, Retry
@@ -88,7 +89,9 @@ class Server:
         request = decode_request(data) if kind is RequestKind.WRITE else data
         if isinstance(request, Register):
             self.sessions += 1
-            asyncio.get_running_loop().call_soon(reply, self.registration or Opened(self.sessions))
+            if self.registration != "lost":
+                response = self.registration or Opened(self.sessions)
+                asyncio.get_running_loop().call_soon(reply, response)
         else:
             self.received.put_nowait((request, reply))
         return 0
@@ -246,5 +249,54 @@ def test_a_request_that_waits_for_its_connection_is_known_to_be_unsent():
         wire.connection.submit(RequestKind.WRITE, b"a", wire.responses.append)
         wire.connection.close()
         assert [type(each) for each in wire.responses] == [Unsent]
+
+    run(story)
+
+
+def test_a_registration_without_a_response_is_repeated_for_later_writes():
+    async def story():
+        server = Server(timeout=0.01)
+        server.registration = "lost"
+        first, later = server.write(), server.client.begin_write(b"payload", plain, 600)
+        server.registration = None
+        _, reply = await server.received.get()
+        assert type(first.exception()) is shoal.NoAnswer
+        reply(Done(b"result"))
+        assert await later == b"result"
+
+    run(story)
+
+
+def test_a_request_waits_outside_a_full_write_buffer():
+    async def story():
+        wire = Wire()
+        wire.connect()
+        wire.connection.pause_writing()
+        cancelled = wire.connection.submit(RequestKind.WRITE, b"a", wire.responses.append)
+        kept = wire.connection.submit(RequestKind.WRITE, b"b", wire.responses.append)
+        assert not wire.connection.cancel(cancelled)
+        wire.connection.resume_writing()
+        wire.connection.write_frames()
+        assert wire.sent == [(RequestKind.WRITE, kept, b"b")]
+
+    run(story)
+
+
+@pytest.mark.slow
+def test_a_connection_reads_responses_while_its_requests_are_backed_up(monkeypatch):
+    monkeypatch.setattr(connection, "SILENCE", 600)
+    large = bytes(1 << 19)
+
+    class Echo(FramedConnection):
+        def received(self, body):
+            self.write(encode_reply(decode_frame(body)[1], Done(large)))
+
+    async def story():
+        async with await asyncio.get_running_loop().create_server(Echo, "127.0.0.1") as listener:
+            client = ClientConnection(b"", listener.sockets[0].getsockname(), lambda: None)
+            client.open()
+            requests = [client.request(RequestKind.WRITE, large) for _ in range(64)]
+            assert await asyncio.gather(*requests) == [Done(large)] * 64
+            client.close()
 
     run(story)

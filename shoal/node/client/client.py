@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections import OrderedDict
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
@@ -130,7 +131,7 @@ class StoreClient:
         self._registration: Call[bytes] | None = None
         # Ordered sets: all calls, the writes that wait for a session, and single attempts.
         self._calls: dict[Call[Any], None] = {}
-        self._waiting: dict[Call[Any], None] = {}
+        self._waiting: OrderedDict[Call[Any], None] = OrderedDict()
         self._attempts: dict[asyncio.Future[Answer], None] = {}
         self._is_admitting = False
         self._told_at = -inf  # when a waiting request was last logged
@@ -313,7 +314,7 @@ class StoreClient:
     def await_session(self, call: Call[Any]) -> None:
         """Attempt a write again once a session has room for it."""
         self._waiting[call] = None
-        self._register()
+        self._register(call)
 
     def forget(self, call: Call[Any]) -> None:
         """Drop a call that is ending, and pass its place in a session to a waiting write."""
@@ -372,11 +373,11 @@ class StoreClient:
 
     # --- sessions
 
-    def _register(self) -> None:
+    def _register(self, write: Call[Any]) -> None:
         if self._registration is None and len(self._sessions.open) < self._sessions_max:
-            # There is no deadline: `forget` cancels a first session that no write waits for.
-            request = Registration(self._sessions, inf)
-            call = self._registration = Call(self, request, plain, self.clock.time())
+            now = self.clock.time()
+            request = Registration(self._sessions, max(write.request.deadline, now + self.timeout))
+            call = self._registration = Call(self, request, plain, now)
             self._calls[call] = None
             call.add_done_callback(self._registered)
             call.attempt()
@@ -386,7 +387,7 @@ class StoreClient:
             return
         self._registration = None
         error = registration.exception()
-        if error is None:
+        if error is None or isinstance(error, NoAnswer):  # a waiting write registers again
             self._admit()
         elif not self._sessions.open and not self._over:
             for call in tuple(self._waiting):
@@ -401,7 +402,7 @@ class StoreClient:
             while self._waiting and not self._over:
                 call = next(iter(self._waiting))
                 if not call.request.prepare():
-                    self._register()
+                    self._register(call)
                     return
                 del self._waiting[call]
                 call.began = self.clock.time()

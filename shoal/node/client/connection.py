@@ -81,9 +81,10 @@ class ClientConnection(FramedConnection):
         self._opening: asyncio.Task[None] | None = None
         self._connect_timer: Timer | None = None
         self._pending: dict[int, OnResponse] = {}
-        # The frames of the pending requests that wait for the connection to open.
+        # The frames that wait for the connection to open, or for its write buffer to drain.
         self._unsent: dict[int, bytes] = {}
-        self._parts: dict[int, list[bytes]] = {}
+        self._is_writable = False
+        self._parts: dict[int, bytearray] = {}
         self._count = 0
         self._watchdog: Timer | None = None
         self._has_heard = self._has_pinged = False
@@ -131,15 +132,15 @@ class ClientConnection(FramedConnection):
             raise
 
     def submit(self, kind: RequestKind, data: bytes, on_response: OnResponse) -> int:
-        """Send a request once the connection is open; return a number that `cancel` accepts."""
+        """Send a request as soon as possible; return a number that `cancel` accepts."""
         number = self._count = self._count + 1
         frame = encode_request(kind, number, data)
         self._pending[number] = on_response
-        if not self.is_open:
+        if self._is_writable:
+            self.write_soon(frame)
+        else:
             self._unsent[number] = frame
-            return number
-        self.write_soon(frame)
-        if self._watchdog is None:
+        if self._watchdog is None and self.is_open:
             self._start_watchdog()
         return number
 
@@ -165,9 +166,19 @@ class ClientConnection(FramedConnection):
         """Send the handshake frame, and the requests that have waited for the connection."""
         if self._connect_timer is not None:
             self._clock.forget(self._connect_timer)
-        unsent, self._unsent, self.is_open = self._unsent, {}, True
+        unsent, self._unsent = self._unsent, {}
+        self.is_open = self._is_writable = True
         self.write(b"".join((self._greeting, *unsent.values())))
         self._start_watchdog()
+
+    def pause_writing(self) -> None:
+        """Hold back new requests, but keep reading: a server stops while responses are unread."""
+        self._is_writable = False
+
+    def resume_writing(self) -> None:
+        unsent, self._unsent, self._is_writable = self._unsent, {}, True
+        for frame in unsent.values():
+            self.write_soon(frame)
 
     def malformed(self, error: WireError) -> None:
         """Record a protocol error, to report later as the reason why the connection closed."""
@@ -185,7 +196,7 @@ class ClientConnection(FramedConnection):
     def _end(self, cause: BaseException) -> None:
         if self._is_over:
             return
-        self._is_over, self.is_open = True, False
+        self._is_over, self.is_open, self._is_writable = True, False, False
         super().close()
         if self._opening is not None:
             self._opening.cancel()
@@ -214,16 +225,16 @@ class ClientConnection(FramedConnection):
             return
         number, answer = decode_reply(body)
         if (parts := self._parts.pop(number, None)) is not None and isinstance(answer, Done):
-            answer = Done(b"".join([*parts, answer.result]))
+            answer = Done(b"".join((parts, answer.result)))
         if (on_response := self._pending.pop(number, None)) is not None:
             on_response(answer)
 
     def _take_part(self, number: int, data: bytes) -> None:
         """Buffer one part of a large response, if its request is still pending."""
         if number in self._pending:
-            parts = self._parts.setdefault(number, [])
-            parts.append(data)
-            if sum(map(len, parts)) > ANSWER_MAX:
+            parts = self._parts.setdefault(number, bytearray())
+            parts += data
+            if len(parts) > ANSWER_MAX:
                 raise WireError(f"a response is too long: the limit is {ANSWER_MAX} bytes")
 
     def _start_watchdog(self) -> None:
