@@ -1,7 +1,7 @@
 """Relays store connections that arrive at the gossip port; see `shoal.node.wire.tunnel`.
 
 A client behind a published or forwarded port cannot reach the addresses that the servers advertise.
-The gateway connects only to the store ports of known servers, which authenticate the client.
+The gateway connects only to the store ports of live Raft members, which authenticate the client.
 """
 
 from __future__ import annotations
@@ -49,7 +49,10 @@ class GatewayDriver(Driver[Any]):
         if server == self._own[0]:  # the advertised address may be unreachable from here too
             return self._own[1]
         known: ServerInfo | None = self.machine.servers.get(server)
-        return None if known is None else known.address
+        # Any member can advertise a server, and another program may take a stopped server's port.
+        if known and known.is_alive and server in self.machine.store.raft.configuration.members:
+            return known.address
+        return None
 
     async def _serve(
         self, stream: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
@@ -59,7 +62,7 @@ class GatewayDriver(Driver[Any]):
             first = await self._read(reader, writer)
             is_gossip = not first.startswith(PREFIX[:1]) or stream % 2 == 0  # even: outbound
             if not is_gossip:
-                with suppress(OSError, EOFError):
+                with suppress(OSError):
                     await self._tunnel(stream, first, reader, writer)
         finally:
             if not is_gossip:
@@ -78,19 +81,15 @@ class GatewayDriver(Driver[Any]):
     async def _tunnel(
         self, stream: int, data: bytes, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        self._tunnels[stream] = writer
+        # Until the request is accepted, gossip's limits on its streams apply.
+        address = self._find_store(await _read_request(data, reader))
+        if address is not None:
+            self._tunnels[stream] = writer
         self.call(self.machine.stream_closed, stream)
-        if len(self._tunnels) > min(TUNNELS_MAX, files_max() // 8):
-            self._tunnels.pop(next(iter(self._tunnels))).transport.abort()
-        head = len(PREFIX) + 1
-        async with asyncio.timeout(HANDSHAKE_TIMEOUT):
-            data += await reader.readexactly(max(0, head - len(data)))
-            if not data.startswith(PREFIX):
-                return
-            data += await reader.readexactly(max(0, head + data[head - 1] - len(data)))
-        address = self._find_store(data[head:].decode(errors="replace"))
         if address is None:
             return
+        if len(self._tunnels) > min(TUNNELS_MAX, files_max() // 8):
+            self._tunnels.pop(next(iter(self._tunnels))).transport.abort()
         async with asyncio.timeout(CONNECT_TIMEOUT):
             from_store, to_store = await asyncio.open_connection(*address)
         writer.write(ACCEPTED)
@@ -104,6 +103,18 @@ class GatewayDriver(Driver[Any]):
             for copy in copies:
                 copy.cancel()
             to_store.transport.abort()
+
+
+async def _read_request(data: bytes, reader: asyncio.StreamReader) -> str:
+    """Return the server ID in the request that begins with `data`; "" if the request is invalid."""
+    head = len(PREFIX) + 1
+    with suppress(OSError, EOFError):
+        async with asyncio.timeout(HANDSHAKE_TIMEOUT):
+            data += await reader.readexactly(max(0, head - len(data)))
+            if data.startswith(PREFIX):
+                data += await reader.readexactly(max(0, head + data[head - 1] - len(data)))
+                return data[head:].decode(errors="replace")
+    return ""
 
 
 async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:

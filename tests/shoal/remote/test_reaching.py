@@ -7,13 +7,17 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 import pytest
 
 import shoal
+from serfevents.status import Status
 from shoal.node.server import gateway
+from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_reply, encode_request
+from shoal.node.wire.responses import Done
 from shoal.node.wire.tunnel import ACCEPTED, PREFIX, encode_tunnel_request
 from shoal.remote import gateways
 
 pytestmark = pytest.mark.slow
 
 KEY = b"k" * 16
+HELLO = encode_hello(Hello("client", "test"))
 
 
 def run(story):
@@ -161,5 +165,62 @@ def test_a_write_that_no_server_accepted_is_known_to_be_unsent(tmp_path):
                 await store.get("key")
             with pytest.raises(shoal.NoAnswer, match="can't be reached"):
                 await store.put("key", b"2")
+
+    run(story)
+
+
+async def request_tunnel(stack, node, data):
+    reader, writer = await asyncio.open_connection(*node.address)
+    stack.callback(writer.close)
+    writer.write(data)
+    with suppress(ConnectionResetError):
+        return await reader.read(1), reader, writer
+    return b"", reader, writer
+
+
+@pytest.mark.parametrize("change", ["failed", "left", "not in the configuration"])
+def test_a_tunnel_leads_only_to_a_live_server_of_the_cluster(tmp_path, change):
+    async def story():
+        async with server("n1", tmp_path) as node, AsyncExitStack() as stack:
+            other = await stack.enter_async_context(server("n2", tmp_path, join=[node.address]))
+            await other.put("ready", b"")
+            await other.get("ready")
+            id_ = other.machine.store.raft.id
+            assert (await request_tunnel(stack, node, encode_tunnel_request(id_)))[0] == ACCEPTED
+
+            servers = node.machine.servers
+            if change == "not in the configuration":
+                servers["n3.0"], id_ = servers[id_], "n3.0"
+            else:
+                servers[id_] = servers[id_]._replace(status=Status[change.upper()])
+            assert node.core._driver._find_store(id_) is None
+
+    run(story)
+
+
+def test_a_bad_request_evicts_no_tunnel(tmp_path, monkeypatch):
+    monkeypatch.setattr(gateway, "TUNNELS_MAX", 1)
+    monkeypatch.setattr("shoal.node.server.inbound.HANDSHAKE_TIMEOUT", 600)
+
+    async def story():
+        async with server("n1", tmp_path) as node, AsyncExitStack() as stack:
+            request = encode_tunnel_request(*node.machine.servers)
+            _, reader, writer = await request_tunnel(stack, node, request)
+            for bad in (b"SSH-2.0-OpenSSH_9.2\r\n", encode_tunnel_request("unknown")):
+                assert (await request_tunnel(stack, node, bad))[0] == b""
+            writer.write(HELLO + encode_request(RequestKind.PING, 1))
+            assert await reader.read(100) == encode_reply(1, Done(b""))
+
+    run(story)
+
+
+def test_a_tunnel_serves_no_client_without_the_key(tmp_path):
+    async def story():
+        async with server("n1", tmp_path, key=KEY) as node, AsyncExitStack() as stack:
+            request = encode_tunnel_request(*node.machine.servers)
+            _, reader, writer = await request_tunnel(stack, node, request)
+            writer.write(HELLO + encode_request(RequestKind.PING, 1))
+            with suppress(ConnectionResetError):
+                assert await reader.read(100) == b""
 
     run(story)
