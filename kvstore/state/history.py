@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from operator import itemgetter
 from typing import Final, cast
 
@@ -37,16 +37,19 @@ _NEVER: Final = 1 << 63
 _revision = cast("Callable[[Change | None], int]", itemgetter(REVISION))
 
 
-def _size_of(change: Change) -> int:
-    """Return what a change counts towards `Config.history_bytes`.
+def _size_of(changes: Iterable[Change]) -> int:
+    """Return what `changes` count towards `Config.history_bytes`.
 
     Only the old value takes extra memory, but a snapshot also repeats the new one.
     """
-    new, old = change[NEW], change[OLD]
-    size = 0 if new is None else len(new[VALUE])
-    if old is not None and len(old[VALUE]) > size:
-        size = len(old[VALUE])
-    return len(change[CHANGED_KEY]) + size
+    total = 0
+    for change in changes:
+        new, old = change[NEW], change[OLD]
+        size = 0 if new is None else len(new[VALUE])
+        if old is not None and len(old[VALUE]) > size:
+            size = len(old[VALUE])
+        total += len(change[CHANGED_KEY]) + size
+    return total
 
 
 class History:
@@ -99,8 +102,7 @@ class History:
         first = self._measured
         if first < self.floor_sequence:  # noqa: PLR1730  # hot path
             first = self.floor_sequence
-        for change in self.changes[first - self.base :]:
-            self._size += _size_of(change)  # type: ignore[arg-type]  # not freed yet
+        self._size += _size_of(self.changes[first - self.base :])  # type: ignore[arg-type]
         self._measured = self.sequence
         return self._size
 
@@ -200,7 +202,7 @@ class History:
         self.floor_sequence = self.first_after(revision)
         if self._measured > before:
             measured = self.between(before, min(self.floor_sequence, self._measured))
-            self._size -= sum(map(_size_of, measured))
+            self._size -= _size_of(measured)
         self.schedule_trim()
         return self.floor_sequence - before
 
@@ -223,7 +225,7 @@ class History:
         """Discard the oldest revisions, except the newest one, until `size_max` bytes remain."""
         excess, sequence = self.size - size_max, self.floor_sequence
         while excess > 0:
-            excess -= _size_of(self.at(sequence))
+            excess -= _size_of((self.at(sequence),))
             sequence += 1
         floor = min(self.at(sequence - 1)[REVISION], self.at(self.sequence - 1)[REVISION] - 1)
         if floor > self.floor:

@@ -111,8 +111,10 @@ class State:
         all of these fields have their default values.
         """
         new = self.tree.update(self.index, old, value, flags, bonds, cause)
-        if self.limited or bonds is not old[LOCK_AND_TTL]:
+        if bonds is not old[LOCK_AND_TTL]:
             self.follow(old[KEY], old, new)
+        elif self.limited:
+            self.quotas.count(old[KEY], 0, len(value) - len(old[VALUE]))
         return new
 
     def create(
@@ -381,8 +383,6 @@ def _gain(key: str, old: Record | None, size: int | None) -> tuple[str, int, int
 
     `size` is the size of the new value, or None for a deletion.
     """
-    if old is not None and size is not None:  # hot path
-        return key, 0, size - len(old[VALUE])
     keys_before, size_before = weight(key, None if old is None else len(old[VALUE]))
     keys_after, size_after = weight(key, size)
     return key, keys_after - keys_before, size_after - size_before

@@ -76,12 +76,12 @@ class ClientSession:
         """
         if not isinstance(payload, bytes):
             raise TypeError(f"payload must be bytes, not {type(payload).__name__}")
-        serial = self._next
-        if serial >= self._acknowledged + self._outstanding_max:
-            raise SessionFull(self._acknowledged)
+        serial, acknowledged = self._next, self._acknowledged
+        if serial >= acknowledged + self._outstanding_max:
+            raise SessionFull(acknowledged)
         self._next += 1
         self._outstanding[serial] = payload
-        return serial, self.again(serial)
+        return serial, encode_request(Command(self.id, serial, acknowledged, payload))
 
     def again(self, serial: int) -> bytes:
         """Return the encoded request with which to retry the command numbered `serial`.

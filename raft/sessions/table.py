@@ -167,12 +167,16 @@ class Sessions:
         self._records[index] = _Record(1, {})
         return SessionRegistered(index, self._expire())
 
-    def executed(self, response: bytes) -> tuple[int, ...]:
+    def executed(self, response: bytes, *, size_max: int | None = None) -> tuple[int, ...]:
         """Record a command's response, after `apply` has returned `Execute` for the command.
 
         Args:
             response: The application's response, which may be an error. The response must be the
                 same on every replica.
+            size_max: A limit on the total size of the stored responses that expires no session.
+                Above it, responses are replaced with `b""`, so a retry is still detected. Large
+                responses go first, then those of the least recently used sessions. The limit must
+                be the same on every replica.
 
         Returns:
             The IDs of the sessions that were expired to keep the stored responses within
@@ -191,17 +195,12 @@ class Sessions:
         self._executing = None
         self._records[execute.session].responses[execute.serial] = response
         self._retained_bytes += size
-        return self._expire() if self._retained_bytes > self._retained_bytes_max else ()
+        expired = self._expire() if self._retained_bytes > self._retained_bytes_max else ()
+        if size_max is not None and self._retained_bytes > size_max:
+            self._drop_responses(size_max)
+        return expired
 
-    def limit_responses(self, size_max: int) -> None:
-        """Replace stored responses with `b""` if together they exceed `size_max` bytes.
-
-        Unlike `retained_bytes_max`, this limit expires no session: a retry is still detected, and
-        gets the empty response. Large responses go first, then those of the least recently used
-        sessions. Every replica must make this call after the same entries.
-        """
-        if self._retained_bytes <= size_max:
-            return
+    def _drop_responses(self, size_max: int) -> None:
         target = size_max - size_max // 4  # The margin makes scans rare.
         stored = [(each.responses, n) for each in self._records.values() for n in each.responses]
         stored.sort(key=lambda place: len(place[0][place[1]]) < _LARGE_RESPONSE)

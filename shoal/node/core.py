@@ -561,6 +561,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         if isinstance(output, _FOR_SERVICE):
             if self._service is not None:  # the service is None while the node closes
                 self._service.take(output)
+                self._service.schedule_flush()
         else:
             super()._on_output(output)
 

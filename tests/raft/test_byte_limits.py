@@ -67,8 +67,7 @@ def test_large_responses_are_dropped_first_and_retries_are_still_detected():
         sessions.apply(number, encode_request(Register()))
         commands.append(encode_request(Command(number, 1, 1, b"")))
         sessions.apply(10 + number, commands[-1])
-        sessions.executed(bytes(size))
-        sessions.limit_responses(14_000)
+        sessions.executed(bytes(size), size_max=14_000)
 
     retries = [sessions.apply(20, command) for command in commands]
 

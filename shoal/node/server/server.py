@@ -393,7 +393,7 @@ class StoreServer:
     def take(self, output: object) -> None:
         """Handle one output of the state machine.
 
-        Raft messages and log writes are queued, and the next flush processes them together.
+        Raft messages and log writes are queued, so a flush must be in progress or scheduled.
         """
         if type(output) is Answered:  # faster than `match`, whose class patterns are slow
             if output.request == self.timings.request:
@@ -403,10 +403,8 @@ class StoreServer:
             data, to = frame(encode(output.message)), output.message.to
             self.timings.sent[to] += len(data)
             self._outgoing.setdefault(to, []).append(data)
-            self.schedule_flush()
         elif type(output) is Persist:
             self._log_writer.append(output)
-            self.schedule_flush()
         elif type(output) is SaveBootstrapState:
             self._log_writer.save(output)
         elif type(output) is not EntriesCommitted:  # the store has applied the entries
@@ -444,7 +442,7 @@ class StoreServer:
         return admitted
 
     def receive(self, server: str, body: bytes) -> None:
-        """Decode and handle a Raft message from the peer whose ID is `server`.
+        """Handle a Raft message from the peer `server`. The caller is `take_in`, which flushes.
 
         Raises:
             WireError: The message is malformed, or names a different server as its sender.
@@ -457,7 +455,6 @@ class StoreServer:
             raise WireError("a server sent a message with another server's ID")
         self.timings.received[server] += len(body)
         self._store.receive(message, self._loop.time())
-        self.schedule_flush()
 
     def connected(self, connection: InboundConnection) -> None:
         """Register a connection; close it immediately if the server has stopped (see `halt`)."""

@@ -155,11 +155,8 @@ class Replica(SessionState):
         if isinstance(outcome, Execute):
             response = self._apply_write(index, outcome.payload, entry_time(payload))
             if self.version > 1 and self.is_bounded:
-                is_large = len(response) >= LARGE
-                self.sessions.executed(
-                    shortened(response, outcome.payload) if is_large else response
-                )
-                self.sessions.limit_responses(RESPONSE_BYTES)
+                cached = response if len(response) < LARGE else shortened(response, outcome.payload)
+                self.sessions.executed(cached, size_max=RESPONSE_BYTES)
             else:
                 self.sessions.executed(response)
             return _done(response)

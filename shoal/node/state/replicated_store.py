@@ -141,7 +141,7 @@ class ReplicatedStore:
         # The last index that a task has covered. A halted server's applied index stays below it.
         self._covered = self.machine.applied_index
         self._limits = limits if self.replica.is_bounded else None
-        # The last term in which this server has proposed its limits.
+        # The last term in which this server has proposed its limits, or cannot do so.
         self._limited_term = 0
         self._is_founder = False
         self._expiry = ExpiryProposer(self.machine, self.replica, now)
@@ -438,11 +438,12 @@ class ReplicatedStore:
     def _propose_limits(self, limits: Limits) -> None:
         """Apply this server's limits once per leadership, as soon as its replica is current."""
         raft, replica, now = self.raft, self.replica, self.machine.now
-        if raft.role is not _LEADER or raft.term != self._applied_term or replica.version < 2:
-            return
-        commands = limits.commands(replica.store, is_founder=self._is_founder)
-        if all(self._expiry.propose(command, now) for command in commands):
-            self._limited_term = raft.term
+        if raft.role is not _LEADER or raft.term != self._applied_term:
+            self._limited_term = self._applied_term  # too late to become that term's leader
+        elif replica.version > 1:
+            commands = limits.commands(replica.store, is_founder=self._is_founder)
+            if all(self._expiry.propose(command, now) for command in commands):
+                self._limited_term = raft.term
 
     def _restore(self, task: Restore) -> None:
         self._snapshots.cancel(self.machine)
