@@ -271,13 +271,17 @@ def test_a_watch_from_before_the_history_is_lost(tmp_path):
 @pytest.mark.slow
 @pytest.mark.real_time
 def test_finished_writes_are_freed_without_the_garbage_collector(tmp_path):
+    def calls():
+        return sum(isinstance(each, Call) for each in gc.get_objects())
+
     async def story():
         async with node("n1", tmp_path) as one:
             gc.collect()
             gc.disable()
             try:
+                before = calls()  # earlier tests may have left some
                 await asyncio.gather(*(one.put("key", b"%d" % number) for number in range(50)))
-                assert sum(isinstance(each, Call) for each in gc.get_objects()) < 10
+                assert calls() - before < 10
             finally:
                 gc.enable()
 
