@@ -106,7 +106,7 @@ def read_command_line(arguments: Sequence[str], *, strict: bool = False) -> Sett
     if dict(flags).get("ui-dir"):
         merge(values, {"without_effect": ("the value of -ui-dir",)})
     resolve_tls(values)
-    if invalid := (*values.pop("invalid", ()), *_invalid_values(values)):
+    if invalid := tuple(_invalid_values(values)):
         if strict:
             raise ConfigurationError(", ".join(invalid))
         merge(values, {"without_effect": invalid})
@@ -114,6 +114,9 @@ def read_command_line(arguments: Sequence[str], *, strict: bool = False) -> Sett
 
 
 def _invalid_values(values: Mapping[str, Any]) -> Iterator[str]:
+    for name in values.get("acl_tokens", ()):
+        if name not in TOKEN_NAMES:
+            yield f"acl.tokens.{name} (unknown token name)"
     if (level := values.get("log_level")) and level.upper() not in LEVELS:
         yield f"log_level = {level} (unknown level)"
     if not re.fullmatch("tls1[0-3]", version := values.get("tls_min_version", "tls12")):
@@ -205,10 +208,6 @@ def _read_key(key: Key, written: str, value: Any) -> Iterator[tuple[str, Any]]:
         lacking = [field for field in value if f"{key.key}.{field.lower()}" in WITHOUT_EFFECT]
         yield "without_effect", tuple(f"{written}.{field}" for field in lacking)
         value = {field: part for field, part in value.items() if field not in lacking}
-        if key.key == "acl.tokens":
-            unknown = [field for field in value if field.lower() not in TOKEN_NAMES]
-            yield "invalid", tuple(f"{written}.{field} (unknown token name)" for field in unknown)
-            value = {field: part for field, part in value.items() if field not in unknown}
     read = _parse(key, written, value)
     if key.read is not is_given:
         yield key.name, read

@@ -73,15 +73,21 @@ TOKEN_NAMES: Final = {
 }
 
 
-def tokens(value: Any) -> dict[str, str]:
-    """Parse the `acl.tokens` object into secrets by token name; reject an unknown name."""
+def any_tokens(value: Any) -> dict[str, str]:
+    """Parse the `acl.tokens` object into secrets by token name, keeping unknown names."""
     if not isinstance(value, Mapping):
         raise TypeError(f"expected an object, got {type(value).__name__}")
-    for name in value:
-        if name.lower() not in TOKEN_NAMES:
+    return {TOKEN_NAMES.get(name.lower(), name): read_secret(each) for name, each in value.items()}
+
+
+def tokens(value: Any) -> dict[str, str]:
+    """Parse the `acl.tokens` object; raise `ValueError` for an unknown name."""
+    found = any_tokens(value)
+    for name in found:
+        if name not in TOKEN_NAMES:
             known = ", ".join(sorted(TOKEN_NAMES))
             raise ValueError(f"invalid config key acl.tokens.{name}: expected one of {known}")
-    return {TOKEN_NAMES[name.lower()]: read_secret(secret) for name, secret in value.items()}
+    return found
 
 
 def fields(value: Any) -> Any:
@@ -296,7 +302,7 @@ KEYS: Final = (
     Key("acl.down_policy", "acl_down_policy", DOWN_POLICY),
     Key("acl.enable_key_list_policy", "acl_key_list_policy", read_flag),
     Key("acl.enable_token_persistence", "acl_token_persistence", is_true),
-    Key("acl.tokens", "acl_tokens", tokens),
+    Key("acl.tokens", "acl_tokens", any_tokens),
     Key("acl_datacenter", "acl_enabled", is_given),
     Key("acl_default_policy", "acl_default_policy", one_of("allow", "deny")),
     Key("acl_down_policy", "acl_down_policy", DOWN_POLICY),

@@ -77,7 +77,7 @@ def test_validate_refuses(text, name, capsys):
 def test_an_agent_starts_with_a_warning_about_an_unknown_token_name():
     found = read('acl { tokens { agnet = "a" default = "b" } }')
 
-    assert found.acl_tokens == {"default": "b"}
+    assert found.acl_tokens["default"] == "b"
     assert found.without_effect == ("acl.tokens.agnet (unknown token name)",)
 
 
