@@ -101,6 +101,33 @@ class ReplicatedStateMachine:
     snapshots are streamed from files (`Stored.streaming`), the driver must respond to each
     `SnapshotChunkRequested` by calling `snapshot_chunk_read`.
 
+    Examples:
+        >>> from random import Random
+        >>> from raft import Persist
+        >>> from raft.statemachine import Applier, RequestCompleted, Task
+        >>> class Total:
+        ...     value = 0
+        ...     def apply(self, index, command):
+        ...         self.value += int(command)
+        ...         return self.snapshot()
+        ...     def snapshot(self):
+        ...         return b"%d" % self.value
+        ...     def restore(self, data):
+        ...         self.value = int(data)
+        >>> applier = Applier(Total())
+        >>> server = ReplicatedStateMachine("n1", rng=Random(), now=0.0, initial=["n1"])
+        >>> request = server.submit(b"5", 0.0)
+        >>> for now in (0.0, 2.0):  # the server elects itself after an election timeout
+        ...     server.handle_timeout(now)
+        ...     while (output := server.poll()) is not None:
+        ...         if isinstance(output, Persist):
+        ...             server.persisted(output.seq, now)  # after writing and syncing it
+        ...         elif isinstance(output, Task):
+        ...             server.finished(output, applier.run(output), now)
+        ...         elif isinstance(output, RequestCompleted):
+        ...             print(output.result)
+        b'5'
+
     Args:
         id: The server's id. A server that lost its disk must use a new id.
         config: The settings of Raft.
