@@ -11,6 +11,7 @@ from typing import Any, Final, NoReturn
 from memberlist import Address, parse_address
 from shoal.net.addresses import format_address
 from shoal.parsing.text import parse_key
+from shoal.process.redaction import redact
 from shoal.process.terminal import columns
 
 _URL_DELIMITERS: Final = frozenset("@?#")
@@ -31,7 +32,7 @@ class Parser(argparse.ArgumentParser):
 
     def error(self, message: str) -> NoReturn:
         """Print the error and exit with code 2."""
-        self.exit(2, f"{self.prog}: {message} (see --help)\n")
+        self.exit(2, f"{self.prog}: {redact(message)} (see --help)\n")
 
 
 def address(text: str) -> Address:

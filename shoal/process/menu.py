@@ -5,6 +5,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Mapping, Sequence
 
+from shoal.process.redaction import redact
+
 
 def choose(
     words: Sequence[str],
@@ -39,7 +41,7 @@ def choose(
             )
         case _:
             complaint = "a command is required"
-    print(f"{program}: {complaint} (see {program} --help)", file=sys.stderr)
+    print(f"{program}: {redact(complaint)} (see {program} --help)", file=sys.stderr)
     return 2
 
 

@@ -70,8 +70,8 @@ def parse_url(text: str) -> Url | postgresql.PostgresqlUrl:
                 raise ValueError(f"expected HOST or HOST:PORT, not {host!r}")  # noqa: TRY301
             addresses.append(parse_address(host, PORTS[scheme]))
         except ValueError as error:
-            # The reason quotes the host, which may be a part of the query string.
-            reason = _NO_QUERY if re.search("[?#]", rest) else error
+            # The reason quotes the host, which may be a part of a query or connection string.
+            reason = _NO_QUERY if re.search("[?#=]", rest) else error
             raise ValueError(f"invalid URL {shown!r}: {reason}") from None
     user, colon, password = credentials.partition(":")
     return Url(
@@ -92,7 +92,7 @@ def _redact(text: str) -> str:
     match = re.match(r"[\w+.-]*://", text)
     scheme = match[0] if match else ""
     credentials, _, hosts = text.removeprefix(scheme).rpartition("@")
-    if re.search("[?#]", credentials) or re.search(r"(?:^|\s)password\s*=", text):
+    if re.search("[?#]", credentials) or re.search(r"(?i)^[^?#]*password\s*=", text):
         # The password contains "?" or "#", the query string contains "@", or the text is in
         # libpq's keyword format.
         return f"{scheme}..."

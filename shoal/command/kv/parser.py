@@ -104,7 +104,7 @@ def add_store(parser: Parser) -> None:
 def store_url(text: str) -> str:
     """Validate and return a store URL; a member's `HOST:PORT` is converted to a `shoal://` URL."""
     if "://" not in text:
-        return f"shoal://{format_address(member_address(text))}"
+        text = f"shoal://{format_address(member_address(text))}"
     try:
         parse_url(text)
     except ValueError as error:

@@ -72,13 +72,16 @@ def read_options(url: PostgresqlUrl, login: dict[str, str]) -> dict[str, Any]:
         options: dict[str, Any] = conninfo_to_dict(url.conninfo)
     except (psycopg.Error, UnicodeError) as error:
         # libpq quotes the invalid text.
-        is_secret = re.search("@|password", url.conninfo)
+        is_secret = re.search("(?i)@|password", url.conninfo)
         reason = "check its parameters and percent-encoding" if is_secret else str(error).strip()
         problem = f"invalid PostgreSQL URL: {reason}"
     else:
         problem = ""
     if problem:  # outside the handler, so that the exception has no context
         raise ValueError(problem)
+    # libpq would ignore the parameters after a NUL, and a `UnicodeError` would show the password.
+    if any(re.search("[\0\ud800-\udfff]", each) for each in login.values()):
+        raise ValueError("the user and the password must be valid UTF-8 without NUL")
     if login.keys() & options.keys():
         raise ValueError("pass the user and the password in the URL or as arguments, not both")
     if options.get("target_session_attrs", "any") not in {"any", "primary", "read-write"}:

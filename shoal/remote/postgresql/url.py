@@ -49,8 +49,15 @@ def parse(rest: str) -> PostgresqlUrl:
             "invalid PostgreSQL URL: a port must be a number, and special characters in the user, "
             "the password and the database must be percent-encoded (%40 for @, %2F for /)"
         )
+    parameters = list(filter(None, query.split("&")))
+    pairs = (each.partition("=") for each in parameters)
+    quotable = (location, *(value for name, _, value in pairs if not name.endswith("password")))
+    if any(re.search(r"(?i)password\s*=", unquote(each)) for each in quotable):
+        raise ValueError(
+            "invalid PostgreSQL URL: the parameters must follow a ? and be separated by &"
+        )
     schema, kept = DEFAULT_SCHEMA, []
-    for parameter in filter(None, query.split("&")):
+    for parameter in parameters:
         name, _, value = parameter.partition("=")
         if name == "schema":
             schema = check_schema(unquote(value))

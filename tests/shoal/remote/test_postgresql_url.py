@@ -1,10 +1,12 @@
 """What `shoal.connect("postgresql://...")` checks before it connects."""
 
 import sys
+from contextlib import suppress
 
 import pytest
 
 import shoal
+from shoal.command.main import main
 from shoal.remote.url import parse_url
 
 
@@ -38,6 +40,12 @@ def test_the_schema_is_taken_from_the_url_and_credentials_are_hidden(url, shown,
         "postgresql://u:secret\0@db",
         "postgresql+psycopg://u:secret@db/app",
         "host=db password=secret",
+        "shoal://host=db password=secret",
+        "etcd://db&password=secret",
+        "postgresql://db/app&password=secret",
+        "postgresql://db:5432?user=me@example&password=secret",
+        "postgresql://db/app?sslmode=require%20password%3Dsecret",
+        "postgresql://db/app?PASSWORD=secret%zz",
         'postgresql://u:secret@db?schema=a";',
         "postgresql://u:secret@db?schema=",
     ],
@@ -63,3 +71,29 @@ def test_a_missing_driver_names_the_extra(monkeypatch):
 
     with pytest.raises(ImportError, match=r"pip install 'shoal\[postgresql\]'"):
         shoal.connect("postgresql://db")
+
+
+@pytest.mark.parametrize("password", ["secret\0", "secret\udcff"])
+@pytest.mark.slow
+def test_a_password_that_libpq_cannot_take_is_refused(password):
+    with pytest.raises(ValueError, match="UTF-8 without NUL"):
+        shoal.connect("postgresql://u@db", password=password)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        ["kv", "get", "a", "--url", "postgresql://u:a@secret@db/app"],
+        ["kv", "get", "a", "--at", "host=db password=secret"],
+        ["kv", "etcd://root:secret@db", "get", "a"],
+        ["postgresql", "mark-restored", "postgresql://db?password=a@secret"],
+    ],
+)
+@pytest.mark.slow
+def test_a_usage_error_has_no_password(words, capsys):
+    with suppress(SystemExit):
+        main(words)
+
+    error = capsys.readouterr().err
+    assert "--help" in error
+    assert "secret" not in error
