@@ -6,6 +6,7 @@ import json
 import signal
 import subprocess
 import sys
+import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
@@ -118,6 +119,34 @@ def test_a_cancelled_call_leaves_the_connection_usable(server):
                 task.cancel()
                 await asyncio.wait([task])
                 assert (await store.get("b")).value == b"b"
+
+    asyncio.run(use())
+
+
+def test_a_call_that_is_cancelled_twice_does_not_share_its_connection(server):
+    retrying, resume = threading.Event(), threading.Event()
+
+    async def use():
+        async with shoal.connect(server.url()) as store:
+            direct = store._backend._direct
+
+            async def stall(connect=direct._connect):
+                retrying.set()
+                resume.wait(60)
+                return await connect()
+
+            direct._connect = stall
+            direct.connection.close()
+            task = asyncio.create_task(store.put("a", b"a"))
+            try:
+                assert await asyncio.to_thread(retrying.wait, 60)
+                while task.cancel():  # noqa: ASYNC110 - as AnyIO's cancel scopes do
+                    await asyncio.sleep(0)
+                assert not direct.try_acquire()
+            finally:
+                resume.set()
+            await asyncio.to_thread(until, lambda: not direct._in_use.locked())
+            assert (await store.put("b", b"b")).version == 1
 
     asyncio.run(use())
 

@@ -104,6 +104,9 @@ class Sender:
 
     async def call_here(self, op: Op, *, is_write: bool) -> Any:
         """Make the first attempt on the caller's thread, which saves two thread switches."""
+        # A caller that is cancelled twice does not wait for the background I/O thread. Whichever
+        # thread acquires `duty` therefore releases the sender.
+        duty = threading.Lock()
         try:
             batch = self._batch([_Request(_dumps(op), is_write)])
             if (connection := self._connected(batch)) is not None:
@@ -111,17 +114,22 @@ class Sender:
                 if outputs is not None:
                     return outputs[0]
             await move_to_loop()
-            return await self._backend.run(self._retry(batch))
+            return await self._backend.run(self._retry(batch, duty))
         finally:
-            self._in_use.release()
-            if self._backend.stopped:
-                self.close()
+            if duty.acquire(blocking=False):
+                self._release()
 
-    async def _retry(self, batch: _Batch) -> Any:
-        (request,) = batch.requests
+    def _release(self) -> None:
+        self._in_use.release()
         if self._backend.stopped:
+            self.close()
+
+    async def _retry(self, batch: _Batch, duty: threading.Lock) -> Any:
+        (request,) = batch.requests
+        if self._backend.stopped or not duty.acquire(blocking=False):
             raise self._error(request)
         task = self._backend.spawn(self._deliver(batch))
+        task.add_done_callback(lambda _: self._release())
         try:
             return await self._outcome(request, batch.started + self._timeout - boot_time())
         finally:
