@@ -31,15 +31,12 @@ def put(run: Run, command: Put) -> PutOk:
         run.check_text("key", command.key)
     run.allow("put", command.key)
     run.check_value(command.value)
+    if command.keep_value and old is None:
+        raise Refused(NotFound(command.key))
     _compare(command.key, old, command.cas, command.if_version)
     base = _blank(command.key) if old is None else old
-    value = command.value
-    if command.keep_value:
-        if old is None:
-            raise Refused(NotFound(command.key))
-        value = old.value
     new = base._replace(
-        value=value,
+        value=base.value if command.keep_value else command.value,
         flags=base.flags if command.flags is KEEP else command.flags,
         owner=base.owner if command.owner is KEEP else _owner(run, command.owner),
         ttl=base.ttl if command.ttl is KEEP else command.ttl,

@@ -175,6 +175,8 @@ class TxnReader:
             elif isinstance(operation, Delete) and entry is None:
                 self.absent.add(operation.key)
                 continue
+            elif entry is None and operation.keep_value:
+                refusal = NotFound(operation.key)
             elif operation.cas not in {None, mod}:
                 refusal = CasMismatch(operation.key, operation.cas, entry)
             elif operation.if_version not in {None, version}:

@@ -98,6 +98,7 @@ def test_flags_and_value_can_be_kept() -> None:
     assert (kept.value, kept.flags) == (b"2", 8)
     assert done(store, Put("new", b"2", KEEP), PutOk).entry.flags == 0
     assert refused(store, Put("x", keep_value=True), NotFound).key == "x"
+    assert refused(store, Put("x", cas=1, keep_value=True), NotFound).key == "x"
 
 
 def test_compare_and_set_on_the_revision() -> None:
