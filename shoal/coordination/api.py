@@ -222,6 +222,10 @@ class CoordinationAPI(KeyValueAPI):
             key: The key.
             value: The key's value.
             ttl: Seconds after which the key of a dead process is deleted; at least 1.
+
+        Raises:
+            Refused: On entering the block: the key lies under the prefix of a lock, an election or
+                a semaphore. On etcd, a prefix counts while a Shoal client contends under it.
         """
         key = check_name("registration", key)
         return Registration(self._backend, key, check_value(value), check_ttl(ttl))

@@ -204,6 +204,11 @@ class Backend(ABC):
         """
         return await self.open_session(ttl, name)
 
+    async def wait_queue_above(self, key: str) -> str | None:
+        """Return the prefix of a wait queue under which `key` is known to lie, or None."""
+        del key
+        return None
+
     def is_ticket(self, entry: Entry) -> bool:
         """Return whether a key under a wait queue's prefix was written by a contender."""
         return bool(entry.owner and _TICKET.search(entry.key))

@@ -22,6 +22,7 @@ from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown, StoreRe
 from shoal.coordination.lease import RETRY_PAUSE, Lease
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
+from shoal.errors import Refused
 
 LOGGER = logging.getLogger("shoal.node")
 
@@ -48,6 +49,11 @@ class _Keeper:
         return self._is_present and session is not None and session.is_alive
 
     async def start(self) -> None:
+        if (prefix := await self._store.wait_queue_above(self._key)) is not None:
+            raise Refused(
+                f"the registration {self._key!r} would block the contenders under {prefix!r}:"
+                " choose a key outside that prefix"
+            )
         try:
             await self.write()
         except BaseException:

@@ -29,6 +29,7 @@ from kvstore.entry import Entry
 from kvstore.refusals import Compacted, Future, Malformed, TxnFailed
 from kvstore.results import GetOk, KeysOk, RangeOk, Result, TxnOk
 from shoal.coordination.backend import DeletionLog, Position, expect
+from shoal.coordination.claim import SHORT_LINE
 from shoal.coordination.errors import NoAnswer, StoreRefused, WatchLost
 from shoal.errors import Unreachable
 from shoal.etcd_api import pb
@@ -65,8 +66,12 @@ _HANDSHAKE: Final = {
 _REPLACED: Final = "the store was replaced by a store with a different history"
 
 #: The first hexadecimal digits of the lease IDs of registrations, barriers and keys with a TTL.
-#: They tell such keys from those of contenders, whose lease IDs etcd chooses.
+#: They tell such keys from those of contenders.
 _MARK: Final = "72656769"
+
+#: The same for contenders. A key with neither mark may be another program's contender or
+#: registration: both are often named after their lease.
+_CONTENDER_MARK: Final = "686f6c64"
 
 #: A transaction that needs no permission and changes nothing, but is committed through the Raft
 #: log.
@@ -190,7 +195,7 @@ class EtcdStore(RemoteStore):
         if builder.leases:
             builder.build(txn)  # raises before a lease is granted
             for ttl in builder.leases:
-                builder.leases[ttl] = await self._grant_marked(ttl)
+                builder.leases[ttl] = await self._grant(ttl, _MARK)
         for _ in range(ATTEMPTS):
             request, is_nested = builder.request(txn)
             response = await self._call(endpoints.TXN, request, is_repeatable=_only_reads(txn))
@@ -298,30 +303,35 @@ class EtcdStore(RemoteStore):
         is_etcds = entry.key.rpartition("/")[2] in {f"{lease:x}", entry.owner, str(lease)}
         return is_etcds or super().is_ticket(entry)
 
+    async def wait_queue_above(self, key: str) -> str | None:
+        """Look for a contender among the first keys of each directory above `key`."""
+        for prefix in (key[: at + 1] for at, char in enumerate(key) if at and char == "/"):
+            found = await self.read(Range(prefix, limit=SHORT_LINE, keys_only=True))
+            for entry in found.entries if isinstance(found, RangeOk) else ():  # or no permission
+                is_child = "/" not in entry.key.removeprefix(prefix)
+                if is_child and entry.owner.startswith(_CONTENDER_MARK) and self.is_ticket(entry):
+                    return prefix
+        return None
+
     # --- leases
-
-    async def _grant(self, milliseconds: int, id_: int = 0) -> int:
-        """Grant a lease with a TTL of `milliseconds`, rounded up to seconds; return its ID.
-
-        Retrying the request is harmless, because an unused lease expires.
-        """
-        request = pb.LeaseGrantRequest(TTL=-(-milliseconds // 1000), ID=id_)
-        return int((await self._checked(endpoints.GRANT, request)).ID)
 
     async def open_session(self, ttl: float, name: str) -> str:
         """Grant a lease, with `ttl` rounded up to whole seconds. `name` is ignored."""
         del name
-        return requests.session_of(await self._grant(round(ttl * 1000)))
+        return requests.session_of(await self._grant(round(ttl * 1000), _CONTENDER_MARK))
 
     async def open_marked_session(self, ttl: float, name: str) -> str:
         """Grant a lease whose ID begins with `_MARK`."""
         del name
-        return requests.session_of(await self._grant_marked(round(ttl * 1000)))
+        return requests.session_of(await self._grant(round(ttl * 1000), _MARK))
 
-    async def _grant_marked(self, milliseconds: int) -> int:
+    async def _grant(self, milliseconds: int, mark: str) -> int:
+        """Grant a lease whose ID begins with `mark`. A retry is harmless: unused leases expire."""
         while True:
+            id_ = int(mark, 16) << 32 | randbits(32)
+            request = pb.LeaseGrantRequest(TTL=-(-milliseconds // 1000), ID=id_)
             try:
-                return await self._grant(milliseconds, int(_MARK, 16) << 32 | randbits(32))
+                return int((await self._checked(endpoints.GRANT, request)).ID)
             except StoreRefused as error:
                 if "lease already exists" not in str(error):  # also after a lost response
                     raise

@@ -182,6 +182,10 @@ class PostgresqlBackend(RemoteStore):
     def line_prefix(self, kind: str, name: str) -> str:
         return requests.line_prefix(kind, name)
 
+    async def wait_queue_above(self, key: str) -> str | None:
+        """Tell from the key's name; see `Backend.wait_queue_above`."""
+        return requests.wait_queue_above(key)
+
     async def open_session(self, ttl: float, name: str) -> str:
         """Grant a lease; `name` is not stored."""
         del name

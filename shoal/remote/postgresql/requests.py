@@ -5,6 +5,7 @@ An invalid operation would fail its whole batch, so everything is checked here.
 
 from __future__ import annotations
 
+import re
 from typing import Any, Final, TypeAlias
 
 from kvstore.applying import fields
@@ -53,6 +54,12 @@ def watch_lost(after: int) -> str:
 def line_prefix(kind: str, name: str) -> str:
     """Return the prefix of a wait queue, which is outside the user's keys under `NAME/`."""
     return f"{name}.{kind}/"
+
+
+def wait_queue_above(key: str) -> str | None:
+    """Return the shortest prefix of `key` that is reserved for contenders, or None."""
+    found = re.match(r"(?s).+?\.(?:lock|election|semaphore)/", key)
+    return None if found is None else found[0]
 
 
 def encode(command: object, actor: str | None = None, *, is_read: bool = False) -> Op | Refusal:

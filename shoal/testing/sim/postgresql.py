@@ -290,6 +290,10 @@ class SimulatedPostgresql(RemoteStore):
         """Return `NAME.KIND/`."""
         return requests.line_prefix(kind, name)
 
+    async def wait_queue_above(self, key: str) -> str | None:
+        """Tell from the key's name; see `Backend.wait_queue_above`."""
+        return requests.wait_queue_above(key)
+
     async def open_session(self, ttl: float, name: str) -> str:
         """Grant a lease."""
         del name

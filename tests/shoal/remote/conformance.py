@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack, suppress
 import pytest
 
 import shoal
-from kvstore import CasMismatch, Count, Put, Range, Txn
+from kvstore import CasMismatch, Count, NotFound, Put, Range, Txn
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Write, check
 from shoal import txn
 from shoal.coordination.contenders import contenders
@@ -43,6 +43,8 @@ async def keys_and_revisions(rig, p):
         assert await store.delete(f"{p}é", if_revision=second.mod_revision)
         assert not await store.delete(f"{p}é", if_revision=second.mod_revision)
         assert not await store.delete(f"{p}é")
+        keep = Put(f"{p}é", cas=second.mod_revision, keep_value=True)
+        assert await store._backend.run(store._backend.write(keep)) == NotFound(f"{p}é")
 
 
 @scenario
@@ -380,6 +382,22 @@ async def a_registration_never_leads(rig, p):
                 else:
                     async with election.lead(b"me"):
                         assert (await election.leader()).value == b"me"
+
+
+@scenario
+async def a_registration_never_blocks_a_running_election(rig, p):
+    async with rig.connect() as leader, rig.connect() as other:
+        election, keys = leader.election(f"{p}web", ttl=20), []
+        async with election.lead():
+            for key in (f"{p}web/n1", f"{p}web/zone/n1", f"{p}web.election/{'ab' * 16}"):
+                with suppress(shoal.Refused):
+                    async with other.register(key, b"", ttl=20):
+                        keys.append(key)
+                if key in keys:
+                    assert not key.startswith(leader._backend.line_prefix("election", f"{p}web"))
+            assert keys
+            async with other.register(f"{p}n1", b"", ttl=20):  # beside the election
+                assert not await other.election(f"{p}web", ttl=20).lead().acquire(timeout=0)
 
 
 @scenario

@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack
 import pytest
 
 import shoal
+from kvstore import Put
 from shoal.coordination.claim import SHORT_LINE
 from shoal.remote.etcd.deletions import EVENTS_MAX
 from shoal.remote.etcd.transport import RpcError
@@ -120,3 +121,13 @@ async def test_an_unused_log_cancels_its_watch(one, two):
     await asyncio.sleep(7)
     assert not two._backend._deletion_logs
     assert not two._backend._stream._active
+
+
+@with_clients(1)
+async def test_a_registration_may_join_those_of_other_programs(store):
+    lease = await store._backend._grant(60_000, "1234abcd")
+    for name in (f"{lease:x}", "ab" * 16):
+        await store.execute(Put(f"web/{name}", owner=f"{lease:x}"))
+
+    async with store.register("web/n1", b"") as registration:
+        assert registration.is_registered
