@@ -95,6 +95,11 @@ stage_examples() {
 
 stage_simulations() { $pytest -m simulation --ignore=tests/shoal --seeds 12 --durations=5; }
 
+# A seed takes under five seconds of CPU time. `--full` runs this stage at the lowest priority.
+stage_queue() {
+  RECIPE_SEEDS=60 PYTEST_TIMEOUT=3600 $pytest tests/shoal/coordination/test_queue.py -k under_faults
+}
+
 # compiled ARGUMENT...: run tests on the compiled build, which covers only Raft and Vivaldi.
 compiled() {
   once install_compiled
