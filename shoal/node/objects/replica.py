@@ -102,7 +102,7 @@ class ObjectReplica(Replica):
         """Return the version of the object `name` that is in force."""
         return self.control.version(control_name(name))
 
-    def begin(self, index: int, entry: bytes) -> Outcome | bytes | None:
+    def begin(self, index: int, entry: bytes) -> Outcome | bytes:
         """Also queue an object's entry for its thread, unless the entry is a retry."""
         outcome = Replica.begin(self, index, entry)
         if type(outcome) is Execute:

@@ -72,7 +72,9 @@ def _repeated(roots: Iterable[Any]) -> set[int]:
             names = fields_of(cls)
             if not (names or _is_mutable(cls) or issubclass(cls, tuple)):
                 continue
-            group = values if len(kinds) == 1 else [it for it in values if type(it) is cls]
+            group: list[Any] = (
+                values if len(kinds) == 1 else [it for it in values if type(it) is cls]
+            )
             if _is_mutable(cls):
                 ids = set(map(id, group))
                 if len(ids) < len(group) or not seen.isdisjoint(ids):

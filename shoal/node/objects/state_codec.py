@@ -62,9 +62,10 @@ _SEQUENCES: Final = (list, set, deque)
 _CONTAINERS: Final = (dict, list, set, deque)
 _WORD: Final = 8
 _FRAME: Final = Decoder(tuple[int, Raw])
+_encode_default: Final = Encoder(enc_hook=list).encode  # the hook is for `deque`
 _SORTING: Final = Encoder(order="deterministic")
 
-_UINT8: Final = b"\xcc"
+_UINT8: Final = 0xCC
 
 #: The kind and data of each frame, and whether the data needs `restore_integers`.
 _Frames: TypeAlias = Iterator[tuple[int, Raw, bool]]
@@ -199,6 +200,9 @@ class StateCodec:
                 f"the constructor {title}() must work without arguments: {error}"
             ) from error
         list(self._parts(self._initial, _pack_plain))
+        # Encoded now, because a mutable class attribute is shared with the live object.
+        defaults = {} if self._is_custom else self._fields(self._initial)
+        self._defaults = {name: (it, _encode_default(it)) for name, it in defaults.items()}
 
     def _find_types(self) -> dict[str, Any]:
         cls = self._cls
@@ -253,10 +257,11 @@ class StateCodec:
 
     def at_default(self, instance: object) -> list[str]:
         """Return the attributes that still have the value that the constructor gives them."""
-        if self._is_custom:
-            return []
-        initial = self._fields(self._initial)
-        return [name for name, value in initial.items() if getattr(instance, name, ...) == value]
+        return [
+            name
+            for name, (initial, data) in self._defaults.items()
+            if (value := getattr(instance, name, ...)) == initial and _encode_default(value) == data
+        ]
 
     def shared(self, instance: object) -> Shared:
         """Return the shared references, which `encode` omits."""
@@ -383,7 +388,7 @@ class StateCodec:
 
 
 def _frame(kind: int, value: object, has_integers: bool = False) -> bytes:
-    data = encode((Raw(_UINT8 + bytes([kind])) if has_integers else kind, value))
+    data = encode((Raw(bytes([_UINT8, kind])) if has_integers else kind, value))
     return len(data).to_bytes(_WORD, "big") + data
 
 
@@ -392,7 +397,7 @@ def _frames(data: memoryview) -> _Frames:
     while offset < len(data):
         start = offset + _WORD
         offset = start + int.from_bytes(data[offset:start], "big")
-        yield *_FRAME.decode(data[start:offset]), data[start + 1 : start + 2] == _UINT8
+        yield *_FRAME.decode(data[start:offset]), data[start + 1] == _UINT8
 
 
 class _Part(NamedTuple):
@@ -478,8 +483,10 @@ def _write(value: Any, annotation: Any, pack: _Pack, initial: Any = None) -> Ite
 
 def _decode(data: Raw | bytes, annotation: Any, has_integers: bool = False) -> Any:
     value = _decoder(annotation).decode(data)
+    if has_integers:
+        value = restore_integers(value, data)
     check_decoded(bytes(data), value)
-    return restore_integers(value, bytes(data)) if has_integers else value
+    return value
 
 
 def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:

@@ -27,6 +27,7 @@ _SEQUENCES: Final = (list, tuple, deque)
 _SETS: Final = (set, frozenset)
 _BUILTINS: Final = (bytes, bytearray, memoryview, datetime)
 _ITEMS: Final = Decoder(list[Raw])
+_FIELDS: Final = Decoder(dict[str, Raw])
 
 #: The types to which `Any` may convert a value.
 _UNTYPED: Final = (str, int, bytes, list, dict, tuple)
@@ -243,8 +244,13 @@ def _check_converted(before: Any, after: Any, where: str) -> None:
     _check_contains(data, encode_with_offsets(after), where)
 
 
+def fields_of(cls: Any) -> tuple[str, ...] | None:
+    """Return the names of a record's fields; None if `cls` is not a record class."""
+    return _fields_of(cls)
+
+
 @lru_cache(maxsize=1024)
-def fields_of(cls: type) -> tuple[str, ...] | None:
+def _fields_of(cls: type) -> tuple[str, ...] | None:
     if issubclass(cls, msgspec.Struct):
         return cls.__struct_fields__
     if dataclasses.is_dataclass(cls):
@@ -300,49 +306,50 @@ def check_decoded(data: bytes, value: Any) -> None:
         _check_contains(data, encode_with_offsets(value), "")
 
 
-def restore_integers(value: Any, data: bytes) -> Any:
+def restore_integers(value: Any, data: bytes | Raw) -> Any:
     """Return `value`, decoded from `data`, with the integers that became floats or decimals.
 
     Python accepts `total: float = 0`, and `0` and `0.0` give different results. Records are changed
     in place.
     """
-    if type(value) in (float, Decimal):
-        return number if type(number := decode(data)) is int else value
-    if isinstance(value, (str, int, Enum)) or encode(value) == data:
+    cls: Any = type(value)
+    if cls is float or cls is Decimal:
+        return number if type(number := decode(data)) is int and number == value else value
+    if cls is str or cls is int or (data := bytes(data)) == encode(value):
         return value
-    kind, items = _split(data)
-    if isinstance(value, dict):
+    if (names := fields_of(cls)) is not None:
+        _restore_fields(value, names, data)
+    elif cls is dict and len(items := _split(data)[1]) == 2 * len(value):
         keys = map(restore_integers, value, items[::2])
-        return dict(zip(keys, map(restore_integers, value.values(), items[1::2]), strict=True))
-    if isinstance(value, (list, tuple)):
+        value = dict(zip(keys, map(restore_integers, value.values(), items[1::2]), strict=True))
+    elif issubclass(cls, (list, tuple)):
+        items = _split(data)[1]
         restored = [*map(restore_integers, value, items), *value[len(items) :]]
-        return restored if isinstance(value, list) else tuple.__new__(type(value), restored)
-    if isinstance(value, _SETS):
-        stored = {_as_text(item): item for item in items}
+        value = tuple.__new__(cls, restored) if issubclass(cls, tuple) else restored
+    elif cls in _SETS:
+        stored = {_as_text(item): item for item in _split(data)[1]}
         pairs = ((each, stored.get(_as_text(encode(each)))) for each in value)
-        return type(value)(restore_integers(each, item) if item else each for each, item in pairs)
-    if (names := fields_of(type(value))) is not None:
-        _restore_fields(value, names, kind, items)
+        value = cls(restore_integers(each, item) if item else each for each, item in pairs)
     return value
 
 
-def _restore_fields(
-    record: Any, names: Sequence[str], kind: type | None, items: list[bytes]
-) -> None:
-    if kind is dict:
-        by_key = dict(zip(items[::2], items[1::2], strict=True))
-        keys = map(encode, getattr(record, "__struct_encode_fields__", names))
-        stored = {name: by_key[key] for name, key in zip(names, keys, strict=True) if key in by_key}
-    else:  # an array-like `Struct`, whose tag comes first
-        stored = dict(zip(names, items[record.__struct_config__.tag is not None :], strict=False))
+def _restore_fields(record: Any, names: Sequence[str], data: bytes) -> None:
+    if not isinstance(record, msgspec.Struct):
+        stored = _FIELDS.decode(data)
+    elif (config := record.__struct_config__).array_like:
+        stored = dict(zip(names, _ITEMS.decode(data)[config.tag is not None :], strict=False))
+    else:
+        renamed = dict(zip(record.__struct_encode_fields__, names, strict=True))
+        stored = {renamed[key]: it for key, it in _FIELDS.decode(data).items() if key in renamed}
 
     def restore() -> None:
-        for name, item in stored.items():
-            set_field(record, name, restore_integers(getattr(record, name), item))
+        for name in filter(stored.__contains__, names):
+            if (new := restore_integers(old := getattr(record, name), stored[name])) is not old:
+                set_field(record, name, new)
 
     restore()
     # Attributes that are not fields were derived from the converted numbers.
-    if hasattr(record, "__post_init__") and getattr(record, "__dict__", {}).keys() - stored.keys():
+    if hasattr(record, "__post_init__") and getattr(record, "__dict__", {}).keys() - set(names):
         record.__post_init__()
         restore()
 

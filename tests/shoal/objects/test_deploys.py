@@ -163,6 +163,46 @@ def test_a_deploy_under_faults_keeps_every_sale(cls, seed):
     assert play(test, seed, HOSTS).faults
 
 
+def test_a_server_may_miss_two_deploys():
+    async def test(cluster):
+        await cluster.run(release(Old), virtual_minutes=0.1)
+        await cluster.deploy(lambda: None, virtual_minutes=0, hosts=["n3"])
+        await asyncio.sleep(4)
+        for cls in Renamed, Edited:
+            await cluster.deploy(release(cls), virtual_minutes=0.2, hosts=["n1", "n2"])
+        await cluster.deploy(release(Edited), virtual_minutes=0.2, hosts=["n3"])
+        await check_history(cluster, 2)
+
+    simulate(test)
+
+
+@pytest.mark.parametrize(("cls", "price"), [(Edited, 2), (Old, 1)])
+def test_a_server_may_join_in_the_middle_of_a_deploy_that_is_finished_or_reverted(cls, price):
+    async def test(cluster):
+        await cluster.run(release(Old, is_clean=False), virtual_minutes=0.1)
+        await cluster.deploy(release(Edited), virtual_minutes=0.2, hosts=["n1", "n2"])
+        cluster.add_host()
+        await asyncio.sleep(8)
+        await cluster.deploy(release(cls), virtual_minutes=0.6)
+        await check_history(cluster, price)
+
+    simulate(test)
+
+
+def test_an_object_that_is_removed_keeps_its_state_until_it_returns():
+    async def without(name, others):
+        async with shoal.Node(name, directory="data", join=others, expect=3):
+            await asyncio.Event().wait()
+
+    async def test(cluster):
+        await cluster.run(release(Old), virtual_minutes=0.1)
+        await cluster.deploy(without, virtual_minutes=0.6)
+        await cluster.deploy(release(Edited), virtual_minutes=0.6)
+        await check_history(cluster, 2)
+
+    simulate(test)
+
+
 def test_an_edited_command_waits_but_other_commands_run():
     async def test(cluster):
         await cluster.run(release(Old), virtual_minutes=0.1)

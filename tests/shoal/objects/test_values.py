@@ -197,6 +197,11 @@ def test_an_argument_keeps_the_offset_of_its_zone_but_the_state_cannot():
         copy(holding(datetime, value))
 
 
+class Total(TypedDict):
+    net: float
+    tax: float
+
+
 class Place(NamedTuple):
     x: float
     y: float
@@ -228,6 +233,7 @@ class Square:
         (set[Decimal], {1, Decimal(2)}),
         (frozenset[tuple[float, float]], frozenset({(0, 1.0), (1, 0.0)})),
         (tuple[Place, Packed, Camel], (Place(1, 1.0), Packed(2), Camel(3))),
+        (list[Total], [{"tax": 1.0, "net": 2}, {"net": 2.0, "tax": 1}]),
         (list[Square], [Square(2), Square(2.0)]),
     ],
 )
@@ -352,3 +358,13 @@ def test_an_attribute_that_was_never_changed_may_be_removed():
     assert revert(new(count=3)) == (3,)
     with pytest.raises(ValueError, match="the attribute `limit`"):
         revert(new(limit=8))
+
+
+def test_a_changed_class_attribute_is_not_at_its_default():
+    class Box:
+        items: list[int] = []  # noqa: RUF012
+
+    codec, box = StateCodec(Box), Box()
+    assert codec.at_default(box) == ["items"]
+    box.items.append(1)
+    assert codec.at_default(box) == []

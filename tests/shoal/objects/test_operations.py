@@ -1,0 +1,72 @@
+"""Operator commands on a cluster whose objects are edited, blocked or cannot be saved."""
+
+import asyncio
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Any
+
+import pytest
+
+import shoal
+from shoal.command.main import main
+from tests.shoal.objects.shop import eventually, server, until
+from tests.shoal.objects.test_deploys import Edited, Old
+from tests.shoal.test_admin import _no_signal_handlers, store  # noqa: F401
+from tests.shoal.test_node import play
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+
+@dataclass
+class Untyped:
+    price: Any = None
+
+    @shoal.writes
+    def set(self, price: Decimal) -> None:
+        self.price = price
+
+
+def test_an_object_that_cannot_be_saved_is_named_by_every_command(tmp_path, capsys):
+    async def story():
+        async with server("n1", tmp_path, Untyped) as one:
+            await eventually(one.replicated("shop", Untyped).call, Untyped.set, Decimal(1))
+            commands = [("snapshot",), ("backup", str(tmp_path / "backup")), ("status", "--json")]
+            for words, code in zip(commands, (1, 1, 0), strict=True):
+                assert await store(one, *words) == code
+                text = "".join(capsys.readouterr())
+                assert "cannot save the object 'shop': Untyped.price would change" in text
+            assert "shoal_objects_blocked 1" in one.metrics()
+
+    play(story)
+
+
+@pytest.mark.parametrize("is_blocked", [False, True])
+def test_a_backup_keeps_history_under_edited_code(tmp_path, capsys, is_blocked):
+    backup, restored = str(tmp_path / "backup"), tmp_path / "restored"
+
+    async def story():
+        async with server("n1", tmp_path, Old) as one:
+            await eventually(one.replicated("shop", Old).call, Old.ping)
+            assert await store(one, "snapshot") == 0
+            await one.replicated("shop", Old).call(Old.sell, "pen")
+            one._core._service.objects.close()  # as in a crash, no snapshot is taken
+        async with server("n1", tmp_path, Edited if is_blocked else Old) as one:
+            if is_blocked:
+                await until(lambda: one._core._admin.is_caught_up)
+                assert await store(one, "status", "--json") == 0  # the store has its quorum
+                assert "from before its source changed" in capsys.readouterr().out
+            assert await store(one, "backup", backup) == 0
+        words = ["store", "restore", backup, str(restored / "n1"), "--name", "n1"]
+        assert await asyncio.to_thread(main, words) == 0
+        if is_blocked:
+            async with server("n1", restored, Edited) as one:
+                with pytest.raises(shoal.NotDeployed, match="before its source changed"):
+                    await one.replicated("shop", Edited).call(Edited.all)
+            async with server("n1", restored, Old):
+                pass
+        async with server("n1", restored, Edited) as one:
+            shop = one.replicated("shop", Edited)
+            await eventually(shop.call, Edited.sell, "ink")
+            assert await shop.call(Edited.all) == {"pen": 1, "ink": 2}
+
+    play(story)
