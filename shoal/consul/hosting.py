@@ -46,6 +46,21 @@ class _FaultyServer(LimitedServer):
         return FaultyProtocol(super().__call__(), self._faults)
 
 
+class _Agent(ServingAgent):
+    """Keeps its Raft log and registrations in `directory` if the settings have no `data_dir`.
+
+    `settings.data_dir` stays None, because tests copy the settings to start more agents.
+    """
+
+    directory: Path
+
+    def _directory(self) -> Path | None:
+        return (self.settings.data_dir or self.directory) if self.settings.server else None
+
+    def _register(self, settings: Settings) -> None:
+        super()._register(evolve(settings, data_dir=settings.data_dir or self.directory))
+
+
 class Hosted(HostedServer):
     directory_option = "data_dir"
     cluster_options = (
@@ -54,6 +69,7 @@ class Hosted(HostedServer):
     )
 
     agent: ServingAgent
+    _node_id = ""
     _bound: Mapping[str, Address] = {}
 
     def _settings(self) -> Settings:
@@ -68,16 +84,19 @@ class Hosted(HostedServer):
         given |= self.options
         given |= {name: port for name, (_, port) in self._bound.items()}
         settings = Settings(**given)
+        data_dir = settings.data_dir or (self.directory if settings.acl_token_persistence else None)
         return evolve(
             settings,
-            data_dir=Path(settings.data_dir or self.directory),
+            data_dir=None if data_dir is None else Path(data_dir),
+            node_id=self._node_id or settings.node_id,
             acl_tokens=tokens(settings.acl_tokens),
         )
 
     async def start(self, stack: AsyncExitStack) -> None:
-        agent = ServingAgent(self._settings(), make_server=partial(_FaultyServer, self.faults))
+        agent = _Agent(self._settings(), make_server=partial(_FaultyServer, self.faults))
+        agent.directory = self.directory
         self.agent = await stack.enter_async_context(agent)
-        self.address = agent.http_address
+        self.address, self._node_id = agent.http_address, agent.id
         bound = {
             "http_port": agent.http_address,
             "https_port": agent.https_address,

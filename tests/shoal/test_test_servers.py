@@ -311,3 +311,17 @@ def test_consul_accepts_both_names_of_the_management_token(name):
         )
         with urlopen(request) as response:
             assert json.load(response) is True
+
+
+def test_a_consul_agent_keeps_its_id_and_services_without_a_data_dir():
+    with shoal.consul.testing.server() as server:
+        body, first = json.dumps({"Name": "web"}).encode(), server.agent
+        urlopen(Request(f"{server.url}/v1/agent/service/register", body, method="PUT")).close()
+
+        server.stop()
+        server.start()
+
+        with urlopen(f"{server.url}/v1/agent/services") as response:
+            assert list(json.load(response)) == ["web"]
+        assert server.agent is not first
+        assert (server.agent.id, server.agent.settings.data_dir) == (first.id, None)
