@@ -24,12 +24,17 @@ class RunningServer:
 
     Each method returns once it has taken effect. Addresses stay the same across `stop`, `start` and
     `reset`. `str(server)` is `server.address`.
+
+    Attributes:
+        host: The host of the first server.
+        port: The client port of the first server.
     """
 
     def __init__(self, control: Control, scheme: str = "http", index: int | None = None) -> None:
         self._control = control
         self._scheme = scheme
         self._indexes = range(len(control.addresses)) if index is None else [index]
+        self.host, self.port = control.addresses[self._indexes[0]]
 
     def __str__(self) -> str:
         return self.address
@@ -38,25 +43,16 @@ class RunningServer:
         return f"<{type(self).__name__} {self}>"
 
     @property
-    def host(self) -> str:
-        """The host of the first server."""
-        return self._control.addresses[self._indexes[0]][0]
-
-    @property
-    def port(self) -> int:
-        """The client port of the first server."""
-        return self._control.addresses[self._indexes[0]][1]
-
-    @property
     def address(self) -> str:
         """The `host:port` of each server, separated by commas."""
-        addresses = (self._control.addresses[index] for index in self._indexes)
+        others = (self._control.addresses[index] for index in self._indexes[1:])
+        addresses = (self.host, self.port), *others
         return ",".join(f"[{h}]:{port}" if ":" in h else f"{h}:{port}" for h, port in addresses)
 
     @property
     def url(self) -> str:
         """The first server's `http://` URL, or the `shoal://` URL of a whole Shoal cluster."""
-        hosts = self.address if self._scheme == "shoal" else self.servers[0].address
+        hosts = self.address if self._scheme == "shoal" else self.address.partition(",")[0]
         return f"{self._scheme}://{hosts}"
 
     @property
@@ -73,6 +69,7 @@ class RunningServer:
             ValueError: The settings name a data directory, which is never deleted.
         """
         self._control.call("reset")
+        self.host, self.port = self._control.addresses[self._indexes[0]]
 
     def stop(self) -> None:
         """Stop the server; connections are refused until `start` is called."""
@@ -84,6 +81,7 @@ class RunningServer:
         If a majority of the cluster is then running, wait until it serves requests.
         """
         self._control.call("start", self._indexes)
+        self.host, self.port = self._control.addresses[self._indexes[0]]
 
     def cut(self) -> None:
         """Stall all requests and responses until `heal` is called; clients can still connect."""
