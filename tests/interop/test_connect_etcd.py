@@ -224,6 +224,7 @@ def test_tokens_are_renewed_and_permissions_apply(tmp_path):
     try:
         for line in (
             *("user add root:r", "user add app:p@ss", "role add app", "user grant-role app app"),
+            "role grant-permission app readwrite web/n1",
             *("role grant-permission app --prefix readwrite app/", "auth enable"),
         ):
             control(line)
@@ -238,7 +239,7 @@ def test_tokens_are_renewed_and_permissions_apply(tmp_path):
             revoke_tokens()
             with shoal.sync.timeout(30):
                 assert next(store.watch("app/a", after=first.mod_revision)).entry.value == b"2"
-                with store.lock("app/lock"):
+                with store.lock("app/lock"), store.register("web/n1", b""):
                     pass
                 with pytest.raises(shoal.StoreRefused, match="permission denied"):
                     store.put("other", b"")
