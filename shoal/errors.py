@@ -125,6 +125,7 @@ def describe_os_error(error: BaseException) -> str:
         silent = "no answer" if isinstance(error, TimeoutError) else type(error).__name__
         return str(error) or silent
     is_asyncios = isinstance(error, ConnectionError) or "attempting to bind" in error.strerror
-    if error.errno and is_asyncios:  # asyncio's message repeats the address
+    # asyncio's message repeats the address, and the messages of Windows are long.
+    if error.errno and (is_asyncios or error.errno in _WINSOCK_ERRORS):
         return describe_errno(error.errno)
     return error.strerror
