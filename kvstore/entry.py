@@ -114,7 +114,6 @@ def make_lock_and_ttl(
 
 
 def ttl_of(record: Record | None) -> int | None:
-    """Return a record's TTL in milliseconds, or None if `record` is None or has no TTL."""
     lock_and_ttl = None if record is None else record[LOCK_AND_TTL]
     return None if lock_and_ttl is None else lock_and_ttl[TTL]
 

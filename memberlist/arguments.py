@@ -75,7 +75,6 @@ def check_peer(peer: str | Address) -> Address:
 
 
 def check_seeds(seeds: Sequence[Any], check: Callable[[Any], Address]) -> list[Address]:
-    """Validate each seed address with `check`, and return the addresses; reject an empty list."""
     if isinstance(seeds, str) or not isinstance(seeds, Iterable):
         raise TypeError(f"seeds must be a list of addresses (host, port) or names, not {seeds!r}")
     seeds = list(seeds)
@@ -108,13 +107,11 @@ def check_names(names: Sequence[str], seeds: Sequence[Address]) -> list[str]:
 
 
 def check_source(source: Address) -> None:
-    """Raise `TypeError` unless the sender's address `source` is a tuple."""
     if not isinstance(source, tuple):
         raise TypeError(f"source must be an address (host, port), not {source!r}")
 
 
 def check_random(rng: Random) -> None:
-    """Reject a value that is not a `random.Random`."""
     if not isinstance(rng, Random):
         raise TypeError(
             f"rng must be a random.Random, not {type(rng).__name__}: pass Random() in "

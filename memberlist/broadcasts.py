@@ -135,11 +135,9 @@ class BroadcastQueue:
         self.count += len(broadcasts)
 
     def holds(self, key: str) -> bool:
-        """Return whether a broadcast with this key is queued."""
         return key in self._keyed
 
     def discard(self, key: str) -> Broadcast | None:
-        """Remove and return the broadcast with this key, if there is one."""
         broadcast = self._keyed.pop(key, None)
         if broadcast is None:
             return None
@@ -317,7 +315,6 @@ class OrderedQueue:
         return superseded
 
     def holds(self, key: str) -> bool:
-        """Return whether a broadcast with this key is queued."""
         return key in self._keyed
 
     def remove(self, number: int) -> Broadcast | None:

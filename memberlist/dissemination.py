@@ -141,7 +141,6 @@ class Dissemination:
         self._membership.discard(name)
 
     def announce_alive(self, node: Node) -> None:
-        """Gossip that a member is alive."""
         self.announce(node.name, encode_alive(node))
 
     def check_broadcast(self, payload: bytes, key: str | None, priority: int) -> None:

@@ -205,7 +205,6 @@ class SharedNames:
         return map(names.__getitem__, self._numbers)
 
     def append(self, name: str) -> None:
-        """Append a member name to this list."""
         number = self._directory.numbers.get(name)
         if number is None:
             number = len(self._directory.names) + len(self._others)

@@ -326,7 +326,6 @@ class Messages:
         return b"".join(parts.chunks[index] for index in range(parts.count))
 
     def _expire(self) -> None:
-        """Discard expired incomplete requests and expired cached responses."""
         now = self._core.now
         while self._incomplete and next(iter(self._incomplete.values())).expires <= now:
             self._buffered -= self._incomplete.popitem(last=False)[1].size

@@ -87,7 +87,6 @@ def check_payloads(payloads: Sequence[bytes], size_max: int) -> tuple[tuple[byte
 
 
 def check_message(message: object) -> None:
-    """Raise `TypeError` if `message` has no `term` attribute, and so is not a Raft message."""
     if not hasattr(message, "term"):
         hint = ""
         if isinstance(message, bytes):

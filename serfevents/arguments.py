@@ -17,7 +17,6 @@ TIME_MAX: Final = 1e12
 
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
-    """Raise TypeError unless `value` is a `kind`; `what` names the value in the error message."""
     if not isinstance(value, kind):
         raise TypeError(f"{what} must be a {kind.__name__}, not {type(value).__name__}")
 
@@ -54,7 +53,6 @@ def check_text(value: str, what: str) -> str:
 
 
 def check_name(name: str) -> str:
-    """Return `name`, after checking that it is a string of 1 to 128 bytes of UTF-8."""
     size = len(check_text(name, "a name").encode("utf-8", "surrogateescape"))
     if not 0 < size <= VALID_NAME_SIZE_MAX:
         raise ValueError(f"a name must have 1 to {VALID_NAME_SIZE_MAX} bytes, not {name!r}")
@@ -126,7 +124,6 @@ def check_time(now: float) -> float:
 
 
 def check_timeout(timeout: float | None, longest: float) -> None:
-    """Reject a timeout unless it is None or a number of seconds in (0, `longest`]."""
     if timeout is None:
         return
     if not isinstance(timeout, (int, float)):

@@ -24,7 +24,6 @@ _Check = Callable[[Any, "Attribute[Any]", Any], None]
 
 
 def _number(low: float, high: float, *, kind: type = float) -> _Check:
-    """Return a validator for a finite number of type `kind` within [low, high]."""
     allowed, expected = ((int,), "an integer") if kind is int else ((int, float), "a number")
 
     def check(_: object, attribute: Attribute[Any], value: object) -> None:

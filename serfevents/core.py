@@ -210,7 +210,6 @@ class Core:
         return number
 
     def broadcast(self, kind: Kind, payload: bytes, key: str | None = None) -> int:
-        """Emit a `Broadcast` of `payload`, and return the number that identifies the broadcast."""
         self._numbers += 1
         self.waiting[self._numbers] = kind
         self._depths[kind] += 1

@@ -83,7 +83,6 @@ def decode_tags(meta: bytes) -> Mapping[str, str]:
 
 
 def check_tags(tags: Mapping[str, str]) -> None:
-    """Raise `TypeError` unless `tags` is a mapping of strings to strings."""
     if not isinstance(tags, Mapping):
         raise TypeError(f"tags must be a mapping of str to str, not {type(tags).__name__}")
     for name, value in tags.items():

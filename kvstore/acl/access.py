@@ -142,7 +142,6 @@ class Acl:
 
     @property
     def tokens(self) -> Mapping[str, Token]:
-        """All tokens by accessor ID."""
         return MappingProxyType(self._tokens)
 
     @property
@@ -256,7 +255,6 @@ class Acl:
         return f"there is no {missing[0]}" if missing else None
 
     def set_mode(self, mode: AclMode) -> None:
-        """Set the access control mode."""
         self._authorizers = {}
         self._mode = mode
 
@@ -305,7 +303,6 @@ class Acl:
         return self._roles.discard(name) is not None
 
     def drop_token(self, accessor: str) -> bool:
-        """Remove a token, and return whether it existed."""
         self._authorizers = {}
         token = self._tokens.discard(accessor)
         if token is None:

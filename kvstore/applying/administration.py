@@ -36,7 +36,6 @@ _OK: Final = Ok()
 
 
 def noop(_state: State, _command: Noop) -> Ok:
-    """Do nothing."""
     return _OK
 
 
@@ -100,7 +99,6 @@ def set_quota(state: State, command: SetQuota) -> Ok | Refusal:
 
 
 def drop_quota(state: State, command: DropQuota) -> Ok | Refusal:
-    """Remove the quota on a key prefix, if there is one."""
     refusal = text_fault("prefix", command.prefix, KEY_SIZE_LIMIT)
     if refusal is not None or (refusal := state.denied("drop_quota", "")) is not None:
         return refusal
@@ -113,17 +111,14 @@ def drop_quota(state: State, command: DropQuota) -> Ok | Refusal:
 
 
 def set_policy(state: State, command: SetPolicy) -> Ok | Refusal:
-    """Create or replace an ACL policy."""
     return _set(state, "policy", command.policy, Policy, state.acl.set_policy)
 
 
 def set_role(state: State, command: SetRole) -> Ok | Refusal:
-    """Create or replace an ACL role."""
     return _set(state, "role", command.role, Role, state.acl.set_role)
 
 
 def set_token(state: State, command: SetToken) -> Ok | Refusal:
-    """Create or replace an ACL token."""
     return _set(state, "token", command.token, Token, state.acl.set_token)
 
 

@@ -76,7 +76,6 @@ class Draft:
     def create(
         self, key: str, value: bytes, flags: int, lock_and_ttl: LockAndTtl | None, cause: int
     ) -> Record:
-        """Create a key that does not exist yet, and return the key's record."""
         index = self.state.index
         new = (key, value, flags, index, index, 1, lock_and_ttl, _NOT_YET, NO_DIRECTORY)
         self._note(key, None, cause)

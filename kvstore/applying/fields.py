@@ -127,7 +127,6 @@ def flags_fault(flags: object) -> Refusal | None:
 
 
 def choice_fault(field: str, value: object, choices: Collection[object]) -> Refusal | None:
-    """Return a refusal unless `value` is one of the strings in `choices`."""
     if type(value) is str and value in choices:
         return None
     return Malformed(field, f"must be one of {', '.join(map(repr, choices))}")

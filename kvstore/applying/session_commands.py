@@ -202,7 +202,6 @@ def _arm(state: State, session: Session) -> int | None:
 
 
 def session_fault(config: Config, command: SessionOpen) -> Refusal | None:
-    """Return a refusal if a `SessionOpen` command is invalid; otherwise None."""
     refusal = first_refusal(
         None if command.id is None else text_fault("id", command.id, NAME_SIZE_MAX),
         Malformed("id", "is empty") if command.id == "" else None,

@@ -157,8 +157,6 @@ def record_field(name: str, *, optional: bool = False) -> Field:
 
 
 def record_list(name: str, default: object = REQUIRED) -> Field:
-    """Return a `Field` that holds a tuple of `Record` values."""
-
     def write(records: tuple[Record, ...], _: int) -> bytes:
         return pack_list(map(write_record, records))
 

@@ -37,7 +37,6 @@ class Sequences:
         self._names = OrderedKeys()
 
     def next(self, directory: str) -> int:
-        """Return a directory's next sequence number."""
         return self.table.get(directory) or self.table.get(LOST, 0)
 
     def put(self, directory: str, number: int) -> None:

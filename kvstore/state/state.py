@@ -289,7 +289,6 @@ class State:
         return None if lock_and_ttl is None else self.deadlines.table.get(record[KEY])
 
     def reconfigure(self, config: Config) -> None:
-        """Replace the configuration."""
         self.config = config
         self.counted_from = config.counted_from
         self.tree.history.configure(config.history_changes, config.history_age)

@@ -91,7 +91,6 @@ class Table(dict[str, ValueT], Generic[ValueT]):
         self[key] = value
 
     def discard(self, key: str) -> ValueT | None:
-        """Remove `key` and return its value, or return None if `key` is absent."""
         if self._frozen:
             self._save(key)
         return self.pop(key, None)

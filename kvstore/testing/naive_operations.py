@@ -57,7 +57,6 @@ def _owner(run: Run, owner: Any) -> str:
 
 
 def _compare(key: str, old: Entry | None, cas: int | None, if_version: int | None) -> None:
-    """Raise `Refused` if the `cas` or `if_version` condition fails."""
     if cas is not None and cas != (0 if old is None else old.mod_revision):
         raise Refused(CasMismatch(key, cas, old))
     if if_version is not None and if_version != (0 if old is None else old.version):

@@ -143,7 +143,6 @@ class Run:
             raise Refused(TooLarge(field, len(text.encode()), limit))
 
     def check_value(self, value: bytes) -> None:
-        """Raise `Refused` if `value` is longer than `Config.value_size_max` bytes."""
         limit = self.state.config.value_size_max
         if len(value) > limit:
             raise Refused(TooLarge("value", len(value), limit))

@@ -111,7 +111,6 @@ def session_renew(run: Run, command: SessionRenew) -> RenewOk:
 
 
 def session_close(run: Run, command: SessionClose) -> CloseOk:
-    """Execute a `SessionClose` command: end the session, if the session exists."""
     session = run.state.sessions.get(command.id)
     if session is None:
         return CloseOk((), 0, 0)

@@ -361,5 +361,4 @@ class _Chart:
 
 
 def _middle(row: int) -> int:
-    """Return the y coordinate of the middle of a row."""
     return row * _ROW_HEIGHT + _ROW_HEIGHT // 2 + _GAP // 2

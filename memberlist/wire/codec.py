@@ -165,7 +165,6 @@ def encode_alive(node: Node) -> bytes:
 
 
 def encode_suspect(incarnation: int, node: str, sender: str) -> bytes:
-    """Encode a suspect message from `sender` about `node`."""
     return _accusation(b"\x03\x83\xa4From", incarnation, node, sender)
 
 

@@ -39,7 +39,6 @@ class LogBudget:
         self._shares: dict[Group[Any], _Share] = {}
 
     def forget(self, group: Group[Any]) -> None:
-        """Stop counting a removed group."""
         self._total -= self._shares.pop(group, _Share()).counted
 
     def update(self, group: Group[Any], now: float) -> list[Group[Any]]:

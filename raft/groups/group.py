@@ -120,7 +120,6 @@ class Group(Generic[M]):
         self._batches.send(self.name, message)
 
     def emit(self, output: object) -> None:
-        """Queue an output for the application."""
         self._batches.outputs.append(GroupOutput(self.name, output, machine=self.machine))
 
     # --- time

@@ -101,7 +101,6 @@ class View:
 
     @classmethod
     def of(cls, raft: Raft, cluster_id: str) -> View:
-        """Return the view of a running replica."""
         current, commit = raft.configuration, raft.commit_index
         unnumbered = [server for server in current.removed if host_of(server) == server]
         members = evolve(

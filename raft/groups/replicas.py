@@ -254,7 +254,6 @@ class Replicas(Generic[M]):
         self._batches.delete(name, record)
 
     def last_tombstone(self, name: str) -> Tombstone:
-        """Return the latest tombstone of a group, or raise `KeyError`."""
         if not (tombstones := self._records.get(name, _EMPTY).tombstones):
             raise KeyError(name)
         return tombstones[0]

@@ -149,7 +149,6 @@ class Transition(Enum):
 
 
 def _check_changes(changes: Iterable[SingleChange]) -> tuple[SingleChange, ...]:
-    """Check the number and types of `changes` (such as `AddVoter`); return them as a tuple."""
     checked = tuple(changes)
     if len(checked) > MEMBERS_MAX:
         raise ValueError(

@@ -79,7 +79,6 @@ _ENCODED_BYTES_MAX = MEMBERS_MAX * (6 * _ID_SIZE + 3 * _DETAILS_SIZE) + 256
 
 
 def _sorted_ids(servers: Iterable[str]) -> tuple[str, ...]:
-    """Validate IDs and return them sorted."""
     if isinstance(servers, str) or not isinstance(servers, Iterable):
         raise TypeError(
             "voters, learners and witnesses must be lists of server IDs, such as ['n1', 'n2'], "
@@ -120,7 +119,6 @@ def _addresses(values: Mapping[str, str]) -> Mapping[str, str]:
 
 
 def _metadata(values: Mapping[str, bytes]) -> Mapping[str, bytes]:
-    """Validate metadata and return it as an immutable mapping."""
     return (
         ByServer({check_id(id_): check_metadata(value) for id_, value in _items(values)}) or _NONE
     )
@@ -135,7 +133,6 @@ def _items(values: Mapping[str, Any]) -> Iterable[tuple[str, Any]]:
 
 
 def _only(values: Mapping[str, Any], servers: Collection[str]) -> dict[str, Any]:
-    """Return the items of `values` whose keys are in `servers`."""
     return {server: value for server, value in values.items() if server in servers}
 
 
@@ -547,7 +544,6 @@ class _Draft:
         )
 
     def _update(self, change: AddVoter | AddLearner | AddWitness | UpdateMember) -> None:
-        """Set the address and the metadata that a change specifies."""
         if change.address is not None:
             self.addresses[change.id] = change.address
         if change.metadata is not None:

@@ -168,7 +168,6 @@ class Applying:
         return EntriesCommitted(entries.between(first, last))
 
     def _fetch_snapshot(self, snapshot: Snapshot) -> SnapshotInstalled:
-        """Advance `fetched` to the snapshot's index, and return a `SnapshotInstalled` event."""
         self.fetched = snapshot.index
         return SnapshotInstalled(for_application(snapshot))
 

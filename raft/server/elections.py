@@ -120,7 +120,6 @@ class Elections:
         core.follow(None)
 
     def _become_leader(self) -> None:
-        """Become the leader of the current term."""
         core = self._core
         assert core.role is CANDIDATE
         core.stats.elections_won += 1

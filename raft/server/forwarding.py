@@ -95,7 +95,6 @@ class Forwarding:
         return self._append(payloads, sum(map(len, payloads)), self._core.now)
 
     def _append(self, payloads: tuple[bytes, ...], size: int, now: Time) -> LogIds:
-        """Append `payloads` to this leader's log, and return the `LogIds` of the new entries."""
         assert self.leader is not None
         first = self.leader.propose(payloads, size, now)
         return LogIds(self._core.term, first, first + len(payloads) - 1)
@@ -151,7 +150,6 @@ class Forwarding:
     def _finish(
         self, number: int, outcome: Outcome, ids: LogIds | None = None, reason: Drop | None = None
     ) -> None:
-        """Emit `ForwardFinished` for the forwarded batch `number`, and stop tracking the batch."""
         del self.batches[number]
         self._core.emit(ForwardFinished(number, outcome, ids, reason, self._core.leader))
 

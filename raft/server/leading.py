@@ -130,7 +130,6 @@ class Leader:
             core.emit(BacklogDrained())
 
     def _check_no_transfer(self) -> None:
-        """Raise `ProposalDropped` if a leadership transfer is in progress."""
         if self._transfer.to is not None:
             raise ProposalDropped(Drop.TRANSFERRING, self._transfer.to)
 
@@ -241,7 +240,6 @@ class Leader:
         return self._core.commit >= self.first_index
 
     def on_heartbeat_response(self, message: HeartbeatResponse) -> None:
-        """Handle a follower's heartbeat response."""
         peer = self.replication.peer_of(message)
         if peer is not None:
             if message.round > self.rounds.latest:

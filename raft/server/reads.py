@@ -140,7 +140,6 @@ class Reads:
         return ReadIndex(core.leader, core.id, term, number, cluster_id=core.cluster_id)
 
     def _finish(self, number: int) -> bool:
-        """Remove a finished read; return whether the read was pending."""
         if number not in self.pending:
             return False
         self.pending.remove(number)
@@ -149,7 +148,6 @@ class Reads:
         return True
 
     def _fail(self, number: int, reason: ReadFailure) -> None:
-        """Report that a read failed, and remove the read."""
         self._finish(number)
         self._core.stats.reads_failed += 1
         self._core.emit(ReadFailed(number, reason, self._core.leader))

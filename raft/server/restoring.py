@@ -77,7 +77,6 @@ def _check_hard_state(state: HardState) -> None:
 
 
 def _check_terms(entries: Entries) -> None:
-    """Raise `StoredInvalid` if the entries' terms are below 1 or decrease."""
     runs = entries.runs
     if not entries.payloads:
         return
@@ -96,7 +95,6 @@ def _check_terms(entries: Entries) -> None:
 
 
 def _check_snapshot(snapshot: Snapshot, term: int) -> None:
-    """Raise `StoredInvalid` if the snapshot's term or configuration index is out of range."""
     if not 1 <= snapshot.term <= term:
         raise StoredInvalid(
             f"the stored snapshot's term {snapshot.term} is not between 1 and the stored current "

@@ -190,7 +190,6 @@ class Disk:
         self._trim_runs_and_marks()
 
     def _cut(self, index: int) -> None:
-        """Remove the entries from `index` on."""
         del self._payloads[max(0, index - self._base - 1) :]
         self._trim_runs_and_marks()
 

@@ -39,7 +39,6 @@ def check_span(seconds: tuple[float, float], name: str) -> None:
 
 
 def check_kind(kind: type) -> None:
-    """Raise TypeError unless `kind`, the type of event to search for, is a class."""
     if not isinstance(kind, type):
         raise TypeError(f"kind must be an event class, not {kind!r}")
 

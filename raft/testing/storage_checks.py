@@ -193,7 +193,6 @@ def _same(found: Stored, expected: Stored) -> None:
 
 
 def _close(storage: Storage) -> None:
-    """Call the storage's `close` method, if it has one."""
     close = getattr(storage, "close", None)
     if close is not None:
         close()

@@ -72,7 +72,6 @@ class Tracer:
             self._look(name)
 
     def stop(self) -> None:
-        """Stop writing records."""
         self._cluster.witness = None
 
     def broke(self, error: BaseException) -> None:

@@ -41,7 +41,6 @@ class Watermark:
 
 
 def encode_watermark(log_id: bytes, segment: int, number: int, voters: int) -> bytes:
-    """Return a watermark as bytes; the arguments are the attributes of `Watermark`."""
     fields = _FIELDS.pack(log_id, segment, number, voters)
     return fields + crc32(fields).to_bytes(_CHECKSUM_BYTES, "little")
 

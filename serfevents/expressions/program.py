@@ -174,7 +174,6 @@ def _over(
 
 
 def _check_size(size: int) -> None:
-    """Raise `InvalidExpression` if the instruction count `size` exceeds `SIZE_MAX`."""
     if size > SIZE_MAX:
         raise InvalidExpression(
             "too-large", f"the expression compiles to more than {SIZE_MAX} instructions"

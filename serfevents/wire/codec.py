@@ -358,7 +358,6 @@ def encode_query_response(response: QueryResponse) -> bytes:
 
 
 def encode_relay(relay: Relay) -> bytes:
-    """Encode a message for another member to relay."""
     host, port = _endpoint(relay.address, relay.name)
     to = [
         ("IP", encode_bytes(pack_ip(host) if host else b"")),

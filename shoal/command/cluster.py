@@ -12,7 +12,6 @@ from shoal.serf.settings import PROFILES
 
 
 def main(arguments: Sequence[str], program: str) -> int:
-    """Run `shoal cluster`, and return the exit code."""
     parser = Parser(
         prog=program,
         description="Run several members over real sockets. The command pauses, kills and restarts "

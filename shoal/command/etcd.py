@@ -8,7 +8,6 @@ from shoal.errors import CannotStart
 
 
 def main(arguments: Sequence[str], program: str) -> int:
-    """Run the command; return the exit code."""
     try:
         from shoal.etcd.command import run_command  # noqa: PLC0415 - needs the extra
     except ModuleNotFoundError as missing:

@@ -8,5 +8,4 @@ from shoal.zookeeper.command import run_command
 
 
 def main(arguments: Sequence[str], program: str) -> int:
-    """Run the command; return the exit code."""
     return run_command(arguments, program)

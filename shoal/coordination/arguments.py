@@ -25,7 +25,6 @@ def check_name(kind: str, name: str) -> str:
 
 
 def check_value(value: bytes) -> bytes:
-    """Validate and return a value to store."""
     if type(value) is not bytes:
         raise TypeError(f"a value must be bytes, not {type(value).__name__}: encode it")
     return value

@@ -338,7 +338,6 @@ class Backend(ABC):
 
 
 def now_ms() -> int:
-    """Return the Unix time in milliseconds."""
     return int(time.time() * 1000)
 
 

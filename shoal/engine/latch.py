@@ -46,7 +46,6 @@ class Latch:
                 loop.call_soon_threadsafe(callback, context=context)
 
     async def wait(self) -> None:
-        """Wait until the latch is set."""
         if self.is_set:
             return
         future: asyncio.Future[None] = asyncio.get_running_loop().create_future()

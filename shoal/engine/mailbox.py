@@ -60,7 +60,6 @@ class Mailbox:
             self.loop.call_soon(self.deliver)
 
     def deliver(self) -> None:
-        """Call all queued functions."""
         self._is_woken = False
         while self.posts:
             try:

@@ -73,7 +73,6 @@ class MemberLogger(Journal):
             self._logger.log(level, "%s: %s", self._name, printable(text))
 
     def debug(self, source: str, text: str) -> None:  # noqa: ARG002 - a journal names its source
-        """Log details for debugging."""
         self.log(logging.DEBUG, text)
 
     def warn(self, source: str, text: str) -> None:  # noqa: ARG002

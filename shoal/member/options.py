@@ -23,7 +23,6 @@ NAME_MAX = 128
 
 
 def check_name(name: str) -> str:
-    """Validate and return a member name."""
     if not isinstance(name, str):
         raise TypeError(f"name must be a string, not {type(name).__name__}")
     try:

@@ -18,7 +18,6 @@ def read_key(key: str | bytes | None) -> bytes | None:
 
 
 def check_count(argument: str, count: int, least: int) -> int:
-    """Validate and return an integer that is at least `least`."""
     if type(count) is not int:
         raise TypeError(f"{argument} must be a whole number, not {count!r}")
     if count < least:
@@ -27,7 +26,6 @@ def check_count(argument: str, count: int, least: int) -> int:
 
 
 def check_request_timeout(seconds: float) -> float:
-    """Return `seconds` after checking that it is a positive number."""
     if isinstance(seconds, bool) or not isinstance(seconds, (int, float)):
         raise TypeError(f"timeout must be a number of seconds, not {seconds!r}")
     if not seconds > 0:

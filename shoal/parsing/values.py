@@ -55,7 +55,6 @@ def read_key(text: str) -> bytes:
 
 
 def read_text(value: object) -> str:
-    """Read a string, and strip surrounding whitespace."""
     return typed(value, str).strip()
 
 
@@ -67,7 +66,6 @@ def read_secret(value: object) -> str:
 
 
 def read_word(value: object) -> str:
-    """Read a string, and convert it to lower case."""
     return read_text(value).lower()
 
 

@@ -31,7 +31,6 @@ class Parser(argparse.ArgumentParser):
         super().__init__(**{"formatter_class": _Formatter, **options})
 
     def error(self, message: str) -> NoReturn:
-        """Print the error and exit with code 2."""
         self.exit(2, f"{self.prog}: {redact(message)} (see --help)\n")
 
 
@@ -86,7 +85,6 @@ def secret(text: str) -> bytes:
 
 
 def text(value: str) -> str:
-    """Accept a string that is not blank."""
     if not value.strip():
         raise argparse.ArgumentTypeError("the value is empty: is a shell variable unset?")
     return value
@@ -104,7 +102,6 @@ def utf8(value: str) -> str:
 
 
 def add_place(parser: argparse.ArgumentParser) -> None:
-    """Add the flags for the address and the encryption key of a running cluster."""
     parser.add_argument(
         "--at",
         type=member_address,
@@ -131,14 +128,12 @@ def natural(text: str) -> int:
 
 
 def count(text: str) -> int:
-    """Parse a number of members, from 1 to 100."""
     if not text.isdecimal() or not 1 <= int(text) <= 100:
         raise argparse.ArgumentTypeError(f"{text!r} is not a number from 1 to 100")
     return int(text)
 
 
 def seconds(text: str) -> float:
-    """Parse a positive duration in seconds."""
     try:
         value = float(text)
     except ValueError:

@@ -46,7 +46,6 @@ def choose(
 
 
 def usage(program: str, about: str, commands: Mapping[str, str]) -> str:
-    """Return the list of commands, as `--help` prints it."""
     widest = max(map(len, commands))
     lines = [f"usage: {program} COMMAND ...", "", about, ""]
     lines += [f"  {name:<{widest}}  {story}" for name, story in commands.items()]

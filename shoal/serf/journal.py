@@ -79,7 +79,6 @@ class Journal:
         self._say("INFO", source, text)
 
     def warn(self, source: str, text: str) -> None:
-        """Log a warning for operators."""
         self._say("WARN", source, text)
 
     def error(self, source: str, text: str) -> None:

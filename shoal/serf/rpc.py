@@ -51,7 +51,6 @@ class Client:
         return self._writer.is_closing()
 
     def answer(self, asked: Asked, error: str = "", body: dict[str, Any] | None = None) -> None:
-        """Respond to a request."""
         self.session.answer(asked.number, error, body)
         self.flush()
 

@@ -152,7 +152,6 @@ class Service(Running):
 
     @property
     def address(self) -> Address:
-        """The address that the agent listens on."""
         return self._running().address
 
     @property
@@ -282,6 +281,5 @@ class Service(Running):
 
 
 def resolve(future: asyncio.Future[Any] | None, result: object) -> None:
-    """Set the result of a future, unless it is already done."""
     if future is not None and not future.done():
         future.set_result(result)

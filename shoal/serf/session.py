@@ -289,7 +289,6 @@ def check_begun(value: bytearray) -> None:
 
 
 def encoded(text: str) -> bytes:
-    """Encode a string as UTF-8 with the `surrogateescape` error handler."""
     return text.encode("utf-8", "surrogateescape")
 
 

@@ -35,7 +35,6 @@ def membership_config(options: Options) -> memberlist.Config:
 
 
 def events_config(options: Options) -> serfevents.Config:
-    """Return the `serfevents.Config` that corresponds to the Serf agent's options."""
     times = ("reconnect_interval", "reconnect_timeout", "tombstone_timeout")
     limits = ("query_size_limit", "query_response_size_limit", "user_event_size_limit")
     return serfevents.Config.agent(

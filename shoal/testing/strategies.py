@@ -53,7 +53,6 @@ ALONE = 10.0
 
 
 def _name(function: Function) -> str:
-    """Return the name of a function, or the `repr` of another callable."""
     return getattr(function, "__name__", None) or repr(function)
 
 

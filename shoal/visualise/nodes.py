@@ -151,7 +151,6 @@ class _Recorder:
             )
 
     def _member(self, address: Address) -> str:
-        """Return the name of the member at `address`, or the address if no member is known."""
         if address not in self._names:
             self._names = {node.address: node.name for node in self._machine.membership.nodes}
         return self._names.get(address, f"{address[0]}:{address[1]}")

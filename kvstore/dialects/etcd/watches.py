@@ -228,7 +228,6 @@ class WatchStream:
         return {watch.id: watch.request for watch in self._watches.values()}
 
     def __contains__(self, watch: int) -> bool:
-        """Return whether the watch with this ID is running."""
         return watch in self._numbers
 
     def create(self, request: WatchCreateRequest) -> int:

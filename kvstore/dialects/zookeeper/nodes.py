@@ -152,12 +152,10 @@ def is_path(path: str) -> bool:
 
 
 def parent_of(path: str) -> str:
-    """Return the path of a node's parent; the parent of "/" is "/" itself."""
     return path[: path.rindex("/")] or ROOT
 
 
 def is_at_or_below(path: str, other: str) -> bool:
-    """Return whether `path` equals `other` or is a descendant of `other`."""
     return other in (ROOT, path) or path.startswith(f"{other}/")
 
 

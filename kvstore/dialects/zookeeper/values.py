@@ -217,8 +217,6 @@ Result: TypeAlias = CreateResult | DeleteResult | SetDataResult | CheckResult | 
 
 @attrs.frozen
 class GetDataRequest:
-    """Read the data of a node."""
-
     path: str
 
 

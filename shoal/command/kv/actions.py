@@ -60,7 +60,6 @@ async def get(store: Client, options: argparse.Namespace) -> int:
 
 
 async def put(store: Client, options: argparse.Namespace) -> int:
-    """Write a key, and print its revision."""
     with report_if_slow("waiting for the store"):
         entry = await store.put(
             options.name, options.value, if_revision=options.if_revision, ttl=options.ttl

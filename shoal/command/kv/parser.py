@@ -83,7 +83,6 @@ def _load(name: str, options: argparse.Namespace) -> Callable[[], int]:
 
 
 def add_store(parser: Parser) -> None:
-    """Add the flags for the store's address and the credentials."""
     add = parser.add_argument
     add(
         "--at",

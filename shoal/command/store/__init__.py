@@ -26,8 +26,6 @@ COMMANDS = {name: summary for name, (_, summary) in _COMMANDS.items()}
 
 
 def main(arguments: Sequence[str], program: str) -> int:
-    """Run the command; return the exit code."""
-
     def call(name: str, rest: Sequence[str]) -> int:
         module = importlib.import_module(f"{__name__}.{_COMMANDS[name][0]}")
         code: int = getattr(module, name)(Parser(prog=f"{program} {name}"), rest)

@@ -16,7 +16,6 @@ from shoal.process.terminal import table, terminal_width
 
 
 def status(parser: Parser, arguments: Sequence[str]) -> int:
-    """Run `shoal store status`."""
     parser.description = (
         "List each server with its role, its version, the committed entries that it lacks, and "
         "the time since its last response to the leader. The exit code is 1 without a quorum."

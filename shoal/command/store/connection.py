@@ -18,7 +18,6 @@ _T = TypeVar("_T")
 
 
 def add_cluster(parser: Parser) -> None:
-    """Add the flags for the cluster's address and credentials."""
     add = parser.add_argument
     add(
         "--at",

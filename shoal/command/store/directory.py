@@ -22,7 +22,6 @@ def show(parser: Parser, arguments: Sequence[str]) -> int:
 
 
 def repair(parser: Parser, arguments: Sequence[str]) -> int:
-    """Run `shoal store repair`."""
     parser.description = (
         "Set aside the data of a stopped server that has diverged. At its next start, the server "
         "copies the store and all objects from the leader, and votes again once it has caught up. "
@@ -37,7 +36,6 @@ def repair(parser: Parser, arguments: Sequence[str]) -> int:
 
 
 def recover(parser: Parser, arguments: Sequence[str]) -> int:
-    """Run `shoal store recover`."""
     parser.description = (
         "Recover the store from one server's data directory, after a majority of the servers is "
         "permanently lost. Stop all remaining servers, and choose the newest directory. Its "

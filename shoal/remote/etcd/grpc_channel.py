@@ -129,7 +129,6 @@ class GrpcChannel:
     def stream(
         self, path: str, metadata: Metadata, receive: Callable[[bytes | RpcError], None]
     ) -> Stream:
-        """Open a stream; see `Channel.stream`."""
         if self._managed.is_supported:
             return ManagedStream(self._managed, path, metadata, receive)
         return _Stream(self._channel.stream_stream(path), metadata, receive)

@@ -24,7 +24,6 @@ _TARGETS: Final = {
 
 
 def unsupported(what: str) -> Refused:
-    """Return a `Refused` error that reports that etcd does not support `what`."""
     return Refused(f"etcd does not support {what}")
 
 

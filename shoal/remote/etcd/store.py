@@ -108,7 +108,6 @@ class EtcdStore(RemoteStore):
         self.spawn(self._monitor())
 
     async def disconnect(self) -> None:
-        """Close the watches and the connections."""
         if self._stream is not None:
             self._stream.close(RpcError("CANCELLED", CLOSED))
         self._endpoints.close()
@@ -144,7 +143,6 @@ class EtcdStore(RemoteStore):
     async def read(
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
-        """Execute a read; see `Backend.read`."""
         if type(command) is Get and actor is None and self.runs_inline:  # the most frequent read
             request = requests.range_request(command, stale=stale)
             try:

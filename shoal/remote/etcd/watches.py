@@ -82,7 +82,6 @@ class Subscription:
             resolve(self._waiter)
 
     def take(self) -> list[Event]:
-        """Remove and return the buffered events."""
         events, self.events, self.size = self.events, [], 0
         return events
 

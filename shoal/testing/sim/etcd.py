@@ -185,7 +185,6 @@ class _Exchange:
             self._enqueue(message, is_request=True)
 
     def respond(self, message: bytes | RpcError) -> None:
-        """Send a message to the client."""
         self._enqueue(message, is_request=False)
 
     def fail(self, error: RpcError) -> None:

@@ -255,7 +255,6 @@ class Host:
         self.members.clear()
 
     def lose_disk(self) -> None:
-        """Replace the disk by an empty one."""
         self.directories.clear()
         self.disk.erase()
 

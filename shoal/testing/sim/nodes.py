@@ -255,7 +255,6 @@ class SimulatedObjects(ObjectService):
         run(tasks)
 
     def on_defect(self, message: str) -> None:
-        """Fail the test with an `AssertionError` that contains `message`."""
         current().world.loop.fail(AssertionError(message))
 
 

@@ -142,7 +142,6 @@ class World:
         return any(retired.intersection(it.raft.configuration.all_voters) for it in stores if it)
 
     def record(self, host: str, kind: Kind, detail: object = "") -> Event:
-        """Add an event to the trace, unless the test has ended."""
         event = Event(self.network.now, host, kind, detail)
         return event if self.loop.is_ending else self.trace.add(event)
 
