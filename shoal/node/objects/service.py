@@ -512,6 +512,8 @@ class ObjectService:
                     replica.schedule(name, partial(self._expire_watches, name, now))
                 if replica.instances[name].problem:
                     self._unblock(name)
+            if replica.has_grown:  # possibly during a snapshot, with no entry since then
+                self._take_snapshot(lambda _: None)
             self._trim_results()
             self.flush()
             self._catch_up.expire()

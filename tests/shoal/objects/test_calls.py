@@ -181,7 +181,11 @@ def test_a_large_snapshot_reaches_a_new_server_without_an_election(tmp_path, mon
     play(story)
 
 
-def test_snapshots_without_objects_keep_their_format(tmp_path):
+@pytest.mark.parametrize("is_busy", [False, True])
+def test_snapshots_keep_their_format_until_an_object_is_used(tmp_path, monkeypatch, is_busy):
+    if is_busy:  # as if the command arrived during another snapshot
+        monkeypatch.setattr("shoal.node.state.snapshots.Snapshots.is_due", lambda *_: False)
+
     async def story():
         async with server("n1", tmp_path) as one:
             shop = one.replicated("shop", Shop)
