@@ -90,6 +90,7 @@ def battery(names=THREE):
         refusals=(RaftError,),
         network=("receive", "handle_timeout", "unreachable", "worked"),
         misuse=MISUSE,
+        queries={"may_promote": ("b",)},
         outputs_max=150,
         renders=True,
     )
