@@ -36,7 +36,7 @@ from serfevents import (
 )
 from serfevents.queries import NO_FILTER
 from shoal.drivers.asyncio_driver import Driver
-from shoal.errors import CannotStart, NameTaken, NotRunning, Refused, again
+from shoal.errors import CannotStart, NameTaken, NotRunning, Refused, again, describe_os_error
 from shoal.member.discovery import Discovery
 from shoal.member.log_messages import MemberLogger
 from shoal.member.metrics import member_metrics
@@ -293,7 +293,7 @@ class MemberCore(Running):
         try:
             await self._drive(self._make, self._bind)
         except OSError as error:
-            text = f"can't listen on {format_address(self._bind)}: {error.strerror or error}"
+            text = f"can't listen on {format_address(self._bind)}: {describe_os_error(error)}"
             if (other := self._neighbour()) is not None:
                 text += (
                     f" by member {other!r} of this process, which must be closed to free the port"

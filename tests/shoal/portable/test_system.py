@@ -189,14 +189,16 @@ async def test_the_default_selector_is_simulated(cluster):
 
 def count_durably():
     path = Path("count")
+    print("starts")
     while True:
         count = int(path.read_bytes()) + 1 if path.exists() else 1
         files.replace(path, b"%d" % count)
         print("counted", socket.gethostname(), count)
-        time.sleep(5)
+        time.sleep(15)
 
 
-@shoal.testing.faults(servers=1, seeds=3, without=KINDS.keys() - {"all"})
+@shoal.testing.faults(servers=1, seeds=8, without=KINDS.keys() - {"all"})
 async def test_synced_files_survive_simulated_power_cuts(cluster):
-    await cluster.run(count_durably, virtual_minutes=0.5)
+    await cluster.run(count_durably, virtual_minutes=1.5)
+    shoal.testing.sometimes(sum("starts" in str(line) for line in cluster.printed) > 1, "a restart")
     cluster.check_once(r"counted (\w+ \d+)")
