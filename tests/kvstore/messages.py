@@ -230,7 +230,7 @@ def typed(annotation: str) -> st.SearchStrategy[Any]:
 def any_of(cls: type) -> st.SearchStrategy[Any]:
     """Return a strategy for a class of messages, from the annotations of its fields."""
     fields = cls.__attrs_attrs__  # type: ignore[attr-defined] # every message is of attrs
-    return st.builds(cls, **{f.name: typed(f.type) for f in fields})
+    return st.builds(cls, **{f.name: typed(f.type) for f in fields if f.init})
 
 
 OPERATIONS = [c.Put, c.Create, c.Delete, c.DeleteRange, c.Touch, c.Lock, c.Unlock, c.Check, c.Get,

@@ -338,8 +338,9 @@ def test_finished_work_leaves_no_state_behind(seed: int) -> None:
     # What is forgotten is freed piece by piece, with the commands that follow.
     made(Compact(store.applied_index), *[Noop()] * 10, store=store)
     gc.collect()
-    left, _ = tracemalloc.get_traced_memory()
+    traces = tracemalloc.take_snapshot().filter_traces([tracemalloc.Filter(False, "*/coverage/*")])
     tracemalloc.stop()
+    left = sum(trace.size for trace in traces.traces)
 
     assert (store.stats.keys, store.stats.history, len(hub)) == (0, 0, 0)
     assert left < 120_000

@@ -129,7 +129,7 @@ def test_usage_is_exact_up_to_the_quota_and_ignores_hidden_keys():
     assert (store.usage(), store.quota()) == ((1, 10), None)
     store.apply(SetQuota("", max_bytes=100))
 
-    store.apply(Put("\0hidden", bytes(500)))
+    assert not isinstance(store.apply(Put("\0hidden/key", bytes(500))).result, Refusal)
     store.apply(Put("é", bytes(88)))
 
     assert (store.usage(), store.quota()) == ((2, 100), (None, 100))

@@ -85,3 +85,7 @@ def test_upgrade_raises_the_level_without_a_command():
     for change in ({"feature_level": 2}, {"feature_level": 99}, {"separator": "."}):
         with pytest.raises(ValueError, match=next(iter(change))):
             store.upgrade(attrs.evolve(store.config, **change))
+
+
+def test_the_repr_omits_the_fields_of_an_unknown_command():
+    assert repr(Increment("n", -2)) == "Increment(key='n', by=-2)"

@@ -18,8 +18,9 @@ pytestmark = pytest.mark.slow
 # The first that is found will do: it need not be the smallest.
 FIND = settings(max_examples=5_000, database=None, phases=[Phase.generate])
 
-# What no well-formed log has, and what stands in transactions only.
-NOT_DRAWN = {commands.Unknown, commands.Check}
+# What no well-formed log has, and what stands in transactions only. The models that users wrote
+# for earlier releases do not know `Increment`.
+NOT_DRAWN = {commands.Unknown, commands.Check, commands.Increment}
 
 KINDS = sorted({*get_args(commands.Command)} - NOT_DRAWN, key=lambda kind: kind.__name__)
 

@@ -8,7 +8,7 @@ from raft import Configuration, Raft
 from raft.groups import CompactionNeeded, GroupOutput
 from raft.groups.announcements import Announcements
 from raft.groups.identity import DROPPED, View
-from raft.groups.notices import Members
+from raft.groups.notices import Invite, Members
 from raft.statemachine import RequestFailed
 from tests.raft.groups.support import CONFIG, Hosts, Lone
 from tests.raft.vocabulary import of
@@ -161,3 +161,31 @@ def test_a_group_that_skipped_a_snapshot_is_asked_again_when_its_log_grows():
     for _ in range(2):
         host.groups["g"].propose(bytes(200_000), 5.0)
         assert host.pump(5.0).count(GroupOutput("g", CompactionNeeded())) == 1
+
+
+def test_an_invitation_of_another_cluster_removes_nothing():
+    host = Lone()
+    host.groups.create("g", ["a"], 0.0)
+    host.pump()
+
+    assert host.notify(Invite("g", "a#g1r9", "b#g1r1", "other")) == []
+    assert "g" in host.groups
+
+
+def test_a_view_that_removes_nothing_leaves_no_tombstone():
+    host = Lone()
+    view = View(1, 1, Configuration(voters=["a#g1r1"], cluster_id="id"))
+
+    assert host.notify(Members("g", "a#g1r1", "b#g1r1", "id", view)) == []
+    assert host.storage.records == {}
+
+
+def test_an_acknowledgement_leaves_the_notices_of_other_groups():
+    announcements = Announcements(lambda _: None, ())
+    for group in "gh":
+        view = View(1, DROPPED, Configuration())
+        announcements.add(Members(group, "d#g1r1", "a#g1r1", "id", view), 0.0)
+
+    announcements.acknowledged("g", "d#g1r1")
+
+    assert announcements.due == 1.0

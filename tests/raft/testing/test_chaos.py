@@ -164,3 +164,10 @@ def test_a_removed_server_is_shut_down_without_check_quorum() -> None:
             removed += run._removed()
 
     assert removed
+
+
+def test_a_majority_is_never_left_dead() -> None:
+    run = Chaos(1, steps=20)
+    run.play()
+
+    assert not run._can_spare(set(run.cluster.names))
