@@ -5,17 +5,21 @@ from random import Random
 import pytest
 
 from raft import Configuration, Raft
-from raft.groups import CompactionNeeded, GroupOutput
+from raft.groups import CompactionNeeded, GroupOutput, PersistGroups, ReplicaCreated
 from raft.groups.announcements import Announcements
 from raft.groups.identity import DROPPED, View
 from raft.groups.notices import Invite, Members
 from raft.statemachine import RequestFailed
 from tests.raft.groups.support import CONFIG, Hosts, Lone
-from tests.raft.vocabulary import of
+from tests.raft.vocabulary import drain, of
 
 pytestmark = pytest.mark.slow
 
 ABC = ["a", "b", "c"]
+
+
+def bare(_group, server, stored, now):
+    return Raft(server, CONFIG, rng=Random(1), now=now, stored=stored)
 
 
 def cut_power_after(hosts, call, writes):
@@ -150,9 +154,6 @@ def test_the_newest_notice_is_repeated_until_its_own_acknowledgement():
 
 
 def test_a_group_that_skipped_a_snapshot_is_asked_again_when_its_log_grows():
-    def bare(_group, server, stored, now):
-        return Raft(server, CONFIG, rng=Random(1), now=now, stored=stored)
-
     host = Lone(make=bare, log_bytes_max=100_000)
     host.groups.create("g", ["a"], 0.0)
     for now in range(5):
@@ -189,3 +190,29 @@ def test_an_acknowledgement_leaves_the_notices_of_other_groups():
     announcements.acknowledged("g", "d#g1r1")
 
     assert announcements.due == 1.0
+
+
+def test_an_invitation_is_ignored_until_the_deletion_is_durable():
+    host = Lone(log_bytes_max=None)
+    host.groups.create("g", ["a"], 0.0)
+    host.pump()
+    host.groups.remove("g", 0.0)
+    invite = Invite("g", "a#g2r1", "b#g2r1", "later")
+
+    assert not of(ReplicaCreated, host.notify(invite))
+    assert of(ReplicaCreated, host.notify(invite))
+
+
+def test_a_growing_log_does_not_postpone_its_compaction():
+    host = Lone(make=bare, log_bytes_max=100_000)
+    host.groups.create("g", ["a"], 0.0)
+    for now in range(5):
+        host.pump(now)
+    writes = []
+    for _ in range(2):
+        host.groups["g"].propose(bytes(200_000), 5.0)
+        writes += of(PersistGroups, drain(host.groups))
+
+    host.groups.persisted(host.storage.write(writes[:1]), 5.0)
+
+    assert GroupOutput("g", CompactionNeeded()) in drain(host.groups)
