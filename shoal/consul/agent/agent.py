@@ -308,19 +308,26 @@ class Agent:
 
         If `work` raises an exception, the exception is logged and `work` is restarted.
         """
+        # A task group that fails while it is being cancelled drops the cancellation.
+        is_ending = False
 
         async def go_on() -> None:
-            while True:
+            while not is_ending:
                 try:
-                    return await work()
+                    await work()
                 except Exception:
                     if not self.node.has_ended:  # a node that stops reports its own reason
                         LOGGER.exception("%s: a background task failed, restarting", self.node.name)
-                await asyncio.sleep(PAUSE)
+                else:
+                    return
+                if not is_ending:
+                    await asyncio.sleep(PAUSE)
 
         task = asyncio.create_task(go_on())
 
         async def end() -> None:
+            nonlocal is_ending
+            is_ending = True
             task.cancel()
             with suppress(asyncio.CancelledError):
                 await task
