@@ -110,6 +110,7 @@ class HttpServer:
         }
         self._bodies = Bodies()
         self._runner: web.ServerRunner | None = None
+        self._listeners: list[socket.socket] = []
         self._secure: ReplaceableContext | None = None
 
     async def listen(self) -> tuple[Address, Address]:
@@ -161,6 +162,7 @@ class HttpServer:
             site = kind(self._runner, listener, ssl_context=context, backlog=_ACCEPTED)
             await site.start()
             listener.listen(_BACKLOG)
+            self._listeners.append(listener)
             addresses.append(listener.getsockname()[:2])
             port = addresses[0][1]  # reuse a chosen free port on all addresses
         return addresses[0]
@@ -172,6 +174,13 @@ class HttpServer:
 
     async def close(self) -> None:
         """Close all connections."""
+        # asyncio neither serves nor closes a connection that it accepted just before the listener
+        # closed, so stop accepting first, and let those connections reach the server.
+        while self._listeners:
+            with suppress(NotImplementedError):  # the Proactor loop
+                asyncio.get_running_loop().remove_reader(self._listeners.pop())
+        for _ in range(3):
+            await asyncio.sleep(0)
         if self._runner is not None:
             await self._runner.cleanup()
 
