@@ -27,6 +27,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 #: Exchanges that may differ, and why: by area, scenario and number.
 TOLERATED = {
     ("agent", "self, members, host, metrics, monitor", 10): "a stream has a Content-Type here",
+    ("acl", "the three ways to give a token", 14): "the message has a log index, which is higher",
     ("agent", "checks: HTTP", 12): "the check with the warning may be the last that changed",
     **{
         ("http", "http_config: blocked endpoints and own headers; the web page is on", number): (
