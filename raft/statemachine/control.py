@@ -37,6 +37,9 @@ UNDECLARED: Final = (1, 1)
 #: Number of checks per name that still accept the report of a slow server.
 _CHECKS_KEPT: Final = 4
 
+#: Length of the longest control entry's array.
+_FIELDS_MAX: Final = 6
+
 Ranges: TypeAlias = Mapping[str, tuple[int, int]]
 
 
@@ -237,6 +240,26 @@ def unpack(data: bytes) -> tuple[Any, ...]:
     except (TypeError, ValueError):
         return ()
     return fields if type(fields) is tuple else ()
+
+
+def is_from_later_release(entry: bytes) -> bool:
+    """Return whether a control entry that `Control.after` rejects may be valid in a later release.
+
+    Such an entry has a new kind, a higher version or appended fields. Any other is malformed.
+    """
+    unpacker = msgpack.Unpacker()
+    unpacker.feed(entry[1:16])  # only the kind, because new kinds may have any fields
+    try:
+        kind = unpacker.read_array_header() and unpacker.unpack()
+    except (TypeError, ValueError, msgpack.OutOfData):
+        return False
+    if type(kind) is int and kind > FORGET:
+        return True
+    match fields := unpack(entry[1:]):
+        case (int(), str(), int(), *_) if kind == ACTIVATE:
+            return True
+        case _:
+            return any(NO_CONTROL.after(0, fields[:count]) for count in range(_FIELDS_MAX + 1))
 
 
 def _numbers(by_name: Any) -> dict[str, int]:

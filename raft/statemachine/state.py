@@ -42,6 +42,7 @@ from raft.statemachine.control import (
     UNDECLARED,
     Control,
     Ranges,
+    is_from_later_release,
     unpack,
 )
 from raft.stored import SnapshotData
@@ -237,9 +238,16 @@ class SessionState:
             self.index = index
             return self.sessions.apply(index, entry[REQUEST_OFFSET:])
         if kind == CONTROL:
-            self._apply_control(index, unpack(entry[1:]))
-            return CONTROL_APPLIED
-        if kind > CONTROL:
+            fields = unpack(entry[1:])
+            if (control := self.control.after(index, fields)) is not None:
+                self._apply_control(index, fields, control)
+                return CONTROL_APPLIED
+            if is_from_later_release(entry):
+                raise CannotApply(
+                    f"log entry {index} is a control entry that this release does not know: install"
+                    " the release that the other servers run"
+                )
+        elif kind > CONTROL:
             raise CannotApply(
                 f"log entry {index} has format {entry[0] >> 4} and kind {entry[0] & 15}, which this"
                 " release does not know: install the release that the other servers run"
@@ -277,13 +285,8 @@ class SessionState:
         digested = tuple(sorted(self.digested))
         return ReplicaStatus(self.name, dict(self.supported), digested, self.control, self.halted)
 
-    def _apply_control(self, index: int, fields: tuple[Any, ...]) -> None:
-        before, control = self.control, self.control.after(index, fields)
-        if control is None:
-            raise CannotApply(
-                f"log entry {index} is a control entry that this release does not know: install"
-                " the release that the other servers run"
-            )
+    def _apply_control(self, index: int, fields: tuple[Any, ...], control: Control) -> None:
+        before = self.control
         if control.active is not before.active:
             name = fields[1]
             if control.version(name) > self._range(name)[1] and self.requires(name):

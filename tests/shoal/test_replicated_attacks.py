@@ -1,8 +1,9 @@
-"""No log entry can crash a replicated store, whatever bytes it contains."""
+"""No log entry can crash a replicated store, and only a later release's entry can halt it."""
 
 from __future__ import annotations
 
 import tracemalloc
+from contextlib import suppress
 from random import Random
 from typing import Any
 
@@ -15,6 +16,8 @@ from kvstore import Check, Create, Get, Keys, Put, Range, SessionOpen, Txn, TxnF
 from kvstore.codec.codec import decode_result, encode_command
 from raft import Config, Configuration, Entries, HardState, Persist, Stored
 from raft.sessions import Command, Register, encode_request
+from raft.statemachine.control import ACTIVATE, CONTROL, control_entry, is_from_later_release
+from raft.statemachine.state import CannotApply
 from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica, request_entry, upkeep_entry
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.messages import encode_reply
@@ -74,12 +77,13 @@ class Disk:
 
 def command(payload: bytes, serial: int = 1) -> bytes:
     """Return what a client sends that its session has a command."""
-    return encode_request(Command(4, serial, 1, payload))
+    return encode_request(Command(SESSION, serial, 1, payload))
 
 
 SHARED = Disk()
-SHARED.machine.execute(encode_request(Register()), 0.0)
+REGISTRATION = SHARED.machine.execute(encode_request(Register()), 0.0)
 SHARED.pump()
+SESSION = SHARED.answers[REGISTRATION].session
 
 TIMES = st.integers(0, 2**64 - 1) | st.sampled_from([2**62, 2**62 + 1, 2**63, 2**64 - 1])
 #: A value of any kind, and what is worse: bytes that are four times as long when formatted.
@@ -118,13 +122,18 @@ ENTRIES = st.one_of(
 def test_any_entry_is_applied_identically_by_all_replicas(entries: list[bytes]) -> None:
     replicas = [Replica(), Replica()]
     for replica in replicas:
-        replica.apply(4, request_entry(encode_request(Register()), 0))
-    for index, entry in enumerate(entries, 5):
+        replica.apply(SESSION, request_entry(encode_request(Register()), 0))
+    for index, entry in enumerate(entries, SESSION + 1):
+        if entry[:1] > CONTROL or (entry[:1] == CONTROL and is_from_later_release(entry)):
+            with suppress(CannotApply):
+                Replica().apply(index, entry)
+            continue
         answers = [replica.apply(index, entry) for replica in replicas]
         assert answers[0] == answers[1]
         if answers[0] is not None:
             encode_reply(1, answers[0])
         SHARED.propose(entry)
+        assert not SHARED.machine.refusal
 
     assert replicas[0].snapshot() == replicas[1].snapshot()
     replicas[0].store.check_invariants()
@@ -156,6 +165,29 @@ def test_a_store_with_such_an_entry_in_its_log_starts_again() -> None:
     assert disk.machine.replica.store.get("a") is not None
     assert disk.machine.replica.store.clock < 2**62
     assert digest
+
+
+@pytest.mark.parametrize(
+    "data",
+    [b"", b"\xc1", b"\x90", b"\x91", b"\x91\x03", b"\x91\xff", b"\x92\x01\x07", NESTED],
+    ids=lambda data: data[:4].hex(),
+)
+def test_a_malformed_control_entry_is_rejected_without_halting(data: bytes) -> None:
+    assert Replica().apply(1, CONTROL + data) == Refused("not an entry of this version")
+
+
+@pytest.mark.parametrize(
+    "data", [b"\x04", b"\x715", control_entry(99), control_entry(ACTIVATE, "store", 99)]
+)
+def test_a_client_cannot_halt_a_store_with_the_entry_of_a_later_release(data: bytes) -> None:
+    disk = Disk()
+    request = disk.machine.execute(data, 0.0)
+    disk.pump()
+    assert isinstance(disk.answers[request], Refused)
+    assert not disk.machine.refusal
+
+    disk.propose(data)
+    assert disk.machine.refusal
 
 
 def test_a_malformed_request_is_rejected_with_a_fixed_message() -> None:

@@ -25,7 +25,7 @@ from raft.statemachine import (
     VersionActivated,
     pump,
 )
-from raft.statemachine.control import ACTIVATE, CHECK, CONTROL, control_entry
+from raft.statemachine.control import ACTIVATE, CHECK, control_entry
 from raft.statemachine.state import CannotApply, request_entry
 from raft.testing import Cluster
 from tests.raft.statemachine.support import Ledger
@@ -280,7 +280,15 @@ def test_add_server_refuses_a_server_without_the_active_version():
 
 
 @pytest.mark.parametrize(
-    "entry", [b"\x715", b"\x04", CONTROL, control_entry(99), control_entry(CHECK)]
+    "entry",
+    [
+        b"\x715",
+        b"\x04",
+        control_entry(99),
+        control_entry(99, {1: 2}),
+        control_entry(CHECK, "x", (), "appended"),
+        control_entry(ACTIVATE, "x", 1 << 20),
+    ],
 )
 def test_a_server_stops_at_an_entry_that_it_does_not_know(entry):
     cluster = Deployment(Ledger, count=1)
