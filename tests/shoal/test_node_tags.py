@@ -53,7 +53,8 @@ def test_set_tags_advertises_only_the_saved_bootstrap_state() -> None:
         assert advertised(machine) == before
 
         machine.bootstrap_state_saved(save.number, now)
-        assert advertised(machine) == save.memory.describe(8300, 1, is_led=False)
+        saved = save.memory.describe(8300, 1, is_led=False)
+        assert advertised(machine) == saved._replace(has_versions=True)
         assert machine.servers["n1.1"].server.stage is stage
         assert machine.events.members[0].tags["step"] == stage.value
 
@@ -71,4 +72,6 @@ def test_clone_detection_advertises_only_the_saved_bootstrap_state(
     monkeypatch.setattr(CloneDetector, "look", suspect_a_clone)
     machine.handle_timeout(3.0)
 
-    assert advertised(machine) == ServerTag("n1.1", 8300, 1, Stage.LOOKING, "", 1)
+    assert advertised(machine) == ServerTag(
+        "n1.1", 8300, 1, Stage.LOOKING, "", 1, has_versions=True
+    )

@@ -142,14 +142,14 @@ def test_an_import_advances_fencing_tokens_or_warns(tmp_path, capsys, replica):
 
 
 @contextmanager
-def losing_writes(server, copy):
+def losing_writes(server, directory, copy):
     """Run a block whose writes the server loses, because it is recovered from an older copy."""
     server.stop()
-    shutil.copytree(server._directory, copy)
+    shutil.copytree(directory, copy)
     server.start()
     yield
     server.stop()
-    recover_from(copy, server._directory)
+    recover_from(copy, directory)
     server.start()
 
 
@@ -171,10 +171,10 @@ def issue(etcd):
 
 @pytest.mark.slow
 def test_etcd_revisions_and_lease_ids_continue_after_a_recovery(tmp_path):
-    with shoal.etcd.testing.server() as server:
+    with shoal.etcd.testing.server(data_dir=tmp_path / "data") as server:
         etcd = Client(server, waits=True)
         etcd("KV/Put", key=b"kept")
-        with losing_writes(server, tmp_path / "copy"):
+        with losing_writes(server, tmp_path / "data", tmp_path / "copy"):
             revision, leases = issue(etcd)
 
         found = etcd("KV/Range", key=b"kept")
@@ -193,29 +193,29 @@ def save(server, file):
     file.write_bytes(b"".join(map(base64.b64decode, blobs)))
 
 
-def restore(server, file, *flags):
+def restore(server, directory, file, *flags):
     server.stop()
-    shutil.rmtree(server._directory)
-    assert main(["etcd", "restore", str(file), "--data-dir", str(server._directory), *flags]) == 0
+    shutil.rmtree(directory)
+    assert main(["etcd", "restore", str(file), "--data-dir", str(directory), *flags]) == 0
     server.start()
 
 
 @pytest.mark.slow
 def test_an_etcd_restore_keeps_revisions_unless_bumped_and_never_reuses_lease_ids(tmp_path):
-    with shoal.etcd.testing.server() as server:
+    with shoal.etcd.testing.server(data_dir=tmp_path / "data") as server:
         etcd, backup = Client(server, waits=True), tmp_path / "backup"
         save(server, backup)  # without any key
         revision, leases = issue(etcd)
 
-        restore(server, backup)
+        restore(server, tmp_path / "data", backup)
         again, new_leases = issue(etcd)
         assert again == revision
         assert leases.isdisjoint(new_leases)
 
         save(server, backup)
-        restore(server, backup, "--bump-revision=1000", "--mark-compacted")
+        restore(server, tmp_path / "data", backup, "--bump-revision=1000", "--mark-compacted")
         save(server, backup)  # no key has the bumped revision
-        restore(server, backup)
+        restore(server, tmp_path / "data", backup)
         assert etcd("KV/Range", key=b"key").header.revision == revision + 1000
         assert resume_watch(etcd, revision + 7).compact_revision == revision + 1000
         assert issue(etcd)[1].isdisjoint(leases | new_leases)
@@ -244,7 +244,7 @@ def test_etcd_restore_rejects_incomplete_flags(tmp_path, capsys, flags):
 
 @pytest.mark.slow
 def test_zxids_continue_and_sessions_expire_after_a_recovery(tmp_path):
-    with shoal.zookeeper.testing.server() as server:
+    with shoal.zookeeper.testing.server(dataDir=tmp_path / "data") as server:
         retry = {"max_tries": 200, "max_delay": 0.2}
         client = KazooClient(str(server), connection_retry=retry, command_retry=retry)
         client.start(20)
@@ -253,7 +253,7 @@ def test_zxids_continue_and_sessions_expire_after_a_recovery(tmp_path):
             client.create("/kept")
             session, states = client.client_id[0], []
             client.add_listener(states.append)
-            with losing_writes(server, tmp_path / "copy"):
+            with losing_writes(server, tmp_path / "data", tmp_path / "copy"):
                 zxids = [client.retry(client.set, "/kept", b"").mzxid for _ in range(20)]
 
             assert client.retry(client.set, "/kept", b"").mzxid > max(zxids)

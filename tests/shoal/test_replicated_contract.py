@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from functools import partialmethod
 from random import Random
 from typing import Any
 
@@ -45,6 +46,18 @@ class Driven(ReplicatedStore):
         if isinstance(output, Persist):
             self.seq = output.seq
         return output
+
+    def _input(self, method: str, *args: Any, **options: Any) -> None:
+        """Poll at once after a new leader or a commit, which `poll` handles by running tasks."""
+        raft = self.raft
+        before = raft.leader, raft.commit_index, raft.configuration
+        getattr(super(), method)(*args, **options)
+        if (raft.leader, raft.commit_index, raft.configuration) != before:
+            self.fetched.extend(iter(self._fetch, None))
+
+    receive = partialmethod(_input, "receive")
+    handle_timeout = partialmethod(_input, "handle_timeout")
+    campaign = partialmethod(_input, "campaign")
 
     def query(self, command: bytes, now: float) -> int:
         """Never join reads: joined reads share a deadline, which depends on the time of a poll."""

@@ -55,7 +55,6 @@ from shoal.node.wire.responses import (
     Refused,
     Retry,
 )
-from shoal.storage import log_directory as disk_module
 from shoal.storage.log_directory import DirectoryInUse, LogDirectory
 
 ONE = Configuration(voters=["n1"])
@@ -208,7 +207,7 @@ def test_everything_is_synced_before_it_is_reported(
 
     spy(os, "pwrite", "write")
     spy(os, "fsync", "sync")
-    spy(disk_module, "_sync", "sync")
+    spy(os, "fdatasync", "sync")
 
     disk.write([persist(1, 2, b"b", snapshot=Snapshot(1, 1, ONE, 1, b"state"))])
 
