@@ -22,14 +22,14 @@ stage_tests() { $pytest --durations=15 --durations-min=0.25; }
 # The slow tests of the node, the recipes and the simulator.
 stage_runtime() {
   $pytest -n 3 "${briefly[@]}" -m 'slow and not smoke and not interop' --durations=10 \
-    tests/shoal/test_node*.py tests/shoal/coordination tests/shoal/objects
+    tests/shoal/test_node*.py tests/shoal/coordination tests/shoal/objects tests/shoal/testing/test_write_path.py
 }
 
 # One real client against each server, and each real peer once.
 stage_clients() {
   need_peers "${main_peers[@]}"
   need_consul
-  $pytest -n 3 --dist loadfile -m essential --durations=5
+  $pytest -n 3 --dist loadfile -m essential --durations=5 tests/interop tests/shoal
 }
 
 stage_released() {
