@@ -20,6 +20,7 @@ from memberlist import Address
 from shoal.errors import NotRunning
 from shoal.frontend.faults import Faults
 from shoal.frontend.server import FrontendServer
+from shoal.net.sockets import tcp_socket
 from shoal.platforms import SHARES_RESERVED_PORTS, reuse_address, run_server
 from shoal.remote.base import needs_extra
 
@@ -58,7 +59,7 @@ class Ports(ExitStack):
         """Reserve and return a port that is free for TCP and UDP."""
         with ExitStack() as probes:
             while True:
-                tcp = probes.enter_context(socket.socket())
+                tcp = probes.enter_context(tcp_socket(socket.AF_INET))
                 tcp.bind((LOOPBACK, 0))
                 address = tcp.getsockname()
                 with suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as udp:
@@ -71,7 +72,7 @@ class Ports(ExitStack):
     def reserve(self, address: Address) -> None:
         if SHARES_RESERVED_PORTS and address not in self._reserved:
             with suppress(OSError):  # not an IPv4 address, or taken already
-                holder = self.enter_context(socket.socket())
+                holder = self.enter_context(tcp_socket(socket.AF_INET))
                 reuse_address(holder)
                 holder.bind(address)
         self._reserved.add(address)

@@ -9,6 +9,7 @@ from functools import partial
 
 from memberlist.node import Address
 from shoal.net.race import AllFailed, addresses_of, race
+from shoal.net.sockets import tcp_socket
 from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.wire.tunnel import ACCEPTED, encode_tunnel_request
 
@@ -63,7 +64,7 @@ class Gateways:
 async def _connect(address: Address, tunnel_request: bytes = b"") -> socket.socket:
     loop = asyncio.get_running_loop()
     family = socket.AF_INET6 if ":" in address[0] else socket.AF_INET
-    connected = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+    connected = tcp_socket(family)
     try:
         connected.setblocking(False)
         await loop.sock_connect(connected, address)

@@ -22,6 +22,7 @@ from raft import Persist, SendMessage
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart
 from shoal.member.core import MemberCore
+from shoal.net.sockets import tcp_listener
 from shoal.node.client.client import StoreClient
 from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.machine import NodeMachine
@@ -333,7 +334,7 @@ class SimulatedNode(NodeCore, Simulated):
             raise CannotStart(f"can't use directory={str(directory)!r}: another node is using it")
         kept.open(host.process)
         self._disk, self._memory = kept, cast("BootstrapFile", _Memory(kept))
-        self._listener = socket.create_server((host.address, self._store_port))
+        self._listener = tcp_listener((host.address, self._store_port), socket.AF_INET)
         host.world.sockets.find(self._listener).is_store = True
         self._announced_port = 0  # there is no NAT
 
