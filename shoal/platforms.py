@@ -145,6 +145,8 @@ def try_lock(descriptor: int) -> bool:
         if (code := ctypes.get_last_error()) != _LOCK_VIOLATION:
             raise ctypes.WinError(code)
         return False
+    if fcntl is None:
+        raise OSError(errno.ENOLCK, "this platform has no file locks")
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:

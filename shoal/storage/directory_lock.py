@@ -30,7 +30,7 @@ class DirectoryLock:
 
     Raises:
         DirectoryInUse: The lock is already held.
-        OSError: The file can't be opened.
+        OSError: The file can't be opened or locked.
     """
 
     NAME: Final = "lock"
@@ -39,7 +39,12 @@ class DirectoryLock:
         self._file = open_binary(path / self.NAME, os.O_RDWR | os.O_CREAT)
         status = os.fstat(self._file)
         self._key = status.st_dev, status.st_ino
-        if not try_lock(self._file):
+        try:
+            locked = try_lock(self._file)
+        except OSError:
+            os.close(self._file)
+            raise
+        if not locked:
             holder = os.read(self._file, 20)
             os.close(self._file)
             if _held.get(self._key) == os.getpid():

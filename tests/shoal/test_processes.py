@@ -276,7 +276,6 @@ def test_a_program_under_gevent_has_as_many_nodes_as_it_likes(tmp_path: Path) ->
 
 @pytest.mark.slow
 def test_without_file_locks_everything_works_but_a_server(tmp_path: Path) -> None:
-    """As on Windows."""
     said = run(
         "import sys\n"
         "for name in ('fcntl', 'grp', 'pwd', 'resource', 'termios'): sys.modules[name] = None\n"
@@ -286,6 +285,6 @@ def test_without_file_locks_everything_works_but_a_server(tmp_path: Path) -> Non
         "try:\n"
         f"    shoal.sync.Node('n1', directory={str(tmp_path)!r}, bind='127.0.0.1:0').start()\n"
         "except shoal.CannotStart as error:\n"
-        "    print('requires Linux' in str(error))\n"
+        "    print('no file locks' in str(error))\n"
     )
     assert said == "1\nTrue\n"
