@@ -15,8 +15,7 @@ import pytest
 from kvstore.dialects.zookeeper.values import Code
 from shoal.errors import NotRunning
 from shoal.node.state.replica import CannotRestore
-from shoal.zookeeper import ensemble
-from shoal.zookeeper.clients import writes
+from shoal.zookeeper.clients import sessions, writes
 from shoal.zookeeper.clients.connection import Connection
 from shoal.zookeeper.serving import Server
 from shoal.zookeeper.settings import make_settings
@@ -111,7 +110,7 @@ async def serving(directory, count, settings=None):
 def test_simultaneous_writes_share_a_log_entry_if_all_servers_support_batches(
     tmp_path, monkeypatch, version, size, expected
 ):
-    monkeypatch.setattr(ensemble, "VERSION", version)
+    monkeypatch.setattr(sessions, "FORMAT", version)
 
     async def main():
         async with serving(tmp_path, 6) as (_, clients, proposed):
