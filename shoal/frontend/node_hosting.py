@@ -11,7 +11,7 @@ from weakref import WeakSet
 from memberlist import Address
 from shoal.frontend.faults import Faults, FaultyProtocol
 from shoal.frontend.hosting import LOOPBACK, HostedServer
-from shoal.node.core import NodeCore
+from shoal.node.cluster.machine import NodeMachine
 from shoal.node.node import Node
 from shoal.node.server.server import StoreServer
 
@@ -67,8 +67,8 @@ class _Node(Node):
         self._core.service = cast("type[StoreServer]", serve)
 
 
-def _is_ready(core: NodeCore) -> bool:
-    store = core.machine.store
+def _is_ready(machine: NodeMachine) -> bool:
+    store = machine.store
     return store is not None and store.raft.leader is not None and store.replica.version > 1
 
 
@@ -101,7 +101,8 @@ class Hosted(HostedServer):
 
     async def ready(self) -> None:
         assert self._node is not None
-        while not self._node.inspect(_is_ready):  # noqa: ASYNC110 - `cut` would stall a request
+        # Poll, because `cut` would stall a request.
+        while not self._node.inspect(lambda core: _is_ready(core.machine)):  # noqa: ASYNC110
             await asyncio.sleep(0.002)
 
     def bound(self) -> list[Address]:

@@ -77,7 +77,8 @@ def any_tokens(value: Any) -> dict[str, str]:
     """Parse the `acl.tokens` object into secrets by token name, keeping unknown names."""
     if not isinstance(value, Mapping):
         raise TypeError(f"expected an object, got {type(value).__name__}")
-    return {TOKEN_NAMES.get(name.lower(), name): read_secret(each) for name, each in value.items()}
+    given: Mapping[str, Any] = value
+    return {TOKEN_NAMES.get(name.lower(), name): read_secret(each) for name, each in given.items()}
 
 
 def tokens(value: Any) -> dict[str, str]:
