@@ -103,7 +103,7 @@ def add_store(parser: Parser) -> None:
 def store_url(text: str) -> str:
     """Validate and return a store URL; a member's `HOST:PORT` is converted to a `shoal://` URL."""
     if "://" not in text:
-        text = f"shoal://{format_address(member_address(text))}"
+        return f"shoal://{format_address(member_address(text))}"
     try:
         parse_url(text)
     except ValueError as error:
@@ -116,7 +116,10 @@ def read_credentials(options: argparse.Namespace) -> dict[str, Any]:
 
     `$SHOAL_KEY` is used only for `shoal://` URLs, and `$SHOAL_USER` only for etcd URLs.
     """
-    url, key, login = parse_url(options.at), options.key, options.user
+    try:
+        url, key, login = parse_url(options.at), options.key, options.user
+    except ValueError as error:  # a `HOST:PORT` whose host cannot be part of a URL
+        raise argparse.ArgumentTypeError(str(error)) from None
     if url.scheme == "shoal" and key is None and (text := os.environ.get("SHOAL_KEY")):
         try:
             key = secret(text)
