@@ -18,6 +18,7 @@ from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.testing import strategies
 from raft import Config, Configuration, Persist
 from raft.sessions import Command, Register, encode_request
+from raft.statemachine.state import CannotApply
 from shoal.node.state.replica import Replica, request_entry, upkeep_entry
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.framing import FrameParser, WireError
@@ -131,8 +132,12 @@ def replica() -> Feed:
         nonlocal index
         index += 2
         command = encode_request(Command(1, index, index, data))
+        try:
+            first = one.apply(index, data)
+        except CannotApply as error:  # an entry of a later release; a client's bytes never are
+            first = error
         answers = (
-            one.apply(index, data),
+            first,
             one.apply(index + 1, request_entry(command, index)),
             one.query(data),
         )
