@@ -9,6 +9,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from hashlib import sha256
 
+from raft.statemachine.state import CannotApply
 from shoal.node.state.replica import Replica
 from shoal.node.wire.messages import encode_reply
 
@@ -17,7 +18,11 @@ def trace(entries: Iterable[bytes]) -> Iterator[str]:
     """Yield the result of each entry, then the state's digest and the snapshot's hash."""
     replica = Replica()
     for index, entry in enumerate(entries, 1):
-        answer = replica.apply(index, entry)
+        try:
+            answer = replica.apply(index, entry)
+        except CannotApply as error:  # an entry of a later release
+            yield str(error)
+            continue
         yield "" if answer is None else sha256(encode_reply(index, answer)).hexdigest()[:16]
         if not index % 50:
             yield f"digest {replica.digest}"

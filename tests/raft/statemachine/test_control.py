@@ -12,6 +12,7 @@ from raft.statemachine import Applier
 from raft.statemachine.control import (
     ACTIVATE,
     CHECK,
+    CONTROL,
     FORGET,
     HOLD,
     NO_CONTROL,
@@ -19,6 +20,7 @@ from raft.statemachine.control import (
     REPORT,
     Control,
     control_entry,
+    is_from_later_release,
 )
 from raft.statemachine.state import CannotApply, SessionState, read_control
 from tests.raft.statemachine.support import Ledger
@@ -135,3 +137,8 @@ def test_the_base_class_leaves_applying_and_digests_to_a_subclass():
         state.begin(2, control_entry(CHECK, "x", VOTERS))
     with pytest.raises(NotImplementedError):
         state.apply(3, b"")
+
+
+def test_a_control_entry_without_a_kind_is_malformed_and_not_from_a_later_release():
+    assert not is_from_later_release(CONTROL)
+    assert not is_from_later_release(CONTROL + b"\x05")
