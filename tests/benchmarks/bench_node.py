@@ -234,7 +234,7 @@ async def take_turns(sides: dict[str, Side], jobs: list[Job], rounds: int, secon
                 before = side.used()
                 rates[name].append(await rate(side.calls[kind], clients, seconds))
                 costs[name].append((side.used() - before) / seconds / rates[name][-1] * 1e6)
-        ratio = median(a / b for a, b in zip(rates["shoal"], rates["etcd"], strict=True))
+        ratio = median(rates["shoal"]) / median(rates["etcd"])
         figures = "".join(f"{median(rates[name]):8,.0f}" for name in sides)
         cost = ", ".join(f"{median(costs[name]):,.0f}" for name in sides)
         label = f"{kind}, {clients} client{'s' * (clients > 1)}"

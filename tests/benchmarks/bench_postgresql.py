@@ -101,9 +101,9 @@ async def compare(server, rounds):
                     [await async_rate(it) if api == "asyncio" else blocking_rate(it) for it in both]
                     for _ in range(rounds)
                 ]
-                cells = " | ".join(f"{median(each):,.0f}" for each in zip(*rates, strict=True))
-                ratio = median(a / b for a, b in rates)
-                print(f"| {api} | {name} | {callers} | {cells} | {ratio:.2f} |")
+                own, plain = map(median, zip(*rates, strict=True))
+                cells = f"{own:,.0f} | {plain:,.0f} | {own / plain:.2f}"
+                print(f"| {api} | {name} | {callers} | {cells} |")
 
 
 async def handoff(url):

@@ -1,9 +1,10 @@
 """Compare Shoal's etcd, ZooKeeper or Consul servers with upstream, using the usual Go client.
 
 Each side has three servers that sync every write. Both sides are warmed up, and are then measured
-alternately. Each cell shows Shoal's median first. "CPU" is the time that the three servers spend
-on one operation. Clients are spread over the servers, and the first server rotates with each round,
-so a single client meets the leader in one of three rounds.
+alternately. Each cell shows Shoal's figure first. Rates are means of the rounds, and the ratio is
+their quotient; the other figures are medians. "CPU" is the time that the three servers spend on one
+operation. Clients are spread over the servers, and the first server rotates with each round, so a
+single client meets the leader in one of three rounds.
 
     put     write a key
     get     read a key: linearizable in etcd, local in ZooKeeper, the default mode in Consul
@@ -26,7 +27,7 @@ import time
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
-from statistics import median
+from statistics import fmean, median
 
 from tests.benchmarks.clusters import ORIGINALS, cluster, with_slow_fsync
 from tests.benchmarks.processor_time import used
@@ -93,13 +94,12 @@ def row(job, clients, results):
     def cell(name, digits, combine=median):
         return " / ".join(f"{combine(r[name] for r in side):,.{digits}f}" for side in results)
 
-    pairs = zip(results[0], results[-1], strict=True)
-    ratios = [ours["rate"] / other["rate"] for ours, other in pairs]
+    rates = [fmean(r["rate"] for r in side) for side in results]
     cells = [
         job,
         clients,
-        cell("rate", 0),
-        f"{median(ratios):.2f}",
+        cell("rate", 0, fmean),
+        f"{rates[0] / rates[-1]:.2f}",
         *(cell("p50", 2), cell("p99", 1), cell("cpu", 0), cell("errors", 0, sum)),
     ]
     return f"| {' | '.join(map(str, cells))} |"
@@ -112,7 +112,7 @@ def parse_arguments(arguments):
     add = parser.add_argument
     add("system", choices=JOBS)
     add("--jobs", help="JOB:CLIENTS, separated by commas (default: all jobs of the system)")
-    add("--rounds", type=int, default=3)
+    add("--rounds", type=int, default=6, help="preferably a multiple of 3")
     add("--seconds", type=float, default=2.0, help="duration of one measurement")
     add("--value-size", type=int, default=256, help="in bytes")
     add("--fsync-ms", type=float, default=0, help="delay to add to every fsync of both sides")
