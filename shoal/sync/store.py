@@ -287,7 +287,7 @@ class Coordinator(BlockingWrapper[_Original]):
         """Return a work queue that delivers each job at least once; see `Queue`.
 
         Args:
-            name: The name of the queue, whose keys begin with `NAME/`.
+            name: The name of the queue. It owns the keys under `NAME/`, so do not nest names.
             ttl: Seconds after which a disconnected worker loses its job; at least 1. Another worker
                 can take the job a quarter of `ttl` later.
             retry: When to retry a job that fails in this process, and when to give up. By default,
@@ -309,6 +309,10 @@ class Coordinator(BlockingWrapper[_Original]):
             key: The key.
             value: The key's value.
             ttl: Seconds after which the key of a dead process is deleted; at least 1.
+
+        Raises:
+            Refused: On entering the block: the key lies under the prefix of a lock, an election or
+                a semaphore. On etcd, a prefix counts while a Shoal client contends under it.
         """
         return Registration(self, self._original.register(key, value, ttl=ttl))
 
