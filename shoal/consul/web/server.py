@@ -46,6 +46,7 @@ from shoal.consul.web.response import (
 )
 from shoal.consul.web.response_cache import JsonBody
 from shoal.consul.web.routes import PUBLIC, ROUTES, allowed, find
+from shoal.errors import NotRunning
 from shoal.net.sockets import tcp_listener
 
 if TYPE_CHECKING:
@@ -283,6 +284,8 @@ class HttpServer:
             return _checked(request, await ROUTES[route][method](self._agent, request))
         except ConsulError as error:
             return text_of(error.text, error.status, headers=error.headers)
+        except NotRunning as error:  # until the agent has restarted after a disk failure
+            return text_of(str(error), 500)
         except Exception:
             LOGGER.exception(
                 "the HTTP request %s %s failed with an internal error", method, route

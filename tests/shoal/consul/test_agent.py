@@ -13,6 +13,7 @@ from types import SimpleNamespace
 from typing import Any
 from uuid import uuid4
 
+import aiohttp
 import dns.asyncquery
 import dns.message
 import msgpack
@@ -38,6 +39,7 @@ from shoal.consul.rules.definitions import read_service
 from shoal.consul.state import catalog, coordinates, health, keys, snapshots, tokens
 from shoal.consul.web.request import Reading, Request
 from shoal.parsing.durations import SECOND
+from tests.shoal.ports import free_port
 
 pytestmark = pytest.mark.real_time
 
@@ -359,6 +361,21 @@ def test_a_node_keeps_its_services_and_results_under_a_new_name(tmp_path: Path) 
 
     with_agent(configured(tmp_path, **file), before)
     with_agent(configured(tmp_path, node_name="renamed", **file), after)
+
+
+def test_a_request_to_a_stopped_node_gets_the_reason(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    port = free_port()
+
+    async def then(agent: ServingAgent) -> None:
+        await agent.node.leave()
+        async with aiohttp.request("GET", f"http://127.0.0.1:{port}/v1/status/leader") as response:
+            assert (response.status, await response.text()) == (500, "the node has left")
+
+    with_agent(configured(tmp_path, ports=PORTS | {"http": port}), then)
+
+    assert "internal error" not in caplog.text
 
 
 def test_a_registration_that_a_full_disk_refuses_changes_nothing(
