@@ -177,6 +177,8 @@ def targets() -> dict[str, str]:
             path = f"{module}.{name}"
             anchor = f"{path}.{name}" if SHADOWED.get(module) == name else path
             found[path] = f"api/{page}.md#{anchor}"
+            if (original := getattr(values[name], "__name__", name)) != name and original in names:
+                anchor = f"{module}.{original}"  # an alias does not list the methods again
             for method in methods(module, values[name]):
                 found[f"{path}.{method}"] = f"api/{page}.md#{anchor}.{method}"
     return found
