@@ -21,6 +21,7 @@ from shoal.engine.calls import BlockingCall, Call, CallbackCall, CoroutineCall, 
 from shoal.engine.deadlines import DeadlineClock
 from shoal.engine.executor import Threads
 from shoal.engine.fork import let_go_in_children
+from shoal.engine.loop import Loop
 from shoal.engine.mailbox import Mailbox, own_mailbox, resolve
 from shoal.errors import NotRunning
 from shoal.platforms import DefaultSelector
@@ -323,7 +324,7 @@ class ThreadEngine:
 
     def _make_loop(self) -> asyncio.AbstractEventLoop:
         self._selector = Selector(self._lock, self._turn)
-        self._loop = asyncio.SelectorEventLoop(self._selector)
+        self._loop = Loop(self._selector)
         self._mailbox = Mailbox(self._loop)
         return self._loop
 

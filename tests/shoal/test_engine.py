@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import gc
+import socket
 import sys
 import threading
 import time
+import warnings
 from collections.abc import Callable, Iterator
 from inspect import getdoc, signature
 from itertools import product
@@ -218,3 +221,28 @@ def test_help_shows_every_argument_with_its_default_and_a_description(kind: type
     assert parameters["bind"].default == "127.0.0.1:7946"
     documented = parameters.keys() - {"aliases"}  # former argument names are not documented
     assert [name for name in documented if f"\n    {name}: " not in described] == []
+
+
+@pytest.mark.parametrize("turns", range(5))
+def test_a_server_that_closes_while_it_accepts_leaks_no_connection(turns):
+    class Closing(asyncio.Protocol):
+        def connection_made(self, transport):
+            transport.close()
+
+    async def accept_and_close():
+        server = await asyncio.get_running_loop().create_server(Closing, "127.0.0.1", 0)
+        with socket.create_connection(server.sockets[0].getsockname()):
+            for _ in range(turns):
+                await asyncio.sleep(0)
+            server.close()
+            for _ in range(10):
+                await asyncio.sleep(0)
+
+    engine = ThreadEngine()
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always", ResourceWarning)
+        engine.wait(accept_and_close())
+        engine.end_now()
+        gc.collect()
+
+    assert [str(each.message) for each in caught] == []

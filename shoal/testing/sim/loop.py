@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import socket
 from asyncio import all_tasks
-from asyncio.selector_events import BaseSelectorEventLoop
 from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
@@ -27,6 +26,7 @@ from typing import Any, NoReturn, TypeVar
 
 from shoal.engine.backend import CHOSEN
 from shoal.engine.executor import Threads
+from shoal.engine.loop import BaseLoop
 from shoal.testing.errors import Stuck, is_operational, refuse
 from shoal.testing.sim.calls import record_origin
 from shoal.testing.sim.network import Network
@@ -154,7 +154,7 @@ class _Interest:
                 self()
 
 
-class Loop(BaseSelectorEventLoop):
+class Loop(BaseLoop):
     """The event loop of a whole simulation.
 
     Attributes:
@@ -572,19 +572,6 @@ class Loop(BaseSelectorEventLoop):
 
     def _remove_writer(self, file: Any) -> bool:
         return self._unwatch(WRITE, file)
-
-    async def _accept_connection2(
-        self, factory: Any, connection: Any, *args: Any, **options: Any
-    ) -> None:
-        """Set up an accepted connection, or close it if its `asyncio.Server` has been closed.
-
-        For a closed server, asyncio would leave a half-built transport, whose `ResourceWarning`
-        could fail an unrelated later test.
-        """
-        if any(isinstance(each, asyncio.Server) and not each.sockets for each in args):
-            connection.close()
-        else:
-            await super()._accept_connection2(factory, connection, *args, **options)  # type: ignore[misc]
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
         """Resolve the name of a simulated host."""
