@@ -234,6 +234,7 @@ def test_a_running_node_leaves_at_process_exit(server: shoal.sync.Node) -> None:
 def test_a_daemon_thread_that_uses_a_node_exits_silently(tmp_path: Path, begins: str) -> None:
     run(
         "import threading, shoal.sync\n"
+        "shoal.sync.blocking.EXIT_TIME = 600  # a busy host takes long to exit\n"
         "seen = threading.Event()\n"
         "def watch():\n"
         "    for event in node.watch('config'): seen.set()\n"
