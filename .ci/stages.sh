@@ -95,7 +95,7 @@ stage_examples() {
 
 stage_simulations() { $pytest -m simulation --ignore=tests/shoal --seeds 12 --durations=5; }
 
-# A seed takes under five seconds of CPU time. `--full` runs this stage at the lowest priority.
+# A seed takes under five seconds of CPU time.
 stage_queue() {
   RECIPE_SEEDS=60 PYTEST_TIMEOUT=3600 $pytest tests/shoal/coordination/test_queue.py -k under_faults
 }

@@ -332,7 +332,7 @@ class Search:
 
     def run(self, *, states_max: int = 10**9, seconds_max: float = 1e9) -> Found:
         """Search until all states are visited, a rule is violated or a limit is reached."""
-        begin = time.perf_counter()
+        begin = time.process_time()
         state = self._first()
         parents: dict[State, tuple[State, str] | None] = {state: None}
         waiting = deque([state])
@@ -340,7 +340,7 @@ class Search:
         path: tuple[str, ...] = ()
         try:
             while waiting and len(parents) < states_max:
-                if time.perf_counter() - begin > seconds_max:
+                if time.process_time() - begin > seconds_max:
                     break
                 state = waiting.popleft()
                 for told, successor in self._successors(state):
@@ -352,7 +352,7 @@ class Search:
         except (AssertionError, RaftError) as error:
             broken = f"{type(error).__name__}: {error}"
             path = (*_path(parents, state), self._doing)
-        took = time.perf_counter() - begin
+        took = time.process_time() - begin
         seen = len(self._machines.states.values)
         return Found(len(parents), seen, self.steps, took, complete, broken, path)
 
