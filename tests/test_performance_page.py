@@ -1,0 +1,26 @@
+"""The table of servers agrees with itself and with its chart."""
+
+import re
+
+import pytest
+
+pytest.importorskip("matplotlib")
+
+from tests.benchmarks import chart
+
+
+def test_each_ratio_is_the_quotient_of_its_rates():
+    rows = chart.rows()
+
+    assert {row.system for row in rows} >= set(chart.SYSTEMS)
+    for row in rows:  # all three figures are rounded
+        low, high = (row.ours - 0.5) / (row.upstream + 0.5), (row.ours + 0.5) / (row.upstream - 0.5)
+        assert low - 0.005 <= row.ratio <= high + 0.005, row
+
+
+def test_the_chart_shows_the_rates_of_the_table():
+    drawn = re.findall(r"font-size: 8px[^>]*>([\d,]+)<", chart.CHART.read_text(encoding="utf-8"))
+    figure = chart.draw(chart.rows())
+
+    expected = [text.get_text() for axes in figure.axes for text in axes.texts]
+    assert drawn == expected, "run `python -m tests.benchmarks.chart`"
