@@ -16,7 +16,8 @@ from sharded_store import ask
 
 from kvstore.testing import UNKNOWN, Operation, Read, Registers, Write, check
 
-KEYS = [f"key {number:02}" for number in range(12)]
+SPLIT_AT = 4
+KEYS = [f"key {number:02}" for number in range(3 * SPLIT_AT + 1)]  # too many for three ranges
 SEED = 1
 
 
@@ -52,7 +53,7 @@ class Deployment:
         if seeds := [self.gossip[other] for other in self.processes]:
             command += ["--join", *seeds]
         process = subprocess.Popen(
-            [sys.executable, *command, "--split-at", "4"], cwd=self.directory
+            [sys.executable, *command, "--split-at", str(SPLIT_AT)], cwd=self.directory
         )
         self.stack.callback(process.wait)
         self.stack.callback(process.kill)
