@@ -171,6 +171,7 @@ class Reader:
         while self._offset < len(self._text) and not self._at("=") and not self._at("{"):
             begin = self._offset
             labels.append((self._name("neither '=' nor '{' follows the name"), begin))
+            self._check(depth + len(labels))
         value: Value
         if not labels and self._accept("="):
             value = self._value(depth)

@@ -104,6 +104,7 @@ def test_json_rules_are_equivalent_and_may_have_comments(text: str) -> None:
         ('a = "${x"', (1, 5), "a string is missing, or does not end in its line"),
         ("a = <<EOF\nx\n", (1, 5), "no line EOF ends the text"),
         ("a = <<E F\nx\nE F\n", (1, 5), "a name and the end of the line must follow '<<'"),
+        ("a " * 100, (1, 37), "more than 16 objects within each other"),
         ("a = " + "[" * 20, (1, 21), "more than 16 objects within each other"),
         ('{"a" = 1}', (1, 6), "':' is missing"),
         ('{"a": 1} b = 2', (1, 10), "text after its end"),
