@@ -139,8 +139,13 @@ class SnapshotReader:
         """Parse `data`, the next chunk of the file, which may end in the middle of a line."""
         start = 0
         while (end := data.find(b"\n", start)) >= 0:
-            self._hold(data, start, end)
-            self._end_line()
+            if self._held_size or end - start > LINE_MAX:
+                self._hold(data, start, end)
+                self._read_line(bytes(self._held), self._held_size)
+                self._held.clear()
+                self._held_size = 0
+            else:
+                self._read_line(bytes(data[start:end]), end - start)
             start = end + 1
         self._hold(data, start, len(data))
 
@@ -153,9 +158,8 @@ class SnapshotReader:
         self._held += data[start : min(end, start + room)]
         self._held_size += end - start
 
-    def _end_line(self) -> None:
-        """Apply the buffered line to the recovered state, or record the line as damaged."""
-        line = bytes(self._held)
+    def _read_line(self, line: bytes, size: int) -> None:
+        """Apply a line, or record it as damaged. `line` may be truncated; `size` is its length."""
         try:
             record = decode_line(line)
         except DecodeError as refused:
@@ -164,9 +168,7 @@ class SnapshotReader:
             if record is not None and not self._add(record):
                 self._drop("too-many-members", line)
         self._lines += 1
-        self._end += self._held_size + 1
-        self._held.clear()
-        self._held_size = 0
+        self._end += size + 1
 
     def _add(self, record: Record) -> bool:
         """Apply a record to the recovered state, and return True.
