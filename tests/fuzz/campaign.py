@@ -25,9 +25,8 @@ Feed: TypeAlias = Callable[[bytes], str]
 #: The number of inputs that one state machine gets before it is recreated.
 EPISODE = 64
 
-#: CPU seconds that an input may take, and for each of its bytes. The latter is twice the cost of a
-#: linear parser on a slow host, if each byte is a line or a token.
-SECONDS_MAX, SECONDS_PER_BYTE = 0.02, 2e-5
+#: CPU seconds that an input may take, and for each of its bytes.
+SECONDS_MAX, SECONDS_PER_BYTE = 0.02, 2e-6
 
 #: Bytes by which one input may raise the most memory that the run had.
 MEMORY_MAX = 32 << 20
