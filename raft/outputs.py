@@ -118,7 +118,8 @@ class PersistGroups:
     Attributes:
         seq: The sequence number; the first is 1.
         persists: The writes of the groups, in order, each with the name of its group.
-        removed: Groups whose stored state is to be deleted before `persists` are applied.
+        removed: Groups whose stored state is to be deleted before `persists` are applied, in the
+            same transaction.
         records: Replica IDs and tombstones by group. Store each in the same transaction, keep it
             after the group's deletion, and return it as `Stored.group_record`.
     """

@@ -178,8 +178,8 @@ class Groups(Generic[M]):
             group: The group's name.
             hosts: The hosts of the first replicas, including this host.
             now: The current time.
-            generation: To reuse the name of a group, pass a higher generation than before. **The
-                replicas of earlier generations are deleted before `state` is stored.**
+            generation: To reuse the name of a group, pass a higher generation than before. The
+                replicas of earlier generations are deleted once this host has stored `state`.
             state: The initial state of a `raft.statemachine` application, as its `snapshot` or
                 `snapshot_chunks` returns it. Every replica restores it. It is read during the call.
             first_index: The log index of `state`. Commands get higher indexes.

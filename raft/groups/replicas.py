@@ -66,7 +66,7 @@ class Replicas(Generic[M]):
         self._storage: GroupStorage | None = None
         self._records: dict[str, Record] = {}
         # What waits until a group's deletion is durable.
-        self._unreported: dict[str, str] = {}
+        self._unreported: dict[str, list[ReplicaCreated | ReplicaRemoved]] = {}
         self._deferred: dict[str, list[tuple[Founding, Request]]] = {}
 
     def open(self, host: str, storage: GroupStorage, make: Make[M], now: float) -> None:
@@ -124,10 +124,14 @@ class Replicas(Generic[M]):
 
     def _start(self, name: str, record: Record, stored: Stored, now: float) -> Group[M]:
         machine = self._made(name, record.replica, stored, now)
-        if (empty := self.groups.get(name)) is None:
+        if (old := self.groups.get(name)) is None:
             self._batches.outputs.append(ReplicaCreated(name, record.replica))
-        else:
-            self._stop(empty, "the replica was restarted with the group's initial state", now)
+        elif old.id == record.replica:
+            self._stop(old, "the replica was restarted with the group's initial state", now)
+        else:  # One write deletes the earlier generation and stores this replica.
+            self.drop(name, rank(old.id)[0], now)
+            self._unreported[name].append(ReplicaCreated(name, record.replica))
+            record = evolve(record, tombstones=self._records[name].tombstones)
         self._records[name] = record
         self._batches.store(name, record)
         return self._run(name, machine, record, now)
@@ -163,7 +167,8 @@ class Replicas(Generic[M]):
         name, server = founding.group, founding.replica(self.host)
         group, record = self.groups.get(name), self._records.get(name, _EMPTY)
         generation = -1 if group is None else rank(group.id)[0]
-        if group is not None and generation == founding.generation:
+        is_deleting = name in self._batches.deleting
+        if group is not None and generation == founding.generation and not is_deleting:
             self._create_again(group, founding, request, now)
         elif generation == 0:
             raise ValueError(f"the group {name!r} was started with `add`: drop it first")
@@ -171,14 +176,13 @@ class Replicas(Generic[M]):
             if view.generation == founding.generation and view.index != DROPPED:
                 _check_same(founding, founding.cluster_id(), view.configuration.cluster_id)
             self._batches.outputs.append(GroupOutput(name, request.on_removed(server, view)))
-        elif group is not None or name in self._batches.deleting:
+        elif is_deleting:
             # The deletion would also delete a new snapshot file. The caller's state may change.
             if founding.chunks is not None:
                 founding.chunks = [b"".join(founding.chunks)]
-            if group is not None:
-                self.drop(name, generation, now)
             self._deferred.setdefault(name, []).append((founding, request))
         else:
+            record = record if group is None else _EMPTY
             self._found(founding, record, HardState(), now).request(request, now)
 
     def _create_again(
@@ -203,7 +207,7 @@ class Replicas(Generic[M]):
         record = evolve(record, replica=founding.replica(self.host), cluster_id=cluster_id)
         group = self._start(name, record, stored, now)
         group.is_founding = True
-        self._batches.persist(
+        self._batches.found(
             name, group, Persist(0, stored.hard_state, stored.entries, stored.snapshot)
         )
         return group
@@ -244,7 +248,7 @@ class Replicas(Generic[M]):
             group.emit(request.on_removed(group.id, view))
         self._write_tombstone(group.name, group.id, view)
         if self.make is not None:
-            self._unreported[group.name] = group.id
+            self._unreported.setdefault(group.name, []).append(ReplicaRemoved(group.name, group.id))
         if view.index == DROPPED:
             self._announce(group.name, group.id, group.raft.configuration.members, view, now)
 
@@ -279,8 +283,7 @@ class Replicas(Generic[M]):
 
     def on_deleted(self, name: str, now: float) -> None:
         """Continue what waited for a group's deletion to be durable."""
-        if name in self._unreported:
-            self._batches.outputs.append(ReplicaRemoved(name, self._unreported.pop(name)))
+        self._batches.outputs.extend(self._unreported.pop(name, ()))
         for founding, request in self._deferred.pop(name, ()):
             try:
                 self.create(founding, request, now)

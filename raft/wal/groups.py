@@ -232,10 +232,7 @@ class GroupStorage:
         for group, persist in with_files:
             self.snapshots(group).store_chunks([persist])
         for write in writes:
-            identities = dict(write.records)
-            records += [self._delete(group, identities.pop(group, b"")) for group in write.removed]
-            records += [self._identify(group, identity) for group, identity in identities.items()]
-            records += [self._change(group, persist) for group, persist in write.persists]
+            records += self._apply(write)
         records += self._rewrite(budget=2 * (self._position - position))
         entries = Entries(first, ((first, 1),), tuple(records))
         self._log.write([Persist(0, _SHARED_STATE, entries), *self._release()])
@@ -243,9 +240,9 @@ class GroupStorage:
             self.snapshots(group).delete_obsolete([persist])
         for write in writes:
             for group in write.removed:
-                state = self._states.get(group)
-                if self._files is not None and (state is None or state.is_deleted):
-                    self.snapshots(group).delete_all_but(())
+                if self._files is not None:
+                    files = self.snapshots(group)
+                    files.delete_all_but([files.verify(self.stored(group))])
         self._has_failed = False
         return writes[-1].seq
 
@@ -284,6 +281,26 @@ class GroupStorage:
             self._count(kind, group, record, persist)
         if without_base:
             raise ValueError(f"the first records of group {next(iter(without_base))!r} are missing")
+
+    def _apply(self, write: PersistGroups) -> list[bytes]:
+        """Return the records of a write.
+
+        A crash can keep any prefix of them, so a group that is both removed and written gets no
+        deletion record: its new base replaces the old state.
+        """
+        identities, records = dict(write.records), []
+        written = {group for group, _ in write.persists} if write.removed else ()
+        replaced: dict[str, bytes] = {}
+        for group in write.removed:
+            if group in written:
+                self._drop(group)
+                replaced[group] = identities.pop(group, b"")
+            else:
+                records.append(self._delete(group, identities.pop(group, b"")))
+        records += [self._identify(group, identity) for group, identity in identities.items()]
+        for group, persist in write.persists:
+            records.append(self._change(group, persist, replaced.get(group, b"")))
+        return records
 
     def _drop(self, group: str) -> None:
         state = self._states.pop(group, None)
@@ -328,11 +345,11 @@ class GroupStorage:
         state.identity, state.is_deleted = identity, False
         return self._base(group, state)
 
-    def _change(self, group: str, persist: Persist) -> bytes:
+    def _change(self, group: str, persist: Persist, identity: bytes) -> bytes:
         state = self._states.get(group)
         is_base = state is None or persist.snapshot is not None
         if state is None:
-            state = self._states[group] = _State()
+            state = self._states[group] = _State(identity)
         state.apply(persist)
         if is_base:
             return self._base(group, state)

@@ -14,6 +14,14 @@ def test_groups_are_safe_and_live_under_membership_faults(seed):
     GroupChaos(seed).play()
 
 
+def test_groups_are_safe_and_live_when_a_restore_replaces_running_replicas(seed):
+    class Restores(GroupChaos):
+        def _recreate(self, group):
+            self._found(group, self._foundings[group].generation + 1)
+
+    Restores(seed).play()
+
+
 def test_two_leaders_are_found_without_tombstones(monkeypatch):
     monkeypatch.setattr(Record, "tombstone", lambda *_: None)
     monkeypatch.setattr(GroupCluster, "_check_not_removed", lambda *_: None)

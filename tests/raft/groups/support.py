@@ -82,8 +82,10 @@ def new_storage(disk=None):
     return GroupStorage(WalStorage(disk or SimulatedDisk(Random(1)), log_id=bytes(16)))
 
 
-def make(_group, server, stored, now):
-    return InlineStateMachine(Ledger(), server, CONFIG, rng=Random(1), now=now, stored=stored)
+def make(_group, server, stored, now, **options):
+    return InlineStateMachine(
+        Ledger(), server, CONFIG, rng=Random(1), now=now, stored=stored, **options
+    )
 
 
 class Lone:

@@ -1,16 +1,19 @@
 """Creations, moves and drops that are interrupted, repeated or concurrent."""
 
+from contextlib import suppress
 from random import Random
 
 import pytest
 
-from raft import Configuration, Raft
+from raft import Configuration, Entries, Raft, Stored
 from raft.groups import CompactionNeeded, GroupOutput, PersistGroups, ReplicaCreated
 from raft.groups.announcements import Announcements
-from raft.groups.identity import DROPPED, View
+from raft.groups.identity import DROPPED, Record, View
 from raft.groups.notices import Invite, Members
-from raft.statemachine import RequestFailed
-from tests.raft.groups.support import CONFIG, Hosts, Lone
+from raft.statemachine import RequestCompleted, RequestFailed
+from raft.testing import DiskStopped, SimulatedDisk
+from raft.wal import GroupStorage, WalStorage
+from tests.raft.groups.support import CONFIG, Hosts, Lone, make
 from tests.raft.vocabulary import drain, of
 
 pytestmark = pytest.mark.slow
@@ -84,6 +87,121 @@ def test_a_restore_can_be_repeated_after_a_power_cut(streaming):
         if not was_pending:
             break
     assert 4 < writes < 99
+
+
+@pytest.mark.parametrize("streaming", [False, True])
+def test_a_power_cut_leaves_a_host_with_the_old_generation_or_the_new_state(streaming):
+    def start(log, files):
+        def made(group, server, stored, now):
+            snapshots = storage.snapshots(group) if streaming else None
+            return make(group, server, stored, now, snapshots=snapshots)
+
+        storage = GroupStorage(WalStorage(log, log_id=bytes(16)), files if streaming else None)
+        return Lone(storage=storage, make=made)
+
+    def contents(host):
+        host.pump(10.0)
+        host.groups["g"].query(b"", 10.0)
+        [answer] = of(RequestCompleted, [each.output for each in of(GroupOutput, host.pump(10.0))])
+        return answer.result
+
+    survivors = set()
+    for seed in range(100):
+        log, files = SimulatedDisk(Random(seed)), SimulatedDisk(Random(seed))
+        host = start(log, files)
+        host.groups.create("g", ["a"], 0.0, state=b"old")
+        host.pump()
+        log.stop_at = log.operations + seed % 5
+        with suppress(DiskStopped):
+            host.groups.create("g", ["a"], 0.0, generation=2, state=b"new" * 2000)
+            host.pump()
+            assert len(files.names()) == streaming, seed
+        log.crash()
+        files.crash()
+
+        host = start(log, files)
+
+        assert "g" in host.groups, seed
+        survivors.add((host.groups["g"].raft.id, *contents(host)))
+    assert survivors == {("a#g1r1", b"old"), ("a#g2r1", b"new" * 2000)}
+
+
+def test_each_prefix_of_a_restore_holds_a_replica_and_the_last_holds_the_tombstone():
+    class Log:
+        def __init__(self, records=()):
+            self.records = list(records)
+
+        def load(self):
+            entries = Entries(1, ((1, 1),), tuple(self.records)) if self.records else Entries.of([])
+            return Stored(entries=entries)
+
+        def write(self, persists):
+            self.records += [record for _, record in persists[0].entries.commands()]
+
+    log = Log()
+    host = Lone(storage=GroupStorage(log))
+    host.groups.create("g", ["a"], 0.0, state=b"old")
+    host.pump()
+    before = len(log.records)
+
+    host.groups.create("g", ["a"], 0.0, generation=2, state=b"new")
+    host.pump()
+
+    for count in range(before, len(log.records) + 1):
+        storage = GroupStorage(Log(log.records[:count]))
+        assert storage.stored("g").snapshot is not None, count
+    record = Record.decode(storage.records["g"])
+    assert (record.replica, record.tombstones[0].replica) == ("a#g2r1", "a#g1r1")
+
+
+@pytest.mark.parametrize("founder", "ad")
+def test_the_old_generation_survives_a_restore_that_is_never_stored(founder):
+    hosts = Hosts(idle_timeout=None)
+    hosts.do("a", "add_replica", "d")
+    hosts.crash("c")
+    if founder == "d":
+        hosts.do("a", "remove_replica", "d")
+        hosts.run(5.0)
+    sync, hosts.sync = hosts.sync, (1000.0, 1000.0)
+    hosts.request(founder, "create", "g", [founder], generation=2, state=b"backup")
+    hosts.sync = sync
+    for frame in [frame for frame in hosts.frames if frame[1] == founder]:
+        hosts.replay(frame)
+    hosts.run(5.0)
+
+    hosts._unwritten[founder].clear()
+    hosts.restart(founder)
+    hosts.restart("c")
+    hosts.run(10.0)
+
+    assert hosts.lives("b") == ["+b#g1r1"]
+    assert hosts.do("a", "query", b"") == [b"first"]
+
+
+def test_a_restore_that_make_rejects_keeps_the_old_generation():
+    def old_only(group, server, stored, now):
+        if server != "a#g1r1":
+            raise OSError("the application's disk is full")
+        return make(group, server, stored, now)
+
+    host = Lone(make=old_only)
+    host.groups.create("g", ["a"], 0.0, state=b"old")
+    host.pump()
+
+    with pytest.raises(OSError, match="is full"):
+        host.groups.create("g", ["a"], 0.0, generation=2, state=b"new")
+
+    assert host.pump() == []
+    assert (host.groups["g"].raft.id, host.storage.groups) == ("a#g1r1", ["g"])
+
+
+def test_a_restore_that_is_dropped_at_once_reports_both_replicas():
+    hosts = Hosts("a", streaming=True)
+    hosts.request("a", "create", "g", ["a"], generation=2, state=b"new")
+    hosts.give("a", "drop", ("g",), generation=2)
+
+    assert hosts.settles_on("")
+    assert hosts.lives("a") == ["+a#g1r1", "-a#g1r1", "+a#g2r1", "-a#g2r1"]
 
 
 def test_a_backup_is_restored_twice_while_a_host_is_down():
