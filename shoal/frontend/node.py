@@ -103,8 +103,8 @@ class FrontendNode(EmbeddedNode):
     @property
     def timings(self) -> Timings:
         """The latencies of this server's disk syncs, writes and elections."""
-        timings = super().timings
-        assert timings is not None
+        if (timings := super().timings) is None:
+            raise NotRunning("the node has stopped")
         return timings
 
     def force_leave(self, name: str) -> None:

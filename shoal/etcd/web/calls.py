@@ -225,10 +225,8 @@ class Call:
             self._end(_OK, b"" if answer is None else _framed(answer))
 
     def _fail_with(self, error: BaseException) -> None:
-        if isinstance(error, EtcdError):
-            self._fail(error)
-        elif isinstance(error, ShoalError):  # the server is stopping
-            self._fail(EtcdError(Code.UNAVAILABLE, "etcdserver: server stopped"))
+        if isinstance(error, (EtcdError, ShoalError)):
+            self._fail(for_client(error))
         else:  # a server bug fails this call only
             LOGGER.error(
                 "the gRPC call %s failed with an internal error", self.method.path, exc_info=error
@@ -362,6 +360,13 @@ class Calls:
 
 
 _UNKNOWN: Final = Method("/unknown/unknown")
+
+
+def for_client(error: EtcdError | ShoalError) -> EtcdError:
+    """Return the error to send. A handler raises `ShoalError` only while the server is stopping."""
+    if isinstance(error, EtcdError):
+        return error
+    return EtcdError(Code.UNAVAILABLE, "etcdserver: server stopped")
 
 
 def _framed(message: bytes) -> bytes:

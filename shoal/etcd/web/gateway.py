@@ -14,9 +14,10 @@ from aiohttp import web
 from google.protobuf import json_format
 
 from kvstore.dialects.etcd.messages import Code, EtcdError
+from shoal.errors import ShoalError
 from shoal.etcd.messages.methods import classes_of
 from shoal.etcd.web.answers import compact, json_response
-from shoal.etcd.web.calls import Caller, Method
+from shoal.etcd.web.calls import Caller, Method, for_client
 from shoal.etcd.web.json_requests import parse, split_objects
 from shoal.etcd.web.origins import cors_headers
 
@@ -153,10 +154,10 @@ class _JsonCall:
                 return json_response(await self._respond())
             assert self._method.stream is not None
             await self._method.stream(self)
-        except EtcdError as error:
+        except (EtcdError, ShoalError) as error:
             if not self._response.prepared:
-                return _refusal(error)
-            await self._write({"error": _error(error)})
+                return _refusal(for_client(error))
+            await self._write({"error": _error(for_client(error))})
         await self._response.prepare(self._request)
         await self._response.write_eof()
         return self._response
@@ -183,8 +184,8 @@ class _JsonCall:
                 await self._write(await self._respond())
             else:
                 await self._method.stream(self)
-        except EtcdError as error:
-            await self._write({"error": _error(error)})
+        except (EtcdError, ShoalError) as error:
+            await self._write({"error": _error(for_client(error))})
         await socket.close()
         return socket
 

@@ -11,9 +11,11 @@ from typing import Final
 from aiohttp import web
 
 from kvstore.dialects.etcd.messages import EtcdError
+from shoal.errors import ShoalError
 from shoal.etcd.messages import pb
 from shoal.etcd.services.backend import VERSION, Backend
 from shoal.etcd.web.answers import json_response
+from shoal.etcd.web.calls import for_client
 from shoal.metrics import CONTENT_TYPE
 
 #: The protobuf descriptors of etcd's alarm types, by enum number.
@@ -48,7 +50,10 @@ async def answer_page(
         trouble = alarm or await _trouble(backend, is_local=is_local)
         return web.Response(text=f"{trouble or 'ok'}\n", status=503 if trouble else 200)
     if request.path == "/metrics":
-        return web.Response(body=metrics().encode(), headers={"Content-Type": CONTENT_TYPE})
+        try:
+            return web.Response(body=metrics().encode(), headers={"Content-Type": CONTENT_TYPE})
+        except ShoalError as error:
+            return web.Response(text=f"{for_client(error).message}\n", status=503)
     return None
 
 
