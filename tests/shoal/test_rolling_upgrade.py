@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
 from http.client import HTTPException
 from itertools import count
 from urllib.request import Request, urlopen
@@ -144,6 +144,7 @@ def wait_until(condition):
 def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
     old, servers = unpack(tmp_path / "release"), kind()
     processes, acknowledged, is_over = {}, [[], [], []], threading.Event()
+    requests = [threading.Lock() for _ in range(3)]
 
     def start(number, code):
         arguments = servers.arguments(tmp_path / str(number), number)
@@ -158,12 +159,20 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
         processes[number] = stack.enter_context(process)
         stack.callback(process.kill)
 
+    def upgrade(number):
+        # 0.3.3 logs a traceback for a JSON request that reaches an etcd server while it stops.
+        with requests[number] if kind is Etcd and number != 1 else nullcontext():
+            processes[number].kill() if number == 1 else processes[number].terminate()
+            processes[number].wait(120)
+        start(number, ROOT)
+
     def keep_writing(number):
         names = (f"key-{number}-{serial}" for serial in count())
         while not is_over.wait(0.05):
             with suppress(*UNAVAILABLE), servers.writer(number) as write:
                 while not is_over.wait(0.01):
-                    write(name := next(names))
+                    with requests[number]:
+                        write(name := next(names))
                     acknowledged[number].append(name)
 
     def wait_for_writes():
@@ -187,10 +196,13 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
         for number in range(3):
             wait_for_writes()
             assert not any("version 2 is active" in text for text in logs())
-            processes[number].kill() if number == 1 else processes[number].terminate()
-            processes[number].wait(120)
-            start(number, ROOT)
+            upgrade(number)
         wait_until(lambda: all("store version 2 is active" in text for text in logs()))
+        if kind is Etcd:  # This release stops while its own client writes.
+            wait_for_writes()
+            processes[2].terminate()
+            processes[2].wait(120)
+            start(2, ROOT)
         before = reports()
         wait_until(lambda: reports() >= before + 3)
         wait_for_writes()
@@ -201,4 +213,4 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
         wait_until(lambda: servers.read(0) == servers.read(1) == servers.read(2))
         stored = wait_until(lambda: servers.read(0))
     assert {name for each in acknowledged for name in each} <= stored.keys()
-    assert not any("digest" in text or "Traceback" in text for text in logs()), logs()
+    assert not any("digest" in text or "Traceback" in text for text in logs()), "".join(logs())
