@@ -23,7 +23,7 @@ from memberlist import parse_address
 from shoal.serf.options import OptionError, parse
 from tests.interop.agents import PATIENCE, SERF, Agent, text, until
 from tests.interop.conftest import killed_after, required
-from tests.interop.mixed import KINDS, OurAgent, finish, lines, output, recorder
+from tests.interop.mixed import KINDS, OurAgent, finish, handler, lines, output, recorder
 
 pytestmark = pytest.mark.interop
 
@@ -282,9 +282,19 @@ def test_a_query_is_acknowledged_and_answered(one: Agent) -> None:
     assert found["Responses"] == {"one": "one p\n", "two": "two p\n"}
 
 
-def test_a_query_prints_its_text_output(one: Agent) -> None:
-    said = output(one.cli("query", "-node=two", "-timeout=2s", "load"))
+def test_a_query_prints_its_text_output(start: Start, tmp_path: Path) -> None:
+    """Serf does not order acknowledgements and responses, so the handler waits for the former."""
+    printed = tmp_path / "printed"
+    body = f"until [ -e {printed} ]; do sleep 0.01; done; echo $SERF_SELF_NAME"
+    one, _ = pair(start, f"-event-handler=query:load={handler(tmp_path, 'load.sh', body)}")
+    line = [SERF or "serf", "query", f"-rpc-addr={one.rpc}", "-node=two", "-timeout=2s", "load"]
 
+    with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as query:
+        said = query.stdout.readline() + query.stdout.readline()
+        printed.touch()
+        said += query.stdout.read()
+
+    assert query.returncode == 0
     assert said.splitlines() == [
         "Query 'load' dispatched",
         "Ack from 'two'",
@@ -505,6 +515,7 @@ def test_a_client_answers_queries_of_its_stream(start: Start) -> None:
     host, port = parse_address(one.rpc, 7373)
     listener = SerfClient(host, port, timeout=10)
     stream = iter(listener.stream("query:load").body)
+    listener.stats()  # returns once Serf is streaming, which starts after its response
     line = [SERF or "serf", "query", f"-rpc-addr={two.rpc}", "-format=json", "-timeout=3s", "load"]
     with subprocess.Popen(line, stdout=subprocess.PIPE, text=True) as query:
         told = next(stream).body
