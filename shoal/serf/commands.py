@@ -44,6 +44,10 @@ MONITOR_EXISTS = "Monitor already exists"
 QUERY_UNKNOWN = "No pending queries matching ID"
 QUERY_RESERVED = "Queries cannot contain the '_serf_' prefix"
 
+#: The maximum number of complete queries whose `done` record waits for the query's deadline. Beyond
+#: this limit, the oldest record is sent immediately.
+ENDING_MAX = 4096
+
 KEY_CHANGES = {
     "install-key": KeyChange.INSTALL,
     "use-key": KeyChange.USE,
@@ -59,6 +63,7 @@ class Commands:
     def __init__(self, service: Service) -> None:
         self._service = service
         self._streams: dict[Client, None] = {}
+        self._ending: dict[int, tuple[Client, int, asyncio.TimerHandle]] = {}
         service.listeners.append(self._notify_streams)
 
     async def execute(self, client: Client, asked: Asked) -> None:
@@ -199,6 +204,8 @@ class Commands:
         if name.startswith(INTERNAL_PREFIX) and (name != PING or payload):
             client.answer(asked, QUERY_RESERVED)
             return
+        timeout = wanted["Timeout"] / 1e9 or self._service.machine.events.default_query_timeout
+        deadline = asyncio.get_running_loop().time() + timeout
 
         def tell(event: QueryEvent) -> None:
             match event:
@@ -206,6 +213,8 @@ class Commands:
                     client.record(asked.number, records.query("ack", source))
                 case QueryAnswered(_, source, payload):
                     client.record(asked.number, records.query("response", source, payload))
+                case QueryFinished(query, complete=True):
+                    self._end_query_at(deadline, query, client, asked.number)
                 case QueryFinished():
                     client.record(asked.number, records.query("done"))
 
@@ -218,9 +227,21 @@ class Commands:
             tags={tag: text for tag, text in wanted["FilterTags"].items() if text},
             ack=wanted["RequestAck"],
             relay_factor=wanted["RelayFactor"],
-            timeout=wanted["Timeout"] / 1e9 or None,
+            timeout=timeout,
         )
         client.answer(asked)
+
+    def _end_query_at(self, deadline: float, query: int, client: Client, number: int) -> None:
+        """Delay `done` as Serf does: `serf query` discards responses that it has yet to print."""
+        timer = asyncio.get_running_loop().call_at(deadline, self._end_query, query)
+        self._ending[query] = client, number, timer
+        if len(self._ending) > ENDING_MAX:
+            self._end_query(next(iter(self._ending)))
+
+    def _end_query(self, query: int) -> None:
+        client, number, timer = self._ending.pop(query)
+        timer.cancel()
+        client.record(number, records.query("done"))
 
     def _respond(self, client: Client, asked: Asked) -> None:
         query = client.session.pending(asked.fields["ID"])

@@ -8,6 +8,7 @@ import re
 import signal
 import socket
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -302,6 +303,16 @@ def test_a_query_prints_its_text_output(start: Start, tmp_path: Path) -> None:
         "Total Acks: 1",
         "Total Responses: 1",
     ]
+
+
+def test_a_complete_query_ends_at_its_deadline(one: Agent) -> None:
+    """The command discards the responses that it has not printed when the query ends."""
+    begun = time.monotonic()
+
+    found = json.loads(output(one.cli("query", "-format=json", "-timeout=2s", "load")))
+
+    assert set(found["Responses"]) == {"one", "two"}
+    assert time.monotonic() - begun >= 2
 
 
 @pytest.mark.parametrize(

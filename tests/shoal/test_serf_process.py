@@ -18,6 +18,7 @@ import msgpack
 import pytest
 
 from memberlist import parse_address
+from shoal.serf.commands import ENDING_MAX
 from shoal.serf.requests import COMMANDS
 from shoal.serf.rpc import WAITING_MAX, Client
 from shoal.serf.session import Session, pack
@@ -346,3 +347,18 @@ def test_streams_have_a_limit(start: Any) -> None:
     client.close()
 
     assert refused[b"Error"] == b"Too many streams"
+
+
+def test_the_oldest_complete_query_ends_early_when_too_many_await_their_deadline(
+    start: Any,
+) -> None:
+    client = RpcClient(start().rpc)
+    ping = {"Name": "_serf_ping", "RequestAck": True, "Timeout": 3600 * 10**9}
+
+    for _ in range(ENDING_MAX + 1):
+        client.ask("query", ping)
+        assert [client.read().get(b"Type") for _ in range(2)] == [None, b"ack"]
+    header, record = client.read(), client.read()
+    client.close()
+
+    assert (header[b"Seq"], record[b"Type"]) == (1, b"done")
