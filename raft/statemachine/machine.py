@@ -29,7 +29,6 @@ from raft.messages import AppendEntries, Message, Propose
 from raft.outputs import (
     ConfigurationChanged,
     EntriesCommitted,
-    LeaderChanged,
     MessageRejected,
     Persist,
     ProposalsExpired,
@@ -216,6 +215,7 @@ class ReplicatedStateMachine:
         if initial.members and not (raft.term or raft.last_index):
             state = None if chunks is None else self._keep(chunks)
             raft.bootstrap(initial, now, state=state, index=first_index)
+        self._leadership = (raft.leader, raft.term, raft.configuration_index)
         self.update(status, now)
 
     def _keep(self, chunks: Iterator[bytes]) -> SnapshotData | SnapshotFile:
@@ -284,11 +284,11 @@ class ReplicatedStateMachine:
         """Fire the timers that are due at `now`; an early call is harmless."""
         now = self._clock(now)
         self.raft.handle_timeout(now)
+        self._follow_leader()
         if self._monitor.due <= now:
             self._monitor.step(self._applied, now)
         commands, membership, outbox = self._commands, self._membership, self._outbox
         if commands.pending or commands.registration is not None or membership.due != inf:
-            self._follow_leader()
             commands.handle_timeout(now)
             commands.send(now)
             membership.handle_timeout(now)
@@ -318,8 +318,7 @@ class ReplicatedStateMachine:
         ):
             return  # The sender retransmits, as after a lost message.
         self.raft.receive(message, now)
-        if self._commands.pending or self._membership.pending:  # hot path: `_follow_leader` inlined
-            self._outbox.follow_leader(now)
+        self._follow_leader()
 
     def persisted(self, seq: int, now: float) -> None:
         """Report that every `Persist` up to and including number `seq` is durable."""
@@ -713,9 +712,14 @@ class ReplicatedStateMachine:
         return now
 
     def _follow_leader(self) -> None:
-        """Resend the pending commands and membership requests if the leader or term changed."""
+        """React to a new leader, term or configuration. `poll` must not, because it only pops."""
+        raft = self.raft
         if self._commands.pending or self._membership.pending:
             self._outbox.follow_leader(self.now)
+        leadership = (raft.leader, raft.term, raft.configuration_index)
+        if leadership != self._leadership:
+            self._leadership = leadership
+            self._monitor.step(self._applied, self.now)
 
     def _next_number(self) -> int:
         self._number += 1
@@ -786,14 +790,11 @@ class ReplicatedStateMachine:
             case ConfigurationChanged(configuration):
                 self._is_witness = self._is_witness or self.raft.id in configuration.witnesses
                 self.raft.may_replay = self.settings.starts_empty
-                self._monitor.step(self._applied, self.now)
             case SnapshotDamaged():
                 self._snapshots.start(self._dispatched)
             case SnapshotNeeded() if self.raft.snapshot is None:
                 self._snapshots.needed = self._snapshots.needed or self._dispatched
                 self._snapshots.start(self._dispatched)
-            case LeaderChanged():
-                self._monitor.step(self._applied, self.now)
             case _:
                 pass
 

@@ -48,16 +48,13 @@ class Driven(ReplicatedStore):
         return output
 
     def _input(self, method: str, *args: Any, **options: Any) -> None:
-        """Poll at once after a new leader or a commit, which `poll` handles by running tasks."""
-        raft = self.raft
-        before = raft.leader, raft.commit_index, raft.configuration
+        """Poll at once after a commit, because the store applies entries in `poll`."""
+        before = self.raft.commit_index
         getattr(super(), method)(*args, **options)
-        if (raft.leader, raft.commit_index, raft.configuration) != before:
+        if self.raft.commit_index != before:
             self.fetched.extend(iter(self._fetch, None))
 
     receive = partialmethod(_input, "receive")
-    handle_timeout = partialmethod(_input, "handle_timeout")
-    campaign = partialmethod(_input, "campaign")
 
     def query(self, command: bytes, now: float) -> int:
         """Never join reads: joined reads share a deadline, which depends on the time of a poll."""

@@ -159,8 +159,8 @@ class ReplicatedStore:
         The underlying `ReplicatedStateMachine` is polled here, not in input methods such as
         `receive`. Entries from several inputs can therefore be batched into one Raft message. If an
         applied entry changes an expiry deadline, `next_timeout` reflects the change only after the
-        next input. A new leader or an applied entry can also start the timers for versions, digests
-        and snapshots, so call `next_timeout` after polling.
+        next input. An applied entry can also start the timers for versions, digests and snapshots,
+        so call `next_timeout` after polling.
         """
         while not self._outputs:
             self._joinable = None

@@ -28,12 +28,24 @@ from tests.raft.vocabulary import THREE, entries, founded, voters
 from tests.strategies import at_most, logs
 
 
+class Versioned(Ledger):
+    """Makes its server propose control entries and start timers of its own."""
+
+    supported_versions = (1, 2)
+
+    def apply(self, index, command, _version):
+        return super().apply(index, command)
+
+    def state_digest(self):
+        return b"digest"
+
+
 class Driven(ReplicatedStateMachine):
     """A server whose disk and application work when told to, whatever was polled before."""
 
-    def __init__(self, *args, **options):
-        super().__init__(*args, **options)
-        self.applier = Applier(Ledger())
+    def __init__(self, application, *args, **options):
+        self.applier = Applier(application)
+        super().__init__(*args, status=self.applier.status(), **options)
         self.fetched = deque()
         self.effects = deque()
 
@@ -81,11 +93,11 @@ MISUSE = (
 )
 
 
-def battery(names=THREE):
+def battery(names=THREE, application=Ledger):
     stored = evolve(founded(voters(*names)), applied=0)
     return Battery(
         make=lambda rng, now: Driven(
-            "a", CONFIG, rng=rng, now=now, stored=stored, settings=SETTINGS
+            application(), "a", CONFIG, rng=rng, now=now, stored=stored, settings=SETTINGS
         ),
         refusals=(RaftError,),
         network=("receive", "handle_timeout", "unreachable", "worked"),
@@ -140,10 +152,21 @@ ELECTION = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("names", "prefix"), [(THREE, []), (THREE, ELECTION), (("a",), [])])
+@pytest.mark.parametrize("application", [Ledger, Versioned])
 @at_most(12)
 @given(log=logs(inputs, size_max=18, step_max=0.6))
-def test_the_state_machine_obeys_the_contract(names, prefix, log):
-    battery(names).check([*prefix, *(evolve(each, now=each.now + 0.7) for each in log)])
+def test_the_state_machine_obeys_the_contract(application, names, prefix, log):
+    moved = [evolve(each, now=each.now + 0.7) for each in log]
+    battery(names, application).check([*prefix, *moved])
+
+
+@pytest.mark.parametrize(
+    "log",
+    [ELECTION, [call("worked"), call("receive", Heartbeat("a", "b", 2, 0, 0, 0), now=0.5)]],
+    ids=["leader", "follower"],
+)
+def test_polling_for_a_new_leader_proposes_nothing_and_starts_no_timer(log):
+    battery(application=Versioned).check(log)
 
 
 def busy_log():
