@@ -8,7 +8,7 @@ from typing import Protocol
 from raft.codec import encode
 from raft.outputs import Persist, SendMessage
 from raft.statemachine.machine import ReplicatedStateMachine
-from raft.statemachine.outputs import RequestCompleted, RequestFailed, Task
+from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed, Task
 
 
 class Storage(Protocol):
@@ -24,8 +24,7 @@ def pump(
     send: Callable[[str, bytes], object],
     storage: Storage | None,
     *,
-    # Without parameters, so that a handler typed for an earlier release's outputs stays valid.
-    handle: Callable | None = None,  # type: ignore[type-arg]
+    handle: Callable[[Output], object] | None = None,
 ) -> list[RequestCompleted | RequestFailed]:
     """Fire the server's due timers and process all of its outputs.
 
