@@ -17,10 +17,9 @@ A new command needs the following parts (the test suite detects most omissions):
    the command);
 2. a function in `kvstore.applying` that executes it, listed in `OPERATIONS` (transactions.py) or in
    `_HANDLERS` (store.py);
-3. its kind number (type tag) and its field layout in `kvstore.codec.command_forms`, and any new
-   result type in `result_forms`;
-4. its required permission in `_RIGHTS` of `kvstore.acl.access`;
-5. a simple reference implementation in `kvstore.testing.naive_store`.
+3. its kind number (type tag), field layout and feature level (`since=`) in
+   `kvstore.codec.command_forms`, and any new result type in `result_forms`;
+4. a simple reference implementation in `kvstore.testing.naive_store`.
 
 Commands such as `Range` take a selection of keys: either a `prefix` (a plain string), or the range
 from `start` (inclusive) to `end` (exclusive; None for no upper bound). The prefix "" selects all
@@ -671,14 +670,11 @@ class Unknown(Plain):
 
 
 @attrs.frozen(eq=False, repr=False)
-class Increment(Unknown):
+class Increment(Plain):
     """Add to a counter: a key whose value is a signed 64-bit decimal number, or 0 if it is absent.
 
     The command needs feature level 3, and cannot be part of a transaction. It writes the sum as
     `Put` does, and needs permission to read and to write the key.
-
-    It is a subclass of `Unknown`, which is what programs for earlier releases expect from
-    `read_command` for a newer command.
 
     Attributes:
         key: The key.
@@ -690,11 +686,6 @@ class Increment(Unknown):
 
     key: str
     by: int = 1
-    kind: str = attrs.field(default="command 49", init=False)
-    reason: str = attrs.field(default="", init=False)
-
-    def __repr__(self) -> str:
-        return f"Increment(key={self.key!r}, by={self.by!r})"
 
 
 Operation: TypeAlias = (
@@ -736,4 +727,4 @@ Command: TypeAlias = (
     | Noop
     | Unknown
 )
-"""The union of all command types."""
+"""The union of all command types. Later releases add members, so give a `match` a default case."""

@@ -14,12 +14,13 @@ import attrs
 
 from kvstore.acl.access import AclMode
 
-FEATURE_LEVEL: Final = 3
+FEATURE_LEVEL: Final = 4
 """The highest `feature_level` that this release supports; `Configure` refuses a higher level.
 
 Level 2 adds the options `counted_from` (consecutive revision numbers, as in etcd) and
 `writes_reset_locks`. Level 2 also allows keys longer than 64 KiB, and transactions nested more than
-32 levels deep. Level 3 adds `Increment`, `history_bytes` and `soft_quotas`.
+32 levels deep. Level 3 adds `Increment`, `history_bytes` and `soft_quotas`. A command that needs
+level 4 says so.
 """
 
 KEY_SIZE_LIMIT: Final = 4 * 1024 * 1024

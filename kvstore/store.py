@@ -7,7 +7,7 @@ reported. The commands are implemented in applying/, and the data structures in 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Final, TypeVar
+from typing import Any, Final, TypeAlias, TypeVar
 
 import attrs
 
@@ -27,6 +27,7 @@ from kvstore.applying.mistakes import (
 )
 from kvstore.applying.transactions import MAY_CHANGE, OPERATIONS, transact
 from kvstore.change import CHANGED_KEY, Event, make_event
+from kvstore.codec.levels import GATE
 from kvstore.commands import Command, Count, Keys, Range
 from kvstore.config import FEATURE_LEVEL, INTEGER_MAX, TIME_MAX, Config
 from kvstore.entry import BARE, LOCK_AND_TTL, Entry, Record, make_entry, new_tuple
@@ -43,6 +44,7 @@ from kvstore.state.state import State
 
 CommandT = TypeVar("CommandT")
 ResultT = TypeVar("ResultT")
+_Handler: TypeAlias = Callable[[State, Any], Result]
 
 # The default values of the arguments of `range` that most calls omit.
 _NOTHING: Final = (None,) * 5
@@ -52,7 +54,7 @@ def _check(_state: State, _command: commands.Check) -> Refusal:
     return Malformed("command", "is a check, which stands in transactions only")
 
 
-_HANDLERS: Final[Mapping[type, Callable[[State, Any], Result]]] = {
+_HANDLERS: Final[dict[type, _Handler]] = {
     **OPERATIONS,
     commands.Check: _check,
     commands.Txn: transact,
@@ -76,6 +78,18 @@ _HANDLERS: Final[Mapping[type, Callable[[State, Any], Result]]] = {
     commands.Noop: administration.noop,
     commands.Unknown: administration.unknown,
 }
+
+
+def _gated(handler: _Handler) -> _Handler:
+    def run(state: State, command: Command) -> Result:
+        refusal = GATE.refusal(command, state.config.feature_level)
+        return handler(state, command) if refusal is None else refusal
+
+    return run
+
+
+_HANDLERS.update({kind: _gated(_HANDLERS[kind]) for kind in _HANDLERS if kind in GATE.classes})
+_query_txn: Final = _gated(transactions.query)
 
 
 class Store:
@@ -289,7 +303,7 @@ class Store:
         state.actor = actor
         state.answer_max = answer_max
         if type(command) is commands.Txn:
-            result: Result = transactions.query(state, command)
+            result = _query_txn(state, command)
         else:
             result = handler(state, command) if kind in transactions.READS else MAY_CHANGE
         if type(result) in SUSPECT:

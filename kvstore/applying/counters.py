@@ -10,14 +10,11 @@ from kvstore.applying.operations import put
 from kvstore.commands import Increment, Put
 from kvstore.config import INTEGER_MAX
 from kvstore.entry import VALUE
-from kvstore.refusals import Malformed, Refusal, Unsupported
+from kvstore.refusals import Malformed, Refusal
 from kvstore.results import PutOk
 from kvstore.state.state import State
 
 _NUMBER: Final = re.compile(rb"\s*[-+]?[0-9]{1,19}\s*")
-
-#: The refusal of a release that cannot decode the command, which replicas must cache identically.
-TOO_EARLY: Final = Unsupported("command 49", "this release cannot read it")
 
 
 def added(value: bytes | None, by: int) -> bytes:
@@ -35,8 +32,6 @@ def added(value: bytes | None, by: int) -> bytes:
 
 
 def increment(state: State, command: Increment) -> PutOk | Refusal:
-    if state.config.feature_level < 3:
-        return TOO_EARLY
     key = command.key
     refusal = first_refusal(
         key_fault(key), number_fault("by", command.by, -INTEGER_MAX - 1, INTEGER_MAX)

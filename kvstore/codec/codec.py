@@ -30,7 +30,7 @@ from kvstore.applying.mistakes import check_actor, check_types, time_error
 from kvstore.codec.command_forms import COMMAND_FORMS, COMMANDS
 from kvstore.codec.packing import number_or_type, pack, unpack, unpack_head
 from kvstore.codec.result_forms import RESULT_FORMS, RESULTS
-from kvstore.codec.wire import Form
+from kvstore.codec.wire import UNREADABLE, Form
 from kvstore.commands import Command, Unknown
 from kvstore.config import TIME_MAX
 from kvstore.errors import DecodeError
@@ -42,10 +42,6 @@ MESSAGE_SIZE_MAX: Final = 1 << 26
 
 #: A decoded command, its time, and the ID of the actor: the arguments of `Store.apply`.
 Proposal: TypeAlias = "tuple[Command, int | None, str | None]"
-
-#: The reason given for every unreadable log entry. Replicas must return the same result, and
-#: different versions of msgpack may report different causes.
-UNREADABLE: Final = "this release cannot read it"
 
 
 def encode_command(command: Command, *, now: int | None = None, actor: str | None = None) -> bytes:

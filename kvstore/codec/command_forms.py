@@ -2,8 +2,7 @@
 
 This module defines format version 1 of the commands. A kind number identifies a command class. Kind
 numbers are never reused, and fields never change position. A new field is appended with a default.
-An older release, which does not know the new field, rejects a command that sets the field to a
-non-default value.
+A new command or field declares its feature level with `since=`; see `levels`.
 """
 
 from __future__ import annotations
@@ -66,7 +65,7 @@ def _write_operations(operations: tuple[Operation, ...], depth: int) -> bytes:
 
 
 def _read_operations(data: bytes, depth: int) -> tuple[Operation, ...]:
-    return tuple(read_nested(data, depth, _OPERATION_FORMS, "operation"))
+    return tuple(read_nested(data, depth, OPERATION_FORMS, "operation"))
 
 
 def _put_fields(put: commands.Put) -> tuple[object, ...]:
@@ -130,7 +129,7 @@ _CHECK: Final = Form(
 
 # --- the numbers of the commands
 
-_OPERATION_FORMS: Final[dict[int, Form[Any]]] = {
+OPERATION_FORMS: Final[dict[int, Form[Any]]] = {
     1: Form(
         commands.Put,
         [
@@ -206,7 +205,7 @@ _OPERATION_FORMS: Final[dict[int, Form[Any]]] = {
 
 #: The field layout (`Form`) of each command, by kind number.
 COMMAND_FORMS: Final[dict[int, Form[Any]]] = {
-    **_OPERATION_FORMS,
+    **OPERATION_FORMS,
     32: Form(
         commands.SessionOpen,
         [
@@ -235,9 +234,9 @@ COMMAND_FORMS: Final[dict[int, Form[Any]]] = {
     46: Form(commands.DropToken, [Field("accessor", TEXT)]),
     47: Form(commands.Configure, [form_field("config", CONFIG_FORM, Config)]),
     48: Form(commands.Noop, []),
-    49: Form(commands.Increment, [_KEY, Field("by", INTEGER, 1)]),
+    49: Form(commands.Increment, [_KEY, Field("by", INTEGER, 1)], since=3),
 }
 
 #: The kind number and the field layout of each command class.
-_OPERATIONS: Final = by_class(_OPERATION_FORMS)
+_OPERATIONS: Final = by_class(OPERATION_FORMS)
 COMMANDS: Final = by_class(COMMAND_FORMS)

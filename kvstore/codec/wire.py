@@ -11,7 +11,7 @@ defaults, so a new release can append a field and still decode older messages.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 from types import NoneType
 from typing import Any, Final, Generic, TypeAlias, TypeVar
@@ -35,6 +35,10 @@ INTEGER: Final = (int,)
 BOOL: Final = (bool,)
 TEXT_OR_NONE: Final = (str, NoneType)
 INTEGER_OR_NONE: Final = (int, NoneType)
+
+#: The reason given for every unreadable log entry. Replicas must return the same result, and
+#: different versions of msgpack may report different causes.
+UNREADABLE: Final = "this release cannot read it"
 
 #: The sentinel default of a required field.
 REQUIRED: Final = object()
@@ -62,6 +66,7 @@ class Field:
         wire_types: The types that the value may have in the encoded array; checked during decoding.
             Defaults to the attribute `types`.
         plain: The types that need no conversion. Values of these types bypass `write` and `read`.
+        since: The feature level that a value other than the default needs.
     """
 
     name: str
@@ -71,6 +76,7 @@ class Field:
     read: Reader | None = None
     wire_types: tuple[type, ...] = attrs.Factory(attrgetter("types"), takes_self=True)
     plain: tuple[type, ...] = (NoneType,)
+    since: int = attrs.field(default=1, kw_only=True)
 
 
 class Form(Generic[Value]):
@@ -89,6 +95,10 @@ class Form(Generic[Value]):
             tries these numbers first. The default is the number of required fields.
         get: A function that returns all fields of a value. By default, the fields are read as
             attributes.
+        since: The feature level that introduced the class.
+
+    Attributes:
+        newest: The highest feature level that a value can need.
     """
 
     def __init__(
@@ -97,8 +107,13 @@ class Form(Generic[Value]):
         fields: Sequence[Field],
         often: Sequence[int] = (),
         get: Callable[[Value], tuple[object, ...]] | None = None,
+        *,
+        since: int = 1,
     ) -> None:
         self.build = build
+        self._since = since
+        self._later = [field for field in fields if field.since > since]
+        self.newest = max([since, *(field.since for field in self._later)])
         self._fields = tuple(fields)
         self._name = getattr(build, "__name__", "value")
         self._get = get or _getter([field.name for field in fields])
@@ -111,6 +126,14 @@ class Form(Generic[Value]):
         self._tails = [(place, self._defaults[place:]) for place in others]
         self._readable: dict[tuple[type, ...], _Reading] = {}
         self._writable: dict[tuple[type, ...], tuple[tuple[int, Writer], ...]] = {}
+
+    def level(self, value: Value) -> int:
+        """Return the feature level that `value` needs, without the values that it contains."""
+        level = self._since
+        for field in self._later:
+            if field.since > level and getattr(value, field.name) != field.default:
+                level = field.since
+        return level
 
     def known(self, fields: tuple[Any, ...]) -> tuple[Any, ...]:
         """Return the decoded `fields` without any trailing fields that a newer release has added.
@@ -292,7 +315,7 @@ def _read_texts(data: bytes, _: int) -> tuple[str, ...]:
     return texts
 
 
-def by_class(forms: dict[int, Form[Any]]) -> dict[object, tuple[int, Form[Any]]]:
+def by_class(forms: Mapping[int, Form[Any]]) -> dict[object, tuple[int, Form[Any]]]:
     """Invert a mapping `{kind number: form}` to `{class: (kind number, form)}`.
 
     A `Form` describes how one class is encoded.

@@ -25,6 +25,7 @@ b'value'
 from __future__ import annotations
 
 from kvstore.acl.access import Acl
+from kvstore.codec.levels import GATE
 from kvstore.commands import Command, Rebase
 from kvstore.config import Config
 from kvstore.errors import StaleIndex
@@ -142,6 +143,9 @@ class NaiveStore:
 
 def _carry_out(run: Run, command: Command) -> Result:
     """Execute a command on the reference model; return the result, or raise `Refused`."""
+    level = run.state.config.feature_level
+    if type(command) in GATE.classes and (refusal := GATE.refusal(command, level)) is not None:
+        raise Refused(refusal)
     if type(command) not in OPERATIONS:
         return UPKEEP[type(command)](run, command)
     before = run.state.copy()

@@ -12,7 +12,7 @@ from typing import Any, Final
 import attrs
 
 from kvstore.acl.rules import Policy, Role, Token
-from kvstore.applying.counters import TOO_EARLY, added
+from kvstore.applying.counters import added
 from kvstore.change import Cause
 from kvstore.commands import (
     Compact,
@@ -258,8 +258,6 @@ def configure(run: Run, command: Configure) -> ConfigureOk:
 
 
 def increment(run: Run, command: Increment) -> PutOk:
-    if run.state.config.feature_level < 3:
-        raise Refused(TOO_EARLY)
     run.allow("get", command.key)
     run.allow("put", command.key)
     before, old = run.state.copy(), run.state.entries.get(command.key)

@@ -87,7 +87,7 @@ class Leadership:
                     assert replica is not None
                     if store is not replica.store:  # an operator restored a snapshot
                         store, is_established = replica.store, False
-                    is_newer = not replica.covers_records and replica.version > 1
+                    is_newer = not replica.covers_records and replica.rules.consul_covers_records
                     if not is_established or is_newer or repeat_at <= loop.time():
                         await self._establish()
                         replica.gate.has_caught_up = True
@@ -171,7 +171,7 @@ class Leadership:
         settings, replica = self._settings, self._node.replica_here
         assert replica is not None, "the leader must be a server, but this agent has no replica"
         await self._node.wait_for_activation()
-        covers_records = replica.covers_records or replica.version > 1
+        covers_records = replica.covers_records or replica.rules.consul_covers_records
         access = {
             "Enabled": settings.acl_enabled,
             "DefaultPolicy": settings.acl_default_policy,

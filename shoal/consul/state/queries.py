@@ -22,6 +22,7 @@ from shoal.consul.state.reader import Found, Reader
 from shoal.consul.state.rights import access_from
 from shoal.consul.state.rights import resolve as resolve_rights
 from shoal.consul.state.tree import Record
+from shoal.node.state.versions import VERSIONS
 from shoal.parsing.durations import parse_duration
 
 _HIDDEN: Final = "<hidden>"
@@ -77,7 +78,7 @@ def _put(state: Draft, query: Record) -> None:
         if other["ID"] != query["ID"] and _clash(other, query):
             what = "ID" if name.lower() == other["ID"] else "name"
             _refuse(f"raft apply failed: name '{name}' aliases an existing query {what}")
-    owner = session if session or state.version == 1 else None
+    owner = None if not session and VERSIONS[state.version].consul_detaches_queries else session
     state.put(query, "queries", query["ID"], owner=owner, is_change=True)
     state.touch("queries")
 

@@ -377,7 +377,7 @@ class ConsulReplica(Replica):
     def _replace(self, store: Store, index: int, now: int | None, *, keeps_settings: bool) -> None:
         """Replace the store with a snapshot that an operator restores."""
         settings = self.store.get(SETTINGS) if keeps_settings else None
-        if self.version > 1:
+        if self.rules.consul_covers_records:
             index = self._next(index)  # an earlier restore can have left the store ahead of the log
         self.store = store
         self._records_version += 1
@@ -385,7 +385,7 @@ class ConsulReplica(Replica):
         self._apply(index, Noop(), now, ANSWER_BYTES_MAX)
         if settings is not None:  # the snapshot's ACL settings must never apply
             self._apply(index, Put(SETTINGS, settings.value), now, ANSWER_BYTES_MAX)
-        if self.version > 1:
+        if self.rules.consul_covers_records:
             self.upgrade_store()
             self._apply(index, Put(_RECOVERED, b"\x80", force=True), now, ANSWER_BYTES_MAX)
             self._recovered_at = store.applied_index

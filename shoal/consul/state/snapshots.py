@@ -16,7 +16,7 @@ from shoal.consul.errors import ConsulError
 from shoal.consul.state.access import WRITE, need
 from shoal.consul.state.draft import Draft
 from shoal.consul.state.reader import Found, Reader
-from shoal.node.state.replica import VERSIONS
+from shoal.node.state.versions import VERSIONS
 
 #: The maximum number of bytes of one part.
 PART: Final = 400_000
@@ -62,7 +62,7 @@ def restore(state: Draft, id_: str) -> None:
     except (DecodeError, ImportRefused) as error:
         state.replacement = None
         raise ConsulError(500, f"failed to restore snapshot: {error}") from None
-    if state.replacement.config.feature_level > VERSIONS[state.version]:
+    if state.replacement.config.feature_level > VERSIONS[state.version].feature_level:
         state.replacement = None
         raise ConsulError(500, "failed to restore snapshot: upgrade all servers first")
 

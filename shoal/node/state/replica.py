@@ -6,7 +6,7 @@ formats of entries and snapshots. A key-value command inside an entry is encoded
 snapshot. A command uses the timestamp in its entry as the current time, because a replica must not
 read a clock.
 
-Any change to replicated results, or to a format, needs a new store version; see `VERSIONS`.
+Any change to replicated results, or to a format, needs a new store version; see `versions`.
 """
 
 from __future__ import annotations
@@ -16,8 +16,6 @@ from functools import lru_cache
 from itertools import chain
 from typing import Final, TypeAlias, assert_never
 from zlib import crc32
-
-from attrs import evolve
 
 from kvstore.codec.codec import Proposal, encode_command, encode_result, read_command
 from kvstore.commands import Command, Configure, Noop, Unknown
@@ -52,16 +50,13 @@ from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0
 from shoal.errors import ShoalError
 from shoal.node.state.cached_responses import LARGE, completed, shortened
 from shoal.node.state.digests import PendingDigest
-from shoal.node.state.limits import HISTORY_BYTES, RESPONSE_BYTES
+from shoal.node.state.versions import VERSIONS as VERSIONS  # noqa: PLC0414
+from shoal.node.state.versions import upgraded
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
 from shoal.node.wire.skip import SKIP, SKIP_EVERYWHERE, decode_skip
 
 #: The name of the store's version and digest. The compatible servers use it for their whole state.
 STORE: Final = "store"
-
-#: The store versions that this release supports, each with its highest `kvstore` feature level.
-#: Version 1 behaves as Shoal 0.3.3 does, and version 2 has the changes of Shoal 0.4.
-VERSIONS: Final = {1: 2, 2: 3}
 
 #: The default maximum size of a response in bytes; `answer_max` raises the limit for large values
 #: and requests. Without a limit, a single response could fill the Raft session table, which caches
@@ -117,6 +112,7 @@ class Replica(SessionState):
         sessions: The Raft client sessions, with the responses that clients have not acknowledged.
         index: The index of the last applied entry.
         version: The store version in force.
+        rules: What that version means.
         pending_digest: The digest that the last check has started, until it is complete.
 
     >>> from raft.sessions import Register, encode_request
@@ -125,7 +121,7 @@ class Replica(SessionState):
     Opened(session=1)
     """
 
-    __slots__ = ("pending_digest", "store", "version")
+    __slots__ = ("pending_digest", "rules", "store", "version")
 
     name = STORE
 
@@ -140,6 +136,7 @@ class Replica(SessionState):
         super().__init__({STORE: (min(VERSIONS), max(VERSIONS))})
         self.store = Store()
         self.version = 1
+        self.rules = VERSIONS[1]
         self.digested.add(STORE)
         self.pending_digest: PendingDigest | None = None
 
@@ -154,9 +151,9 @@ class Replica(SessionState):
         outcome = self.begin(index, payload)
         if isinstance(outcome, Execute):
             response = self._apply_write(index, outcome.payload, entry_time(payload))
-            if self.version > 1 and self.is_bounded:
+            if self.is_bounded and (size_max := self.rules.response_bytes) is not None:
                 cached = response if len(response) < LARGE else shortened(response, outcome.payload)
-                self.sessions.executed(cached, size_max=RESPONSE_BYTES)
+                self.sessions.executed(cached, size_max=size_max)
             else:
                 self.sessions.executed(response)
             return _done(response)
@@ -189,7 +186,7 @@ class Replica(SessionState):
     def query(self, data: bytes) -> Answer:
         """Execute a read against the current state."""
         if data.startswith(SKIP):
-            return Done(data if data == SKIP_EVERYWHERE and self.version > 1 else SKIP)
+            return Done(data if data == SKIP_EVERYWHERE and self.rules.has_skip else SKIP)
         command, _, actor = _read(data)
         # The store rejects commands that would modify it.
         largest = answer_max(self.store, data)
@@ -218,6 +215,7 @@ class Replica(SessionState):
     def adopt(self, control: Control) -> None:
         super().adopt(control)
         self.version = control.version(STORE)
+        self.rules = VERSIONS[self.version]
 
     def upgrade(self, name: str, version: int) -> None:  # noqa: ARG002 - for subclasses
         if name == STORE:
@@ -225,19 +223,12 @@ class Replica(SessionState):
 
     def upgrade_store(self) -> None:
         """Bring the store to the version in force; call this after an entry replaces the store."""
-        if self.version > 1:
-            self.store.upgrade(self.upgraded_config(self.store.config))
+        if (config := self.upgraded_config(self.store.config)) is not self.store.config:
+            self.store.upgrade(config)
 
     def upgraded_config(self, config: Config) -> Config:
         """Return `config`, which may predate the store version in force, at that version."""
-        level = VERSIONS[self.version]
-        if self.version == 1 or config.feature_level >= level:
-            return config
-        if self.is_bounded:
-            return evolve(
-                config, feature_level=level, history_bytes=HISTORY_BYTES, soft_quotas=True
-            )
-        return evolve(config, feature_level=level)
+        return upgraded(config, self.version, with_defaults=self.is_bounded)
 
     def start_digest(self, name: str, index: int) -> bytes | None:  # noqa: ARG002 - for subclasses
         """Start `pending_digest`. Cached responses are left out, because error texts may change."""
@@ -342,7 +333,7 @@ class Replica(SessionState):
 
     def _within_version(self, command: Configure) -> Command:
         """Keep the feature level in step with the store version, which clients do not know."""
-        if command.config.feature_level > VERSIONS[self.version]:
+        if command.config.feature_level > self.rules.feature_level:
             return Unknown("feature_level", f"store version {self.version} is active")
         return Configure(self.upgraded_config(command.config))
 

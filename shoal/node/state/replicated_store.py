@@ -441,7 +441,7 @@ class ReplicatedStore:
         raft, replica, now = self.raft, self.replica, self.machine.now
         if raft.role is not _LEADER or raft.term != self._applied_term:
             self._limited_term = self._applied_term  # too late to become that term's leader
-        elif replica.version > 1:
+        elif replica.rules.has_limits:
             commands = limits.commands(replica.store, is_founder=self._is_founder)
             if all(self._expiry.propose(command, now) for command in commands):
                 self._limited_term = raft.term

@@ -208,7 +208,7 @@ class Sessions:
 
     @property
     def _can_upgrade(self) -> bool:
-        return self.copy.format < FORMAT and self.copy.version > 1
+        return self.copy.format < FORMAT and self.copy.rules.zookeeper_upgrades_format
 
     @property
     def _is_upgrading(self) -> bool:
