@@ -136,8 +136,9 @@ class Config:
             that is installing a snapshot or is catching up after a snapshot. If the log grows by
             more than this size before the follower catches up, the follower needs a new snapshot,
             and this can repeat indefinitely.
-        snapshot_chunk_size: Size of a snapshot chunk. Chunks are made smaller to fit in
-            `append_size_max`, unless that limit is below 512 bytes or leaves no room for a chunk.
+        snapshot_chunk_size: Maximum size of a snapshot chunk. Chunks start at 4 KiB, and grow as
+            far as the link's bandwidth allows. They also fit in `append_size_max`, unless that
+            limit is below 512 bytes or leaves no room for a chunk.
         snapshot_chunks_max: Maximum number of snapshot chunks in flight to one follower.
         snapshot_size_max: Maximum size of a received snapshot. A follower rejects a larger snapshot
             with the reason `snapshot too large`.

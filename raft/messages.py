@@ -302,7 +302,7 @@ class InstallSnapshot(_Message):
         size: Size of the whole snapshot in bytes.
         checksum: CRC-32 of the whole snapshot.
         offset: The chunk's byte offset in the snapshot.
-        chunk: The chunk's data. All chunks of a transfer except the last have the same size.
+        chunk: The chunk's data.
     """
 
     index: int

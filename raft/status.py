@@ -36,6 +36,7 @@ class PeerStatus:
         regressed: Whether the member has lost log entries that it had acknowledged, and therefore
             does not vote.
         priority: The election priority (`Config.priority`) that the member reported.
+        stalled_for: Seconds since the member last acknowledged new entries or a snapshot chunk.
     """
 
     id: str
@@ -49,6 +50,7 @@ class PeerStatus:
     waiting_for: str
     regressed: bool = False
     priority: int = 0
+    stalled_for: float = 0.0
 
 
 @frozen
@@ -133,6 +135,7 @@ def peer_statuses(core: Core, leader: Leader | None) -> tuple[PeerStatus, ...]:
             _waiting_for(core, peer),
             peer.is_regressed,
             peer.priority,
+            core.now - peer.advanced_at,
         )
         for peer in leader.replication.peers.values()
     )

@@ -238,6 +238,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "ReplicaRemoved",
         "SendFrame",
         "UnknownGroup",
+        "pump",
     ),
     "raft.statemachine": (
         "Application",

@@ -10,6 +10,7 @@ IDs and tombstones.
 
 from __future__ import annotations
 
+from raft.groups.driver import pump
 from raft.groups.group import Machine
 from raft.groups.groups import Groups
 from raft.groups.identity import Replica
@@ -36,4 +37,5 @@ __all__ = [
     "ReplicaRemoved",
     "SendFrame",
     "UnknownGroup",
+    "pump",
 ]

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from math import ceil, inf
 from typing import Any, Final, Generic, Protocol, TypeVar
+from zlib import crc32
 
+from raft.errors import CampaignRefused
 from raft.groups.batches import Batches
 from raft.groups.identity import Record, View, host_of
 from raft.groups.mover import FOUNDING, JOINING, LEAVING, Mover, marked
@@ -19,6 +22,8 @@ from raft.raft import Raft
 #: The first and the longest interval between probes, in election timeouts.
 _PROBE_INTERVAL_MIN: Final = 2
 _PROBE_INTERVAL_MAX: Final = 32
+#: The timeout that the leader is given for a move without one, in seconds.
+_NO_TIMEOUT: Final = 1e9
 
 
 class Machine(Protocol):
@@ -74,7 +79,7 @@ class Group(Generic[M]):
         self._is_moving = self._needs_probes = False
         self._view: View | None = None
         self._mover: Mover | None = None
-        self._requests_due = inf
+        self._requests_due = self._campaign_due = self._campaigns_end = inf
         self._probed_at, self._probe_interval = -inf, _PROBE_INTERVAL_MIN
         # The leader's term, last index and number of reads, and when they last changed.
         self._activity: tuple[int, int, int] | None = None
@@ -127,14 +132,17 @@ class Group(Generic[M]):
     def next_timeout(self) -> float:
         """Return the next deadline; infinite if there is none."""
         due = self.machine.next_timeout()
-        if self.requests or self._needs_probes or due is None:
-            return min(inf if due is None else due, self._requests_due, self._probe_due())
+        if self.requests or self._needs_probes or due is None or self._campaign_due != inf:
+            own = min(self._requests_due, self._probe_due(), self._campaign_due)
+            return own if due is None else min(due, own)
         return due  # the common case
 
     def handle_timeout(self, now: float, idle_timeout: float | None) -> None:
         """Fire the timers that are due, and quiesce the group if it is idle."""
         if self._requests_due <= now:
             self._pursue_requests(now)
+        if self._campaign_due <= now:
+            self._campaign(now)
         if self.raft.role is Role.LEADER:
             if self._invited or self._is_moving:
                 self.machine.handle_timeout(now)  # `Raft.status` needs the current time.
@@ -154,6 +162,30 @@ class Group(Generic[M]):
         if activity != self._activity:
             self._activity, self._active_at = activity, now
         return now - self._active_at >= idle_timeout
+
+    # --- the first election
+
+    def on_founded(self, now: float) -> None:
+        """Start a founder whose first state is durable.
+
+        Founders campaign in turn, so that they do not split the vote. The order depends on the
+        group's name, which spreads the leaders over the hosts.
+        """
+        self.is_founding = False
+        voters, config = self.raft.configuration.voters, self.raft.config
+        turn = (voters.index(self.id) + crc32(self.name.encode())) % len(voters)
+        self._campaign_due = now + turn * config.heartbeat_interval
+        self._campaigns_end = now + config.election_timeout
+
+    def _campaign(self, now: float) -> None:
+        """Campaign until the first term begins, because an invitation may be lost or late."""
+        raft = self.raft
+        self._campaign_due = inf
+        if raft.term == 1 and now < self._campaigns_end:
+            turns = len(raft.configuration.voters)
+            self._campaign_due = now + turns * raft.config.heartbeat_interval
+            with suppress(CampaignRefused):
+                raft.campaign(now)
 
     # --- probes: a replica that does not campaign must ask whether it is still a member
 
@@ -182,17 +214,21 @@ class Group(Generic[M]):
         self._pursue_requests(now)
 
     def _pursue_requests(self, now: float) -> None:
-        raft = self.raft
+        raft, is_queued = self.raft, False
         for request in list(self.requests):
+            request.extend(raft, now)
             if (outcome := request.outcome(raft, now)) is not None:
                 self._finish(request, outcome)
-            elif type(request) is Move and raft.leader is not None:
-                self._ask_leader(request, raft.leader, now)
+            elif type(request) is Move and raft.leader is not None and not is_queued:
+                is_queued = not request.take_turn(raft, now)  # Later moves wait behind it.
+                if not is_queued:
+                    self._ask_leader(request, raft.leader, now)
         self._requests_due = now + raft.config.heartbeat_interval if self.requests else inf
 
     def _ask_leader(self, move: Move, leader: str, now: float) -> None:
         nonce = move.nonce if move.replicas is None and now < move.deadline else b""
-        left = max(0, ceil(1000 * (move.deadline - now)))
+        seconds = _NO_TIMEOUT if move.is_open_ended else move.deadline - now
+        left = max(0, ceil(1000 * seconds))
         header = (self.name, leader, self.id, self.cluster_id, self.raft.configuration_index)
         request = MoveRequest(*header, nonce, move.old_host, move.new_host, left)
         if leader == self.id:

@@ -15,16 +15,17 @@ from raft.groups.budget import LogBudget
 from raft.groups.founding import Founding, check_generation, first_chunks
 from raft.groups.group import Group, M
 from raft.groups.identity import check_host, host_of
-from raft.groups.mover import TIMEOUT
 from raft.groups.notices import decode_notices
 from raft.groups.outputs import FrameRejected, GroupOutput, Output, UnknownGroup
 from raft.groups.replicas import Replicas
 from raft.groups.requests import Move, Request
+from raft.groups.transfers import MoveQueue, SnapshotQueue
 from raft.membership.changes import check_id
 from raft.membership.configuration import Configuration
-from raft.messages import Message
+from raft.messages import InstallSnapshot, Message
 from raft.outputs import ConfigurationChanged, MessageRejected, Persist, SendMessage
 from raft.statemachine.outputs import RequestCompleted, RequestFailed
+from raft.statemachine.settings import STALL_TIMEOUT
 from raft.stored import Stored
 from raft.wal.groups import GroupStorage
 
@@ -115,6 +116,8 @@ class Groups(Generic[M]):
             self._batches, self._budget, needs_quiescence=idle_timeout is not None
         )
         self._groups = self._replicas.groups
+        self._moves = MoveQueue()
+        self._outgoing, self._incoming = SnapshotQueue(), SnapshotQueue()
         # A heap of deadlines. An entry is outdated unless it equals its group's `due`.
         self._deadlines: list[tuple[float, str]] = []
         if host is not None and storage is not None and make is not None and now is not None:
@@ -165,7 +168,7 @@ class Groups(Generic[M]):
         state: bytes | Iterable[bytes] | None = None,
         first_index: int = 1,
         version: int = 1,
-        timeout: float = TIMEOUT,
+        timeout: float = STALL_TIMEOUT,
         context: Any = None,
     ) -> int:
         """Create a group with a voter on each of `hosts`, and return the request number.
@@ -184,7 +187,8 @@ class Groups(Generic[M]):
                 `snapshot_chunks` returns it. Every replica restores it. It is read during the call.
             first_index: The log index of `state`. Commands get higher indexes.
             version: The version of `state`, if the application has `supported_versions`.
-            timeout: Seconds after which the request fails. The group keeps trying to form.
+            timeout: Seconds after which the request fails. The group keeps trying to form. The
+                default restarts while `state` is being copied.
             context: Any value. It is returned in the outcome.
 
         Raises:
@@ -192,6 +196,7 @@ class Groups(Generic[M]):
                 group was started with `add`.
         """
         request = Request(self._number - 1, context, self._deadline(timeout, now))
+        request.is_open_ended = timeout is STALL_TIMEOUT
         members = Configuration(voters=hosts)
         if self._replicas.host not in [check_host(host) for host in members.voters]:
             raise ValueError(f"hosts must include this host, {self._replicas.host!r}")
@@ -210,7 +215,7 @@ class Groups(Generic[M]):
         target: str,
         now: float,
         *,
-        timeout: float = TIMEOUT,
+        timeout: float = STALL_TIMEOUT,
         context: Any = None,
     ) -> int:
         """Replace a group's voter on the host `source` with a new one on `target`.
@@ -220,8 +225,11 @@ class Groups(Generic[M]):
         `source` has no replica, so it can be repeated after a crash, also on `source`. A group runs
         one move at a time, and finishes it even if the caller or the leader fails.
 
-        The move is rolled back, and its learner removed, after `timeout` seconds, or when `target`
-        or a majority of the new voters has been silent for ten election timeouts.
+        A host runs up to 32 moves or 4 MiB of state to each target at a time, and queues the rest.
+
+        The move is rolled back, and its learner removed, when `target` or a majority of the new
+        voters has been silent for ten election timeouts, or after 600 seconds without progress. A
+        `timeout` that you pass limits the whole move, including its time in the queue.
 
         Returns:
             The request number.
@@ -235,13 +243,25 @@ class Groups(Generic[M]):
         return self._move(group, source, target, timeout, context, now)
 
     def add_replica(
-        self, group: str, host: str, now: float, *, timeout: float = TIMEOUT, context: Any = None
+        self,
+        group: str,
+        host: str,
+        now: float,
+        *,
+        timeout: float = STALL_TIMEOUT,
+        context: Any = None,
     ) -> int:
         """Add a voter on `host`, like a `move` without a source."""
         return self._move(group, "", check_host(host), timeout, context, now)
 
     def remove_replica(
-        self, group: str, host: str, now: float, *, timeout: float = TIMEOUT, context: Any = None
+        self,
+        group: str,
+        host: str,
+        now: float,
+        *,
+        timeout: float = STALL_TIMEOUT,
+        context: Any = None,
     ) -> int:
         """Remove the replica on `host`, like a `move` without a target.
 
@@ -263,7 +283,9 @@ class Groups(Generic[M]):
         unique = (group.id, group.raft.term, group.raft.last_index, self._number, now)
         nonce = sha256(repr(unique).encode()).digest()[:16]
         self._replicas.touch(group)
-        group.request(Move(self._number, context, deadline, old, new, nonce), now)
+        move = Move(self._number, context, deadline, old, new, nonce, queue=self._moves)
+        move.is_open_ended = timeout is STALL_TIMEOUT
+        group.request(move, now)
         return self._number
 
     def _deadline(self, timeout: float, now: float) -> float:
@@ -338,7 +360,7 @@ class Groups(Generic[M]):
             replicas.unarmed[group.name] = group
             while not group.is_founding and (output := group.machine.poll()) is not None:
                 if type(output) is SendMessage:
-                    group.send(output.message)
+                    group.send(self._filter(self._outgoing, group, output.message))
                 elif type(output) is Persist:
                     batches.persist(group.name, group, output)
                     group.needs_measuring = True
@@ -356,6 +378,12 @@ class Groups(Generic[M]):
             batches.flush()
         return outputs.popleft() if outputs else None
 
+    def _filter(self, queue: SnapshotQueue, group: Group[M], message: Message) -> Message:
+        if type(message) is not InstallSnapshot:
+            return message
+        peer = host_of(message.to if queue is self._outgoing else message.source)
+        return queue.filter((group.name, peer), message, group.raft, self._now)
+
     def _is_for_application(self, group: Group[M], output: Any) -> bool:
         kind = type(output)
         if kind is ConfigurationChanged:
@@ -367,7 +395,8 @@ class Groups(Generic[M]):
 
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
-        due = min(self._next_group_due(), self._replicas.announcements.due)
+        snapshots = min(self._outgoing.due, self._incoming.due)
+        due = min(self._next_group_due(), self._replicas.announcements.due, snapshots)
         return None if due == math.inf else due
 
     def _next_group_due(self) -> float:
@@ -396,6 +425,18 @@ class Groups(Generic[M]):
             group.due = math.inf
             self._replicas.touch(group)
             group.handle_timeout(now, self._idle_timeout)
+        for queue in (self._outgoing, self._incoming):
+            if queue.due <= now:
+                self._start_snapshots(queue, now)
+
+    def _start_snapshots(self, queue: SnapshotQueue, now: float) -> None:
+        for name, chunk in queue.release(now):
+            if (group := self._groups.get(name)) is None:
+                continue
+            if queue is self._outgoing:
+                group.send(chunk)
+            else:
+                self._deliver(group, chunk, now)
 
     # --- inputs from the network and the disk
 
@@ -434,7 +475,7 @@ class Groups(Generic[M]):
             return
         if message.source not in group.raft.configuration.voters:
             self._replicas.on_stranger(group, message)
-        self._replicas.touch(group).receive(message, now)
+        self._replicas.touch(group).receive(self._filter(self._incoming, group, message), now)
 
     def persisted(self, seq: int, now: float) -> None:
         """Report that every `PersistGroups` write up to and including number `seq` is durable.
@@ -451,7 +492,7 @@ class Groups(Generic[M]):
                 continue
             machine = self._replicas.touch(writer)
             if writer.is_founding:
-                writer.is_founding = False
+                writer.on_founded(now)
             else:
                 machine.persisted(writer_seq, now)
         for name in deleted:

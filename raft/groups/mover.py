@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 from typing import Final
 
 from raft.errors import RaftError
@@ -39,6 +40,7 @@ from raft.membership.details import METADATA_BYTES_MAX
 from raft.membership.quorum import majority
 from raft.promotion import CatchUp, Readiness
 from raft.raft import Raft
+from raft.statemachine.settings import STALL_TIMEOUT
 from raft.status import Status
 
 FOUNDING: Final = b"\x89groups founding"
@@ -47,8 +49,6 @@ JOINING: Final = b"\x89groups joining "
 #: Followed by the member's earlier metadata.
 LEAVING: Final = b"\x89groups leaving "
 
-#: The default timeout of a move, in seconds.
-TIMEOUT: Final = 600.0
 #: A step waits this many election timeouts for silent replicas before it is rolled back.
 PATIENCE: Final = 10
 
@@ -79,7 +79,7 @@ class Mover:
         self.term = raft.term
         self._may_promote = may_promote
         self._raft = raft
-        self._start(now, TIMEOUT)
+        self._start(now, inf)
 
     def _start(self, now: float, timeout: float) -> None:
         self._deadline = now + timeout
@@ -171,7 +171,10 @@ class Mover:
         ):
             leaving = [DemoteVoter(old), self._mark_leaving(old)] if old in voters else []
             return [PromoteLearner(new), UpdateMember(new, metadata=b""), *leaving]
-        if readiness in (Readiness.CATCHING_UP, Readiness.TOO_SLOW):
+        is_advancing = any(
+            peer.id == new and peer.stalled_for < STALL_TIMEOUT for peer in status.peers
+        )
+        if is_advancing and readiness in (Readiness.CATCHING_UP, Readiness.TOO_SLOW):
             self._healthy_at = now
         return [RemoveMember(new)] if self._is_late(now) else []
 

@@ -4,24 +4,45 @@ from __future__ import annotations
 
 from typing import Any, TypeAlias
 
-from attrs import define
+from attrs import define, field
 
 from raft.groups.identity import DROPPED, View, host_of, rank
-from raft.groups.mover import LEAVING, PATIENCE, marked, member_on
+from raft.groups.mover import JOINING, LEAVING, PATIENCE, marked, member_on
+from raft.groups.transfers import MoveQueue
 from raft.membership.configuration import Configuration
 from raft.raft import Raft
+from raft.server.snapshot_sending import BACKOFF_MAX
 from raft.statemachine.outputs import RequestCompleted, RequestFailed
+from raft.statemachine.settings import STALL_TIMEOUT
 
 Outcome: TypeAlias = RequestCompleted | RequestFailed
 
 
 @define
 class Request:
-    """A pending `Groups.create`, and the base of `Move`."""
+    """A pending `Groups.create`, and the base of `Move`.
+
+    Attributes:
+        is_open_ended: Whether the caller gave no timeout, so that progress extends the deadline.
+    """
 
     number: int
     context: Any
     deadline: float
+    is_open_ended: bool = field(default=False, kw_only=True)
+
+    def extend(self, raft: Raft, now: float) -> None:
+        """Restart the default timeout while the request makes progress."""
+        if self.is_open_ended and self._is_advancing(raft):
+            self.deadline = now + STALL_TIMEOUT
+
+    def _is_advancing(self, raft: Raft) -> bool:
+        if raft.leader == raft.id:
+            timeout = (BACKOFF_MAX + 1) * raft.config.election_timeout
+            return any(
+                not each.match and each.stalled_for < timeout for each in raft.status().peers
+            )
+        return raft.leader is not None
 
     def completed(self) -> Outcome:
         """Return the successful outcome."""
@@ -59,12 +80,31 @@ class Move(Request):
     Attributes:
         replicas: The old and the new replica in the configuration entry that carried `nonce`; None
             before that entry. Until then, this host's configuration may be older than the call.
+        has_started: Whether the move has left `queue`, which the host's moves share.
     """
 
     old_host: str
     new_host: str
     nonce: bytes
     replicas: tuple[str, str] | None = None
+    has_started: bool = False
+    queue: MoveQueue = field(factory=MoveQueue, kw_only=True)
+
+    def take_turn(self, raft: Raft, now: float) -> bool:
+        """Start the move if there is room, and count it until its data is copied."""
+        queue, target, configuration = self.queue, self.new_host, raft.configuration
+        if not target or member_on(configuration, target) in configuration.voters:
+            queue.finish(target, self.number)
+            self.has_started = True
+        elif self.has_started or queue.has_room(target, now):
+            queue.renew(target, self.number, raft, now)
+            self.has_started = True
+        return self.has_started
+
+    def _is_advancing(self, raft: Raft) -> bool:
+        # The leader rolls back a move that makes no progress.
+        is_waiting = not self.has_started or bool(marked(raft.configuration, JOINING, LEAVING))
+        return raft.leader is not None and is_waiting
 
     def acknowledged(self, configuration: Configuration) -> None:
         """Record the configuration entry that carries `nonce`."""

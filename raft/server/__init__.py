@@ -12,7 +12,7 @@ paper, or of Ongaro's dissertation where noted.
   follower's buffer for messages that arrive out of order.
 - `succession`: when a leader steps down voluntarily; `message_size`: message size limits.
 - `snapshot_sending`, `snapshot_receiving`: snapshot transfer to followers that need compacted
-  entries (7).
+  entries (7); `window`: flow control for snapshots and for followers that catch up.
 - `streaming`: when to delete the file of a snapshot that is stored on disk instead of in memory.
 - `durability`: what must be on disk before a message is sent; `applying`: delivery to the
   application, and when a configuration takes effect; `restoring`: the state after a restart.

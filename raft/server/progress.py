@@ -12,6 +12,8 @@ from bisect import bisect_right
 from enum import Enum
 from typing import Any, Final
 
+from raft.server.window import Window
+
 
 class ProgressState(Enum):
     """How entries are sent to a follower."""
@@ -69,10 +71,15 @@ class Progress:
         is_regressed: Whether the follower reported that it has lost acknowledged entries. Such a
             follower does not vote.
         priority: The election priority (`Config.priority`) that the follower reported.
+        window: Limits the snapshot chunks and the committed entries in flight.
+        advanced_at: When the follower last acknowledged new entries or a snapshot chunk.
+        snapshot_backoff: Seconds to wait after the next snapshot that the follower rejects.
+        snapshot_after: No snapshot transfer begins before this time.
     """
 
     __slots__ = (
         "_sizes",
+        "advanced_at",
         "ends",
         "gone",
         "heard_at",
@@ -92,8 +99,11 @@ class Progress:
         "round_due",
         "sending",
         "sent_commit",
+        "snapshot_after",
+        "snapshot_backoff",
         "snapshot_index",
         "state",
+        "window",
     )
 
     def __init__(self, follower: str, next_index: int, now: float) -> None:
@@ -104,7 +114,9 @@ class Progress:
         self.paused = False
         self.probe_due = False
         self.sent_commit = 0
-        self.heard_at = now
+        self.heard_at = self.advanced_at = self.snapshot_after = now
+        self.snapshot_backoff = 0.0
+        self.window = Window()
         self.round = 0
         self.round_due = 0
         self.is_witness = False
@@ -171,6 +183,7 @@ class Progress:
             # The rejection is stale, because the follower has since acknowledged this index.
             if index <= self.match:
                 return False
+            self.window.lost()
             self.probe()
             return True
         if self.next - 1 != index:
@@ -199,6 +212,7 @@ class Progress:
         """Enter REPLICATE: send new entries without waiting for responses."""
         self._enter(REPLICATE)
         self.rejected_size = None
+        self.snapshot_backoff = 0.0
         self.next = self.match + 1
 
     def send_snapshot(self, sending: Any, index: int) -> None:
@@ -215,6 +229,7 @@ class Progress:
         self.state = state
         self.paused = False
         self.sending = None
+        self.window.position = 0
         self.ends.clear()
         self._sizes.clear()
         self.inflight_size = 0

@@ -39,8 +39,9 @@ from raft.server.core import Core
 from raft.server.durability import Durability
 from raft.server.message_size import trim_entries
 from raft.server.progress import PROBE, REPLICATE, SNAPSHOT, Progress
-from raft.server.snapshot_sending import SnapshotSending
+from raft.server.snapshot_sending import BACKOFF_MAX, SnapshotSending
 from raft.server.transfer import Transfer
+from raft.server.window import WINDOW_MIN, Window
 from raft.stored import SnapshotFile
 
 
@@ -59,6 +60,8 @@ class Replication:
 
     Attributes:
         peers: The replication progress of every other cluster member, by server ID in sorted order.
+        backlog_size: The size of this term's proposals that are not applied yet. That much may be
+            in flight in addition to a follower's window, so the window never delays a commit.
     """
 
     def __init__(
@@ -70,6 +73,7 @@ class Replication:
         self._transfer = transfer
         self._render = self._render_next
         self.peers: dict[str, Progress] = {}
+        self.backlog_size = 0
         # Members that the current configuration removed, and that were not yet notified.
         self._departed: dict[str, Progress] = {}
         # The leader's own progress as a voter. The leader is always considered active.
@@ -216,7 +220,7 @@ class Replication:
         elif peer.state is PROBE:
             message = self._next_probe(peer)
         else:
-            message = peer.sending.next_chunk(peer.id, core.id, core.term)
+            message = peer.sending.next_chunk(peer.id, core.id, core.term, core.now)
         if message is None:
             peer.queued = False
             if peer.sent_commit < core.commit and peer.sent_commit < peer.match:
@@ -239,7 +243,7 @@ class Replication:
         the output is a `SnapshotChunkRequested`, which requests that the driver read the chunk.
         """
         if peer.sending.file is not None:
-            size = peer.sending.sent - message.offset
+            size = peer.sending.end - message.offset
             return SnapshotChunkRequested(peer.sending.file, message.offset, size, message)
         message.cluster_id = self._core.cluster_id
         return SendMessage(message)
@@ -262,6 +266,8 @@ class Replication:
         The heartbeat's commit index is at most the follower's match index.
         """
         core = self._core
+        if peer.window.position:
+            peer.window.heartbeat_sent(round_due, core.now)
         commit = core.commit
         if commit > peer.match:  # noqa: PLR1730  # hot path
             commit = peer.match
@@ -285,13 +291,19 @@ class Replication:
         if (
             first <= last
             and peer.inflight_size < config.inflight_size_max
+            and peer.inflight_size < peer.window.size + self.backlog_size
             and len(peer.ends) < config.inflight_messages_max
         ):
             if first <= log.base_index:
                 return self._begin_snapshot(peer)
-            entries = log.entries(first, last) if first == last else self._next_batch(peer)
+            if first == last:
+                entries = log.entries(first, last)
+            else:
+                entries = self._next_batch(peer, peer.window.piece(4) + self.backlog_size)
             message = self._append_message(peer, entries)
             peer.sent(first + len(entries.payloads) - 1, entries.size)
+            if 2 * peer.inflight_size > peer.window.size or peer.inflight_size > 4 * WINDOW_MIN:
+                peer.window.sent(peer.next - 1, peer.inflight_size, self._core.now)
             return message
         if not peer.probe_due:
             return None
@@ -301,7 +313,7 @@ class Replication:
     def _next_probe(self, peer: Progress) -> AppendEntries | InstallSnapshot | None:
         """Return an `AppendEntries` that tests whether the logs match at `peer.next - 1`.
 
-        The message carries the follower's next entries, if there are any. If those entries are
+        Probes are repeated, so the message carries only a few small entries. If the entries are
         compacted, this method tries to start a snapshot transfer instead. The result is None if
         replication to the follower is paused. The result is also None if the follower is known to
         be up to date and `peer.probe_due` is false.
@@ -315,8 +327,8 @@ class Replication:
         peer.paused = True
         if first == 1 and not (self._core.may_replay or peer.is_witness):
             return self._instead_of_replay(peer)
-        entries = self._next_batch(peer) if first <= last else NO_ENTRIES
-        return self._append_message(peer, entries)
+        entries = self._next_batch(peer, WINDOW_MIN) if first <= last else NO_ENTRIES
+        return self._append_message(peer, entries if entries.size <= WINDOW_MIN else NO_ENTRIES)
 
     def _instead_of_replay(self, peer: Progress) -> InstallSnapshot | None:
         """Send a snapshot to a follower with an empty log, or request one if there is none."""
@@ -326,12 +338,14 @@ class Replication:
         core.emit(SnapshotNeeded(peer.id))
         return None
 
-    def _next_batch(self, peer: Progress) -> Entries:
-        """Return as many entries as fit in one message (at least one), starting at `peer.next`."""
+    def _next_batch(self, peer: Progress, room: int) -> Entries:
+        """Return the next entries that fit in one message and in `room` bytes; at least one."""
         core = self._core
         log, size_max = core.log, core.config.append_size_max
         last = self._witness_limit() if peer.is_witness else log.last_index
-        entries = log.entries_within(peer.next, last, core.config.append_entries_max, size_max)
+        entries = log.entries_within(
+            peer.next, last, core.config.append_entries_max, min(size_max, room)
+        )
         if len(entries.payloads) == 1:
             return entries
         return trim_entries(entries, size_max, peer.id, core.id, is_witness=peer.is_witness)
@@ -409,19 +423,23 @@ class Replication:
     def _begin_snapshot(self, peer: Progress) -> InstallSnapshot | None:
         """Start a snapshot transfer to a follower whose next entry has been compacted.
 
-        Return the first chunk's message. If the follower has not responded within the election
-        timeout, start no transfer and return None.
+        Return the first chunk's message, or None if the follower has not responded within the
+        election timeout or has recently rejected a snapshot.
         """
         core, snapshot = self._core, self._core.snapshot
         assert snapshot is not None
-        if core.now - peer.heard_at >= core.config.election_timeout:
+        if (
+            core.now - peer.heard_at >= core.config.election_timeout
+            or core.now < peer.snapshot_after
+        ):
             return None
         core.stats.snapshots_sent += 1
-        sending = SnapshotSending(snapshot, core.config, core.now, is_witness=peer.is_witness)
+        peer.window = Window()
+        sending = SnapshotSending(snapshot, core.config, peer.window, is_witness=peer.is_witness)
         peer.send_snapshot(sending, snapshot.index)
         peer.snapshot_index = snapshot.index
         peer.sent_commit = max(peer.sent_commit, snapshot.index)
-        return sending.next_chunk(peer.id, core.id, core.term)
+        return sending.next_chunk(peer.id, core.id, core.term, core.now)
 
     def sending_file(self, follower: str) -> SnapshotFile | None:
         """Return the snapshot file that is being sent to a follower, or None."""
@@ -436,14 +454,22 @@ class Replication:
         peer = self.peer_of(message)
         if peer is None:
             return
-        peer.heard_at = self._core.now
+        config = self._core.config
+        now = peer.heard_at = self._core.now
         if peer.state is not SNAPSHOT or peer.sending.index != message.index:
             return
         if message.refused:
             peer.rejected_size = peer.sending.size
+            peer.snapshot_after = now + peer.snapshot_backoff
+            backoff = 2 * peer.snapshot_backoff or config.heartbeat_interval
+            peer.snapshot_backoff = min(backoff, BACKOFF_MAX * config.election_timeout)
             # A snapshot that is too large is refused at its first chunk.
             self.snapshot_failed(peer.id, is_damaged=peer.sending.acked > 0)
-        elif peer.sending.acknowledged(message.offset, self._core.now):
+            return
+        # A transfer that waits for its turn in `raft.groups` gets responses with offset 0.
+        if message.offset > peer.sending.acked or message.offset == peer.sending.acked == 0:
+            peer.advanced_at = now
+        if peer.sending.acknowledged(message.offset, now):
             self.nudge(peer)
 
     def snapshot_failed(self, follower: str, *, is_damaged: bool = False) -> None:
@@ -461,7 +487,7 @@ class Replication:
 
     # --- responses
 
-    def on_append_response(self, message: AppendEntriesResponse) -> None:
+    def on_append_response(self, message: AppendEntriesResponse) -> None:  # noqa: C901  # hot path
         """Handle a follower's response to `AppendEntries`.
 
         A success advances the follower's match index, and possibly the commit index. After a
@@ -478,8 +504,12 @@ class Replication:
         if message.rejected:
             self._on_rejection(peer, message)
             return
-        if peer.acknowledged(index) and index > core.commit:
-            self.try_commit()
+        if peer.window.position and peer.state is REPLICATE:
+            peer.window.acknowledged(index, core.now, core.config.election_timeout)
+        if peer.acknowledged(index):
+            peer.advanced_at = core.now
+            if index > core.commit:
+                self.try_commit()
         if peer.state is not REPLICATE:
             self._leave_state(peer, index)
         if peer.gone:
@@ -580,6 +610,8 @@ class Replication:
         """Record the acknowledged heartbeat round, and retry replication if the follower lags."""
         if round_heard > peer.round:  # noqa: PLR1730  # hot path
             peer.round = round_heard
+        if peer.window.position:
+            peer.window.heartbeat_answered(round_heard, self._core.now)
         if peer.state is SNAPSHOT:
             if peer.sending.retry(self._core.now):
                 self.nudge(peer)
@@ -615,6 +647,7 @@ class Replication:
         """
         peer = self.peers.get(follower)
         if peer is not None and peer.state is REPLICATE:
+            peer.window = Window()
             peer.probe()
 
     def check_invariants(self) -> None:

@@ -1,19 +1,25 @@
 """Sending a snapshot in pipelined chunks, and resending the chunks that the receiver lacks.
 
-This module tracks the progress of one snapshot transfer to one follower.
+The receiver acknowledges a prefix, and keeps the chunks that arrive after a gap. Only the oldest
+unacknowledged chunk is therefore resent, with its original boundaries.
 
-Source: Raft paper section 7 and figure 13 (chunks with offsets).
+Source: Raft paper section 7 and figure 13 (chunks with offsets); RFC 8985 for detecting a loss by
+time instead of by counting duplicate acknowledgements.
 """
 
 from __future__ import annotations
 
-from math import inf
+from typing import Final
 from zlib import crc32
 
 from raft.config import Config
 from raft.messages import InstallSnapshot
 from raft.server.message_size import chunk_size
+from raft.server.window import Window
 from raft.stored import Snapshot
+
+#: The longest pause between two retries, in election timeouts.
+BACKOFF_MAX: Final = 4
 
 
 class SnapshotSending:
@@ -26,33 +32,35 @@ class SnapshotSending:
         index: Last index that the snapshot covers.
         size: Number of bytes to send: the snapshot's size, or 0 for a witness.
         acked: Number of bytes that the follower has acknowledged.
-        sent: Offset of the next byte to send. Invariant: acked <= sent <= size.
+        sent: Offset of the first byte that was not sent. Invariant: acked <= sent <= size.
+        end: The offset at which the result of `next_chunk` ends.
     """
 
-    def __init__(self, snapshot: Snapshot, config: Config, now: float, *, is_witness: bool) -> None:
+    def __init__(
+        self, snapshot: Snapshot, config: Config, window: Window, *, is_witness: bool
+    ) -> None:
         self.snapshot = snapshot
         self._config = config
+        self._window = window
         # A witness needs the index and the configuration of a snapshot, not its data.
         self.file = file = None if is_witness else snapshot.file
         self._data = b"" if is_witness or file is not None else snapshot.data
         self._checksum = crc32(self._data) if file is None else file.checksum
         self._chunk_size = 0
-        self._begun = False
-        self._active_at = now
-        self._rewound_at = -inf
-        # The receiver's offset, if the receiver lacks the next chunk and the chunk was not yet
-        # resent.
+        # The end of each unacknowledged chunk, and when it was last sent.
+        self._inflight: list[tuple[int, float]] = []
+        self._round_trip = 0.0  # a slowly decaying maximum
+        self._backoff = 0.0  # the timeout of a chunk that was resent; 0 before that
+        self._is_resend_due = False
+        # The receiver's offset, if its last response suggests that the next chunk is lost.
         self._stuck_at: int | None = None
+        self._recovered_at = 0  # `sent` when a loss was detected
         self.index = snapshot.index
         self.size = len(self._data) if file is None else file.size
-        self.acked = 0
-        self.sent = 0
+        self.acked = self.sent = self.end = 0
 
-    def next_chunk(self, to: str, source: str, term: int) -> InstallSnapshot | None:
-        """Return the `InstallSnapshot` message with the next chunk.
-
-        The result is None if all chunks have been sent, or if the maximum number of unacknowledged
-        chunks is in flight.
+    def next_chunk(self, to: str, source: str, term: int, now: float) -> InstallSnapshot | None:
+        """Return the next chunk, or None if all chunks are sent or the window is full.
 
         Only one chunk is in flight until the receiver has acknowledged some data. The receiver may
         already have the beginning of the snapshot, from this leader or an earlier leader. The
@@ -61,18 +69,21 @@ class SnapshotSending:
         If the snapshot is in a file, the message's `chunk` is empty, and the driver must read the
         data.
         """
-        config, snapshot = self._config, self.snapshot
-        chunks = config.snapshot_chunks_max if self.acked else 1
+        config, snapshot, inflight = self._config, self.snapshot, self._inflight
         if not self._chunk_size:
             self._chunk_size = chunk_size(config, snapshot.configuration, to, source)
-        if self._begun and (
-            self.sent >= self.size or self.sent - self.acked >= chunks * self._chunk_size
-        ):
+        if self._is_resend_due:
+            self._is_resend_due = False
+            offset, self.end = self.acked, inflight[0][0]
+            inflight[0] = self.end, now
+        elif not inflight or self._has_room():
+            offset = self.sent
+            size = min(self._chunk_size, self._window.piece(config.snapshot_chunks_max))
+            self.end = self.sent = min(offset + size, self.size)
+            inflight.append((self.end, now))
+            self._window.sent(self.end, self.sent - self.acked, now)
+        else:
             return None
-        offset = self.sent
-        chunk = bytes(self._data[offset : offset + self._chunk_size])
-        self._begun = True
-        self.sent = min(offset + self._chunk_size, self.size)
         return InstallSnapshot(
             to,
             source,
@@ -84,52 +95,71 @@ class SnapshotSending:
             self.size,
             self._checksum,
             offset,
-            chunk,
+            bytes(self._data[offset : self.end]),
+        )
+
+    def _has_room(self) -> bool:
+        return (
+            0 < self.acked <= self.sent < self.size
+            and len(self._inflight) < self._config.snapshot_chunks_max
+            and self.sent - self.acked < self._window.size
         )
 
     def acknowledged(self, offset: int, now: float) -> bool:
         """Record that the receiver has `offset` bytes; return whether to try sending a chunk.
 
-        `acked` is the previously acknowledged offset. A lower `offset` suggests that the receiver
-        lost data in a crash, and an equal `offset` suggests that the next chunk was lost. However,
-        responses that arrive out of order have the same symptoms. Each resent chunk causes another
-        response, which could trigger another resend. To avoid such a loop, this method triggers a
-        resend at most once per heartbeat interval.
+        An `offset` below `acked` suggests that the receiver lost data in a crash, and an equal one
+        that the next chunk was lost. Reordered responses have the same symptoms, so `retry` waits
+        for longer than a round trip.
         """
         if not 0 <= offset <= self.size:
             return False
-        self._active_at = now
-        if offset > self.acked:
-            self.acked = offset
-            self.sent = max(self.sent, offset)
-            self._stuck_at = None
-            return True
-        if now - self._rewound_at < self._config.heartbeat_interval:
+        if offset <= self.acked:
             self._stuck_at = offset
-            return False
-        self._rewound_at = now
-        self._rewind(offset)
+            return self.retry(now)
+        inflight = self._inflight
+        if inflight and self.acked >= self._recovered_at:  # Otherwise the chunk may be a copy.
+            self._round_trip = max(now - inflight[0][1], 0.875 * self._round_trip)
+        # The last chunk is acknowledged by an `AppendEntriesResponse`.
+        self._inflight = [each for each in inflight if each[0] > offset or each[0] == self.size]
+        self._window.acknowledged(offset, now, self._config.election_timeout)
+        self.acked, self.sent = offset, max(self.sent, offset)
+        self._backoff, self._is_resend_due = 0.0, False
+        self._stuck_at = offset if offset < self._recovered_at else None
+        if self._stuck_at is not None:
+            self.retry(now)
         return True
 
     def retry(self, now: float) -> bool:
-        """Prepare to resend chunks that appear to be lost.
+        """Prepare to resend the oldest chunk if it is overdue; return whether it is.
 
-        A chunk appears to be lost if the receiver reported it as missing, or if the receiver has
-        not responded to any chunk for an election timeout.
-
-        The leader calls this method for each heartbeat response from the receiver. Return True if
-        the leader should now try to send a chunk.
+        The leader also calls this method for each heartbeat response from the receiver.
         """
-        if self._stuck_at is not None:
-            return self.acknowledged(self._stuck_at, now)
-        if now - self._active_at < self._config.election_timeout:
+        if not self._inflight or now - self._inflight[0][1] < self._timeout():
             return False
-        self._active_at = now
-        self._rewind(self.acked)
+        if self._is_resend_due:
+            return True
+        limit = max(BACKOFF_MAX * self._config.election_timeout, 2 * self._round_trip)
+        self._backoff = min(2 * (self._backoff or self._silence()), limit)
+        self._window.position = 0
+        if self.acked and self.acked >= self._recovered_at:
+            self._window.lost()
+        if self._stuck_at is not None and self._stuck_at < self.acked:
+            self.acked = self.sent = self._stuck_at
+            self._inflight.clear()
+        else:
+            self._is_resend_due = True
+        self._stuck_at, self._recovered_at = None, self.sent
         return True
 
-    def _rewind(self, offset: int) -> None:
-        """Resume the transfer at byte `offset`, treating all later bytes as unsent."""
-        self.acked = self.sent = offset
-        self._begun = False
-        self._stuck_at = None
+    def _timeout(self) -> float:
+        if self._backoff:
+            return self._backoff
+        is_reported = self._stuck_at is not None and self.acked > 0
+        return 1.25 * self._round_trip if is_reported else self._silence()
+
+    def _silence(self) -> float:
+        """Return how long a chunk may stay without any response."""
+        if not self._round_trip:
+            return self._config.election_timeout
+        return 2 * max(self._round_trip, self._config.heartbeat_interval)

@@ -34,7 +34,7 @@ from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import Output
 from raft.statemachine.state import ReplicaStatus
 
-#: Without new commands, checks are this many times less frequent.
+#: Without new commands, checks are this many times less frequent, unless the group may quiesce.
 _IDLE_FACTOR: Final = 3
 
 #: The pause after a check is at least this many times the leader's time for the check.
@@ -223,7 +223,8 @@ class Monitor:
         activity = applied - self._control_entries
         for name in self.status.digested:
             last = self._schedules.setdefault(name, _Schedule(now, -1))
-            pause = self.interval * (_IDLE_FACTOR if activity == last.activity else 1)
+            idle_factor = inf if raft.config.quiescence else _IDLE_FACTOR
+            pause = self.interval * (idle_factor if activity == last.activity else 1)
             if last.cost is None:  # the digest is still being computed, or was abandoned
                 pause = self.interval * _COST_FACTOR
             else:

@@ -10,6 +10,10 @@ from attrs import Attribute, field, frozen
 #: snapshot have a total size of at least `snapshot_size / _GROWTH_DIVISOR` bytes.
 _GROWTH_DIVISOR = 4
 
+#: The default timeout of a request that transfers state, which restarts whenever the transfer makes
+#: progress. Compare by identity: an equal timeout from the caller does not restart.
+STALL_TIMEOUT: Any = 600.0
+
 
 def _positive(_: object, attribute: Attribute[Any], value: Any) -> None:
     """Validate a positive, finite number, which must be an integer if the default is an integer."""
@@ -43,7 +47,8 @@ class Settings:
         request_timeout: Seconds for which a command passed to `ReplicatedStateMachine.submit` is
             retried before the request fails.
         membership_timeout: Seconds after which an `add_server` or `remove_server` request fails.
-            The timeout includes the time that a new server needs to catch up.
+            The default restarts whenever a new server makes progress. A value that you pass limits
+            the whole request.
         requests_max: Maximum number of pending requests of each kind: submitted commands, queries
             and membership changes. The limit does not apply to `ReplicatedStateMachine.execute`.
         unapplied_max: Maximum number of committed entries that may wait for a slow application.
@@ -57,14 +62,14 @@ class Settings:
             is turned on automatically. If false, only the leader accepts commands and membership
             changes.
         digest_interval: Minimum time between two comparisons of the application's digests. The
-            interval triples while no command is applied, and is at least 20 times the leader's
-            time for the last comparison.
+            interval is at least 20 times the leader's time for the last comparison. While no
+            command is applied, it triples; with `Config.quiescence`, comparisons stop.
     """
 
     snapshot_entries: int = field(default=10_000, validator=_positive)
     snapshot_bytes: int = field(default=32 << 20, validator=_positive)
     request_timeout: float = field(default=10.0, validator=_positive)
-    membership_timeout: float = field(default=600.0, validator=_positive)
+    membership_timeout: float = field(default=STALL_TIMEOUT, validator=_positive)
     requests_max: int = field(default=16_384, validator=_positive)
     unapplied_max: int = field(default=1 << 17, validator=_positive)
     forwarding: bool = field(default=True, validator=_flag)

@@ -579,6 +579,10 @@ class Cluster(Network):
             if not host.fuse and not host.is_over:
                 self.crash(name)
 
+    def size_of(self, packet: Any) -> int:
+        """Return the encoded size of a message."""
+        return len(encode(packet))
+
     def lag(self, source: str, to: str) -> float:
         """Return the latency of one message from `source` to `to`, in seconds."""
         seconds = super().lag(source, to)

@@ -43,6 +43,31 @@ def check_kind(kind: type) -> None:
         raise TypeError(f"kind must be an event class, not {kind!r}")
 
 
+class Link:
+    """One direction of a throttled host's connection to the network: a queue that drains at `rate`.
+
+    Attributes:
+        rate: Bytes per second.
+        queue_size: A packet is dropped if it finds at least this many bytes in the queue.
+        bytes: The number of bytes that the link has accepted.
+    """
+
+    def __init__(self) -> None:
+        self.rate = self.queue_size = inf
+        self.bytes = 0
+        self._idle_at = 0.0
+
+    def is_full(self, now: float) -> bool:
+        """Return whether a packet would be dropped."""
+        return self._idle_at - now >= self.queue_size / self.rate
+
+    def take(self, size: int, now: float) -> float:
+        """Queue `size` bytes, and return the time at which the last of them leaves."""
+        self.bytes += size
+        self._idle_at = max(self._idle_at, now) + size / self.rate
+        return self._idle_at
+
+
 class Network:
     """Named state machines, a virtual clock, faulty links and one queue of scheduled calls.
 
@@ -62,6 +87,7 @@ class Network:
             dropped, as when a socket's buffer is full. An input that is buffered with `held(...,
             lossy=False)`, such as stream data, is never dropped.
         watched: Whether `stepped` is called after each input.
+        links: The outgoing and the incoming link of each host that was ever throttled.
     """
 
     def __init__(self, seed: int, *, latency: tuple[float, float], buffer: int) -> None:
@@ -79,6 +105,7 @@ class Network:
         self._cuts: set[tuple[str, str]] = set()
         self._sides: dict[str, int] = {}
         self._slow: dict[str, float] = {}
+        self.links: dict[str, tuple[Link, Link]] = {}
         self._faulty = False  # Invariant: True if any of the six faults above, or a pause, is set.
         # Each entry is (time, counter, action, name, what, args). The counter orders entries with
         # equal times.
@@ -110,6 +137,10 @@ class Network:
 
         This method is a hook for subclasses. The default implementation does nothing.
         """
+
+    def size_of(self, packet: Any) -> int:
+        """Return the size in bytes of the first argument of a call that `send` delivers."""
+        return sum(map(len, packet)) if isinstance(packet, tuple) else len(packet)
 
     def tell(self, name: str, kind: str, **fields: Any) -> None:
         """Report a simulation event to the observer callback `self.witness`, if one is set."""
@@ -214,6 +245,46 @@ class Network:
         self._slow = {other: extra for other, extra in self._slow.items() if extra > 0}
         self._update_faulty()
 
+    def throttle(self, name: str, rate: float | None, *, queue_size: int = 1 << 18) -> None:
+        """Limit the bandwidth of a host. All of its peers share one queue in each direction.
+
+        Args:
+            name: The host.
+            rate: Bytes per second in each direction; None removes the limit.
+            queue_size: A packet is dropped if it finds this many bytes queued. Stream data waits.
+
+        Raises:
+            ValueError: `rate` or `queue_size` is not positive.
+        """
+        self.expect(name)
+        if not ((rate is None or rate > 0) and 0 < queue_size < inf):
+            raise ValueError(f"rate and queue_size must be positive, not {rate} and {queue_size}")
+        if rate is None and name not in self.links:
+            return
+        self.disturb(name)
+        for link in self.links.setdefault(name, (Link(), Link())):
+            link.rate, link.queue_size = rate or inf, queue_size if rate else inf
+
+    def path(self, source: str, to: str) -> list[Link]:
+        """Return the throttled links between two hosts."""
+        ends = enumerate((source, to))
+        return [self.links[name][way] for way, name in ends if name in self.links]
+
+    def segment_size(self, source: str, to: str) -> int:
+        """Return how many bytes a stream queues at a time, so that streams share a link."""
+        rate = min([1e9, *(link.rate for link in self.path(source, to))])
+        return max(1460, int(rate * 0.02))
+
+    def enqueue(self, source: str, to: str, size: int, *, lossy: bool = True) -> float:
+        """Queue `size` bytes on the throttled links between two hosts; return when they leave.
+
+        The result is infinite if `lossy` is true and a queue is full.
+        """
+        path = self.path(source, to)
+        if lossy and any(link.is_full(self.now) for link in path):
+            return inf
+        return max([self.now, *(link.take(size, self.now) for link in path)])
+
     def pause(self, name: str, *, timers: bool = False) -> None:
         """Pause a state machine, and queue up to `self.buffer` inputs until it resumes.
 
@@ -297,10 +368,18 @@ class Network:
         When the packet arrives, the method named `method` of the recipient's state machine is
         called with `args` and the current time. The packet may be lost or duplicated.
         """
-        copies = 1
+        if self._faulty and self.held(source, self.send, source, to, method, args):
+            return
+        if not (self.links and self.path(source, to) and self.reaches(source, to)):
+            self._transmit(source, to, (method, args))
+        elif (at := self.enqueue(source, to, self.size_of(args[0]))) != inf:
+            self.at(at, self._transmit, source, to, (method, args))
+        else:
+            self.tell(source, "sent", to=to, method=method, args=args, arrives=None)
+
+    def _transmit(self, source: str, to: str, call: tuple[str, tuple[Any, ...]]) -> None:
+        (method, args), copies = call, 1
         if self._faulty:
-            if self.held(source, self.send, source, to, method, args):
-                return
             if not self.reaches(source, to) or self.loses():
                 self.tell(source, "sent", to=to, method=method, args=args, arrives=None)
                 return

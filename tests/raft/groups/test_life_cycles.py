@@ -187,6 +187,7 @@ def test_a_restore_that_make_rejects_keeps_the_old_generation():
     host = Lone(make=old_only)
     host.groups.create("g", ["a"], 0.0, state=b"old")
     host.pump()
+    host.pump()  # the first election
 
     with pytest.raises(OSError, match="is full"):
         host.groups.create("g", ["a"], 0.0, generation=2, state=b"new")
@@ -286,6 +287,7 @@ def test_an_invitation_of_another_cluster_removes_nothing():
     host = Lone()
     host.groups.create("g", ["a"], 0.0)
     host.pump()
+    host.pump()  # the first election
 
     assert host.notify(Invite("g", "a#g1r9", "b#g1r1", "other")) == []
     assert "g" in host.groups

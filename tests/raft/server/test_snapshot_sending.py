@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from raft import Config, Snapshot
 from raft.server.snapshot_sending import SnapshotSending
+from raft.server.window import Window
 from tests.raft.vocabulary import voters
 
 CONFIG = Config(snapshot_chunk_size=10, snapshot_chunks_max=3)
@@ -11,13 +12,13 @@ SNAPSHOT = Snapshot(9, 3, voters("a"), 1, memoryview(bytes(range(95))))
 
 
 def sending(*, is_witness: bool = False) -> SnapshotSending:
-    return SnapshotSending(SNAPSHOT, CONFIG, 0.0, is_witness=is_witness)
+    return SnapshotSending(SNAPSHOT, CONFIG, Window(), is_witness=is_witness)
 
 
-def offsets(state: SnapshotSending) -> list[int]:
+def offsets(state: SnapshotSending, now: float = 0.0) -> list[int]:
     """Return the offsets of all chunks that may be sent now."""
     found = []
-    while (message := state.next_chunk("b", "a", 3)) is not None:
+    while (message := state.next_chunk("b", "a", 3, now)) is not None:
         assert message.chunk == bytes(SNAPSHOT.data[message.offset : message.offset + 10])
         found.append(message.offset)
     return found
@@ -44,45 +45,27 @@ def test_sending_resumes_at_the_receivers_offset() -> None:
     assert offsets(state) == []
 
 
-def test_a_lost_chunk_is_sent_again_once() -> None:
+def test_only_the_lost_chunk_is_sent_again() -> None:
     state = sending()
     offsets(state)
-    state.acknowledged(10, 0.0)
-    offsets(state)
+    state.acknowledged(10, 0.1)
+    offsets(state, 0.1)
 
-    assert [state.acknowledged(10, 0.0) for _ in range(3)] == [True, False, False]
-    assert offsets(state) == [10, 20, 30]
-    state.acknowledged(20, 0.0)
-    assert state.acknowledged(20, CONFIG.heartbeat_interval)
-
-
-def test_a_chunk_that_is_lost_again_soon_is_sent_with_the_next_heartbeat() -> None:
-    state = sending()
-    offsets(state)
-    state.acknowledged(10, 0.0)
-    state.acknowledged(10, 0.0)
-    offsets(state)
-    assert not state.acknowledged(10, 0.01)
-
-    assert [state.retry(now) for now in (0.05, 0.1, 0.2)] == [False, True, False]
-
-    assert offsets(state) == [10, 20, 30]
+    assert not state.acknowledged(10, 0.2)
+    assert state.retry(0.3)
+    assert offsets(state, 0.3) == [10]
+    assert not state.acknowledged(10, 0.4)
 
 
 def test_answers_that_overtake_each_other_do_not_multiply_chunks() -> None:
     state = sending()
     offsets(state)
-    state.acknowledged(10, 0.0)
-    offsets(state)
-    state.acknowledged(30, 0.0)
+    state.acknowledged(10, 0.1)
+    offsets(state, 0.1)
+    state.acknowledged(30, 0.2)
 
-    assert [state.acknowledged(offset, 0.0) for offset in (10, 20, 10, 20)] == [
-        True,  # begin again here
-        True,  # the receiver has more
-        False,
-        False,
-    ]
-    assert offsets(state) == [20, 30, 40]
+    assert not any(state.acknowledged(offset, 0.2) for offset in (10, 20, 10, 20))
+    assert offsets(state, 0.2) == [40, 50]
 
 
 def test_a_receiver_that_crashed_starts_over() -> None:
@@ -96,41 +79,25 @@ def test_a_receiver_that_crashed_starts_over() -> None:
     assert offsets(state) == [0]
 
 
-def test_a_chunk_is_sent_again_if_no_response_arrives() -> None:
+def test_retries_back_off() -> None:
     state = sending()
     offsets(state)
-    state.acknowledged(10, 1.0)
-    offsets(state)
 
-    assert not state.retry(1.9)
-    assert state.retry(2.0)
-    assert not state.retry(2.1)
+    resent = [now for now in range(16) if state.retry(now) and offsets(state, now) == [0]]
 
-    assert offsets(state) == [10, 20, 30]
+    assert resent == [1, 3, 7, 11, 15]
 
 
 def test_a_witness_that_is_silent_is_sent_a_snapshot_without_data_again() -> None:
     state = sending(is_witness=True)
 
     found = []
-    for _ in range(2):
-        while (message := state.next_chunk("b", "a", 3)) is not None:
+    for now in (0.0, 2.0):
+        while (message := state.next_chunk("b", "a", 3, now)) is not None:
             found.append((message.index, message.chunk))
-        assert state.retry(1.0 + len(found))
+        assert state.retry(now + 2.0)
 
     assert found == [(9, b"")] * 2
-
-
-def test_a_restarted_receivers_response_is_handled_immediately_after_silence() -> None:
-    state = sending()
-    offsets(state)
-    state.acknowledged(10, 0.0)
-    assert state.retry(1.0)
-    offsets(state)
-
-    assert state.acknowledged(0, 1.01)
-
-    assert offsets(state) == [0]
 
 
 def test_an_out_of_range_offset_is_ignored() -> None:
@@ -143,7 +110,7 @@ def test_an_out_of_range_offset_is_ignored() -> None:
 def test_a_witness_gets_no_contents() -> None:
     state = sending(is_witness=True)
 
-    message = state.next_chunk("b", "a", 3)
+    message = state.next_chunk("b", "a", 3, 0.0)
 
     assert message is not None
     assert (message.size, message.checksum, message.chunk) == (0, 0, b"")

@@ -100,7 +100,7 @@ def test_the_leader_sends_no_faster_than_the_follower_writes():
 
     servers.advance(3.0)
 
-    assert sum(len(c.data) for persist in servers.waiting["c"] for c in persist.chunks) == 10_000
+    assert sum(len(c.data) for persist in servers.waiting["c"] for c in persist.chunks) == 4096
 
 
 def test_a_file_is_kept_while_it_is_being_sent_and_restored():
