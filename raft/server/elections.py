@@ -72,8 +72,8 @@ class Elections:
         config = core.config
         # Before its restart, this server may have responded to a leader's heartbeat. The leader's
         # lease relies on this server not voting for one election timeout after that.
-        patience = config.election_timeout if config.lease_reads and restarted else 0.0
-        self._patient_until = core.now + patience
+        delay = config.election_timeout if config.lease_reads and restarted else 0.0
+        self._no_votes_until = core.now + delay
         self._draw_timeout()
 
     # --- roles: the only place where the term and the role change
@@ -248,7 +248,7 @@ class Elections:
                 "this server is not a voter that is eligible to be leader, or has not yet "
                 "applied a committed configuration change"
             )
-        if core.config.lease_reads and (self._hears_leader(now) or now < self._patient_until):
+        if core.config.lease_reads and (self._hears_leader(now) or now < self._no_votes_until):
             return "this server is in contact with a leader that may hold a lease"
         return ""
 
@@ -379,7 +379,7 @@ class Elections:
         transfer = type(message) is RequestVote and message.transfer
         if transfer or not core.config.check_quorum or message.source == core.leader:
             return NO_REFUSAL
-        if core.now < self._patient_until:
+        if core.now < self._no_votes_until:
             return Refusal.LEASE
         if not self._hears_leader(core.now):
             return NO_REFUSAL

@@ -535,8 +535,8 @@ class Chaos:
         for name in cluster.machines:
             if cluster.has_input(name, "read"):
                 cluster.read(name)
-        patience = max(config.read_limit, config.forward_limit, 3 * config.election_timeout_limit)
-        check_rest(cluster, patience)
+        timeout = max(config.read_limit, config.forward_limit, 3 * config.election_timeout_limit)
+        check_rest(cluster, timeout)
         if not cluster.agreed() or not (last is None or cluster.committed(last)):
             raise InvariantBroken(
                 "liveness",

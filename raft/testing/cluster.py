@@ -401,8 +401,8 @@ class Cluster(Network):
         while not leads() and self.now < end:
             if name is not None:
                 self._prefer(name)
-            patience = min(self.config.election_timeout / 2, end - self.now)
-            self.run_until(leads, patience, every=self.config.heartbeat_interval / 10)
+            wait = min(self.config.election_timeout / 2, end - self.now)
+            self.run_until(leads, wait, every=self.config.heartbeat_interval / 10)
         leader = self.leader
         if leader is None or not leads():
             raise InvariantBroken(

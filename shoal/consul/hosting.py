@@ -20,7 +20,7 @@ from shoal.frontend.faults import Faults, FaultyProtocol
 from shoal.frontend.hosting import LOOPBACK, HostedServer
 
 #: Seconds to wait until the agent is ready.
-PATIENCE: Final = 30.0
+START_TIMEOUT: Final = 30.0
 
 _DEFAULTS: Final[Mapping[str, Any]] = {
     "node_name": "test",
@@ -106,7 +106,7 @@ class Hosted(HostedServer):
         self._bound = {name: address for name, address in bound.items() if address[1]}
 
     async def ready(self) -> None:
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(START_TIMEOUT):
             await self.agent.settled.wait()
 
     def bound(self) -> list[Address]:

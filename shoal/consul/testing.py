@@ -18,12 +18,14 @@ from attrs import asdict
 
 from shoal.consul.agent.agent import Agent
 from shoal.consul.agent.settings import Settings
-from shoal.consul.hosting import PATIENCE, Hosted
+from shoal.consul.hosting import START_TIMEOUT, Hosted
 from shoal.errors import NotRunning
 from shoal.frontend.hosting import Host
 from shoal.frontend.testing import RunningServer
 
 __all__ = ["PATIENCE", "Server", "running", "server"]
+
+PATIENCE = START_TIMEOUT  # a released name
 
 
 class _Unmanaged:
@@ -73,7 +75,7 @@ def server(*, servers: int = 1, **settings: Any) -> Iterator[Server]:
 
     Raises:
         TypeError: A setting is unknown.
-        TimeoutError: The server is not ready within 30 seconds (`PATIENCE`).
+        TimeoutError: The server is not ready within 30 seconds.
     """
     with closing(Host()) as host:
         host.open("consul", servers, settings)
@@ -88,7 +90,7 @@ def running(settings: Settings) -> Iterator[Server]:
         settings: The agent's settings.
 
     Raises:
-        TimeoutError: The agent is not ready within 30 seconds (`PATIENCE`).
+        TimeoutError: The agent is not ready within 30 seconds.
     """
     with server(**asdict(settings, recurse=False)) as started:
         yield started

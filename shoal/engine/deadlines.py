@@ -137,11 +137,11 @@ class Timer:
 class Limit(Timer):
     """A context manager like `asyncio.timeout_at` that measures time with a `DeadlineClock`."""
 
-    __slots__ = ("_cancelling", "_has_ended", "_patience", "_task")
+    __slots__ = ("_cancelling", "_has_ended", "_clock", "_task")
 
-    def __init__(self, patience: DeadlineClock, until: float) -> None:
+    def __init__(self, clock: DeadlineClock, until: float) -> None:
         self.until = until
-        self._patience = patience
+        self._clock = clock
         self._task: asyncio.Task[object] | None = None
         self._cancelling = 0
         self._has_ended = False
@@ -157,7 +157,7 @@ class Limit(Timer):
         assert task is not None
         self._cancelling = task.cancelling()
         self.ring = self._end
-        self._patience.begin(self)
+        self._clock.begin(self)
 
     def __exit__(
         self,
@@ -165,7 +165,7 @@ class Limit(Timer):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> None:
-        self._patience.forget(self)
+        self._clock.forget(self)
         del self.ring  # a reference cycle, which only the garbage collector could free
         task, self._task = self._task, None
         if self._has_ended:

@@ -42,7 +42,7 @@ SIZES: Final = (0, 16, 24, 32)
 
 #: The timeout of one request for the gossip key, and the pause before all peers are queried again,
 #: in seconds.
-PATIENCE, PAUSE = 2.0, 0.2
+TIMEOUT, PAUSE = 2.0, 0.2
 
 
 def known_key(directory: Path) -> bytes | None:
@@ -115,7 +115,7 @@ class _Asking:
         """
         for address in addresses:
             try:
-                async with asyncio.timeout(PATIENCE):
+                async with asyncio.timeout(TIMEOUT):
                     return await self._ask(address)
             except (OSError, EOFError) as error:  # includes `TimeoutError` and `SSLError`
                 where = format_address(address)

@@ -98,13 +98,13 @@ def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Nod
 
 
 @contextmanager
-def explained(address: Address, key: bytes | None, patience: float) -> Iterator[None]:
+def explained(address: Address, key: bytes | None, timeout: float) -> Iterator[None]:
     """Convert timeouts, decoding errors and socket errors in the block into `Unreachable`."""
     try:
         yield
     except TimeoutError:
         raise Unreachable(
-            f"no response from {format_address(address)} within {patience:g} s"
+            f"no response from {format_address(address)} within {timeout:g} s"
         ) from None
     except DecodeError as error:
         text = f"can't decode the response of {format_address(address)}: {_guess(key)}"
@@ -121,7 +121,7 @@ def _guess(key: bytes | None) -> str:
 
 
 async def list_remote_members(
-    address: Address, *, key: bytes | None = None, patience: float = 5.0
+    address: Address, *, key: bytes | None = None, timeout: float = 5.0
 ) -> tuple[Node, ...]:
     """Return a remote member's member list, including members that recently failed or left.
 
@@ -133,8 +133,8 @@ async def list_remote_members(
         Unreachable: No member responded at the address, the member rejected the request, or the
             response could not be decoded.
     """
-    with explained(address, key, patience):
-        async with asyncio.timeout(patience):
+    with explained(address, key, timeout):
+        async with asyncio.timeout(timeout):
             return members_in(await _exchange(address, key), address, key)
 
 

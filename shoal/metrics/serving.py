@@ -11,7 +11,7 @@ from shoal.errors import ShoalError
 from shoal.metrics.families import CONTENT_TYPE
 
 #: The request timeout in seconds, and the maximum request size in bytes.
-_PATIENCE: Final = 10.0
+_TIMEOUT: Final = 10.0
 _REQUEST_MAX: Final = 16_384
 
 OK: Final = "200 OK"
@@ -77,7 +77,7 @@ async def serve_pages(page: Callable[[str], Page], host: str, port: int) -> asyn
     async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         # `OSError` includes timeouts. The other errors mean a truncated or oversized request.
         with suppress(OSError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-            async with asyncio.timeout(_PATIENCE):
+            async with asyncio.timeout(_TIMEOUT):
                 head = await reader.readuntil(b"\r\n\r\n")
                 writer.write(_answer(head, page))
                 await writer.drain()

@@ -71,8 +71,8 @@ def end_group(group: int, reap: Callable[[], object] = lambda: None) -> None:
     if not hasattr(os, "killpg"):  # Windows has no process groups
         kill_group(group)
         return
-    for number, patience in ((signal.SIGTERM, GRACE), (signal.SIGKILL, _REMOVAL)):
-        until = time.monotonic() + patience
+    for number, timeout in ((signal.SIGTERM, GRACE), (signal.SIGKILL, _REMOVAL)):
+        until = time.monotonic() + timeout
         try:
             os.killpg(group, number)
             while time.monotonic() < until:

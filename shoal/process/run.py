@@ -11,7 +11,7 @@ from typing import Any
 
 from shoal.platforms import add_signal_handler, is_pollable_pipe, run_server, signals
 from shoal.process.exit_codes import SIGNALLED
-from shoal.process.terminal import PATIENCE
+from shoal.process.terminal import PROGRESS_DELAY
 
 
 def run(work: Coroutine[Any, Any, int]) -> int:
@@ -39,9 +39,9 @@ async def _cancelled_by_signals(work: Coroutine[Any, Any, int], came: list[int])
 
 @contextmanager
 def report_if_slow(text: str) -> Iterator[None]:
-    """Print `text` on standard error if the block takes longer than `PATIENCE` seconds."""
+    """Print `text` on standard error if the block takes longer than `PROGRESS_DELAY` seconds."""
     loop = asyncio.get_running_loop()
-    timer = loop.call_later(PATIENCE, lambda: print(text, file=sys.stderr, flush=True))
+    timer = loop.call_later(PROGRESS_DELAY, lambda: print(text, file=sys.stderr, flush=True))
     try:
         yield
     finally:

@@ -15,9 +15,9 @@ GAP = 2
 #: The minimum width to which a column is wrapped.
 NARROWEST = 8
 
-#: The delay in seconds before the first progress line (`PATIENCE`), and the minimum seconds between
+#: The delay in seconds before the first progress line (`PROGRESS_DELAY`), and the minimum seconds between
 #: progress lines if standard error is not a terminal (`REPEAT`).
-PATIENCE, REPEAT = 2.0, 5.0
+PROGRESS_DELAY, REPEAT = 2.0, 5.0
 
 #: Matches the cells that are right-aligned: a number with an optional unit.
 _AMOUNT = re.compile(r"-?[\d.,]+(%| ?[a-zA-Z]{1,2})?")
@@ -153,13 +153,13 @@ class Progress:
 
     def __init__(self, what: str) -> None:
         self._what = what
-        self._next = time.monotonic() + PATIENCE
+        self._next = time.monotonic() + PROGRESS_DELAY
         self._written = 0
 
     def tell(self, state: str) -> None:
         """Print the progress message `state`, unless the rate limit suppresses the message.
 
-        Messages are suppressed for the first `PATIENCE` seconds. After each printed message,
+        Messages are suppressed for the first `PROGRESS_DELAY` seconds. After each printed message,
         messages are suppressed for 0.1 seconds in a terminal, and for `REPEAT` seconds otherwise.
         """
         now = time.monotonic()

@@ -84,7 +84,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
 
         Return the servers that host the store, and the addresses of all live members.
         """
-        nodes = await list_remote_members(address, key=self._key, patience=min(self._timeout, 5.0))
+        nodes = await list_remote_members(address, key=self._key, timeout=min(self._timeout, 5.0))
         members = [decode_member(node) for node in nodes]
         return known_servers(members), [it.address for it in members if it.status is Status.ALIVE]
 

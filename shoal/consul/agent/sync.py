@@ -56,7 +56,7 @@ class Sync:
         token: A function that returns the secret of the agent's own ACL token.
         default: A function that returns the secret of the default ACL token, or "" if none is set.
             The default token applies to requests that carry no token.
-        patience: The average delay in seconds before a check's new output is written to the
+        output_delay: The average delay in seconds before a check's new output is written to the
             catalog. The delay applies only if the check's status is unchanged.
         rng: The source of the jitter that keeps agents from synchronising at the same time.
 
@@ -72,7 +72,7 @@ class Sync:
         link: StateClient,
         token: Callable[[], str],
         default: Callable[[], str],
-        patience: float,
+        output_delay: float,
         rng: Random,
     ) -> None:
         self._node = node
@@ -80,7 +80,7 @@ class Sync:
         self._link = link
         self._token = token
         self._default = default
-        self._patience = patience
+        self._output_delay = output_delay
         self._rng = rng
         self._changed = asyncio.Event()
         self._caught_up = asyncio.Event()
@@ -269,10 +269,10 @@ class Sync:
         The update is deferred for a limited time, and only if the check's status is unchanged.
         """
         known = self._registered.get(("Check", check.id))
-        if known is None or known["Status"] != check.record["Status"] or not self._patience:
+        if known is None or known["Status"] != check.record["Status"] or not self._output_delay:
             return False
         now = asyncio.get_running_loop().time()
-        due = now + self._patience * self._rng.uniform(0.5, 1.5)
+        due = now + self._output_delay * self._rng.uniform(0.5, 1.5)
         return now < self._late.setdefault(check.id, due)
 
     def _note(self) -> None:

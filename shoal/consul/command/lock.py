@@ -32,10 +32,10 @@ PLACES_FLAGS: Final = 0xE0F69A2BAA414DE0
 _TTL: Final = 15.0
 #: The maximum duration of one blocking query, in seconds.
 _WAIT: Final = 15
-#: `_PATIENCE` is the timeout for checking that the lock is still held, and `_RETRY` is the pause
+#: `_CHECK_TIMEOUT` is the timeout for checking that the lock is still held, and `_RETRY` is the pause
 #: after a failed check, both in seconds. With the default number of retries, the checks and pauses
 #: together take about as long as the session's TTL.
-_PATIENCE: Final = 3.0
+_CHECK_TIMEOUT: Final = 3.0
 _RETRY: Final = 1.0
 _RETRIES: Final = 3
 #: The exit code of `consul lock` if the child process failed and `-child-exit-code` is set.
@@ -87,9 +87,9 @@ class Lock:
         If the session is not a holder, return False without waiting. Otherwise, wait up to `within`
         seconds for the lock's key to change, and then check again.
         """
-        entry, index = self._entry(0, 0, _PATIENCE)
+        entry, index = self._entry(0, 0, _CHECK_TIMEOUT)
         if within and self._holds(entry):
-            entry, _ = self._entry(index, within, within + _PATIENCE)
+            entry, _ = self._entry(index, within, within + _CHECK_TIMEOUT)
         return self._holds(entry)
 
     def release(self) -> None:

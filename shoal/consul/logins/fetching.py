@@ -18,7 +18,7 @@ from shoal.consul.errors import ConsulError
 from shoal.consul.logins.jwt import Settings
 
 #: The timeout of a request in seconds, and the maximum size of its response in bytes.
-_PATIENCE: Final = 10.0
+_TIMEOUT: Final = 10.0
 _ANSWER_MAX: Final = 1 << 20
 
 #: `KEPT` is the number of seconds for which an issuer's keys are cached. `PAUSE` is the minimum
@@ -53,7 +53,7 @@ async def fetch(
     try:
         context = ssl.create_default_context(cadata=authority or None)
         async with (
-            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(_PATIENCE)) as session,
+            aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(_TIMEOUT)) as session,
             session.request(
                 "GET" if body is None else "POST",
                 url,

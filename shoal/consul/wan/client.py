@@ -42,7 +42,7 @@ class WanClient:
 
     def __init__(self, settings: Settings, node: ConsulNode) -> None:
         self._node = node
-        self._patience = settings.rpc_hold_timeout
+        self._timeout = settings.rpc_hold_timeout
         self.datacenters = [settings.datacenter]
         self.peers: tuple[Peer, ...] = ()
         self._coordinates: dict[str, dict[str, object]] = {}
@@ -75,7 +75,7 @@ class WanClient:
         """
         if datacenter not in self._requests:
             self._requests[datacenter] = _DistantRequests(
-                self, datacenter, self._node.name, self._patience
+                self, datacenter, self._node.name, self._timeout
             )
         return self._requests[datacenter]
 
@@ -119,9 +119,9 @@ class _DistantRequests(StoreClient):
     The local server chooses the remote server that receives each request.
     """
 
-    def __init__(self, pool: WanClient, datacenter: str, name: str, patience: float) -> None:
+    def __init__(self, pool: WanClient, datacenter: str, name: str, timeout: float) -> None:
         rng = Random(SystemRandom().getrandbits(64))
-        super().__init__(name, dict, None, rng=rng, timeout=patience)
+        super().__init__(name, dict, None, rng=rng, timeout=timeout)
         self._datacenter = datacenter
         self._relay = _RelayChannel(pool, datacenter)
 

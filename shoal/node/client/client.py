@@ -60,7 +60,7 @@ SESSIONS_MAX: Final = 16
 #: Seconds that `close` waits for the servers to close the client's sessions.
 CLOSE_TIMEOUT: Final = 0.5
 
-_BOOTSTRAPPING: Final = (Stage.NEW, Stage.PLEDGED)
+_BOOTSTRAPPING: Final = (Stage.NEW, Stage.PROMISED)
 
 LOGGER = logging.getLogger("shoal.node")
 

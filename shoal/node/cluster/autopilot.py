@@ -202,7 +202,7 @@ class Autopilot:
         data directory.
         """
         server = known.server
-        is_ours = server.stage in (Stage.NEW, Stage.PLEDGED) or server.cluster == self._cluster
+        is_ours = server.stage in (Stage.NEW, Stage.PROMISED) or server.cluster == self._cluster
         return known.is_alive and server.stage is not Stage.LOOKING and is_ours
 
     def _dead(self, status: Status, servers: Mapping[str, ServerInfo]) -> set[str]:
@@ -218,8 +218,8 @@ class Autopilot:
                 if servers[peer.id].status is MemberStatus.FAILED:
                     dead.add(peer.id)
                 continue
-            patience = 1 if name_in(peer.id) in here else FORGOTTEN_AFTER
-            if peer.silent_for >= patience * self._election_timeout:
+            timeouts = 1 if name_in(peer.id) in here else FORGOTTEN_AFTER
+            if peer.silent_for >= timeouts * self._election_timeout:
                 dead.add(peer.id)
         return dead
 

@@ -79,31 +79,31 @@ class BootstrapState:
 
     Attributes:
         id: The server's ID.
-        pledges: All bootstrap promises that the server has made, in ascending ballot order.
+        promises: All bootstrap promises that the server has made, in ascending ballot order.
         cluster: The ID of the cluster to which the server belongs; "" if there is none.
         founds: Whether the server is one of that cluster's initial voters.
     """
 
     id: str
-    pledges: tuple[Promise, ...] = ()
+    promises: tuple[Promise, ...] = ()
     cluster: str = ""
     founds: bool = False
 
     @property
-    def pledge(self) -> Promise | None:
+    def promise(self) -> Promise | None:
         """This server's latest bootstrap promise, or None if the server has made no promise.
 
         A promise is a commitment to bootstrap a cluster with a given set of servers. The latest
         promise supersedes the earlier promises.
         """
-        return self.pledges[-1] if self.pledges else None
+        return self.promises[-1] if self.promises else None
 
     @property
     def founders(self) -> tuple[str, ...]:
         """The IDs of the initial voters; () if this server joined an existing cluster."""
         if not self.founds:
             return ()
-        return next(pledge.servers for pledge in self.pledges if pledge.cluster == self.cluster)
+        return next(promise.servers for promise in self.promises if promise.cluster == self.cluster)
 
     def describe(self, port: int, expect: int, *, is_led: bool) -> ServerTag:
         """Return the gossip tag that advertises this server's ID, port and bootstrap progress.
@@ -113,14 +113,14 @@ class BootstrapState:
             expect: Number of servers needed to bootstrap a cluster.
             is_led: Whether the server's cluster has had a leader.
         """
-        pledge = self.pledge
-        ballot = 0 if pledge is None else pledge.ballot
+        promise = self.promise
+        ballot = 0 if promise is None else promise.ballot
         if self.cluster:
-            stage = Stage.MEMBER if is_led else Stage.FOUNDING
+            stage = Stage.MEMBER if is_led else Stage.BOOTSTRAPPING
             return ServerTag(self.id, port, expect, stage, self.cluster, ballot)
-        if pledge is None:
+        if promise is None:
             return ServerTag(self.id, port, expect, Stage.NEW)
-        return ServerTag(self.id, port, expect, Stage.PLEDGED, pledge.cluster, ballot)
+        return ServerTag(self.id, port, expect, Stage.PROMISED, promise.cluster, ballot)
 
 
 def next_bootstrap_state(
@@ -149,8 +149,8 @@ def next_bootstrap_state(
     if found is not None:
         return evolve(memory, cluster=found.cluster, founds=True)
     minimum = expect // 2 + 1 if accept_majority else expect
-    pledge = _next_promise(memory, expect, minimum, servers)
-    return None if pledge is None else evolve(memory, pledges=(*memory.pledges, pledge))
+    promise = _next_promise(memory, expect, minimum, servers)
+    return None if promise is None else evolve(memory, promises=(*memory.promises, promise))
 
 
 def is_chosen(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> bool:
@@ -160,7 +160,7 @@ def is_chosen(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> bool
     stages = {
         id_: known.server.stage
         for id_, known in servers.items()
-        if known.server.cluster == memory.cluster and known.server.stage is not Stage.PLEDGED
+        if known.server.cluster == memory.cluster and known.server.stage is not Stage.PROMISED
     }
     started = {memory.id, *stages}.intersection(memory.founders)
     return Stage.MEMBER in stages.values() or 2 * len(started) > len(memory.founders)
@@ -181,7 +181,7 @@ def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
 
     A cluster is assumed to exist if the stage of any server is `MEMBER`, `REGRESSED` or `LOOKING`.
     A `LOOKING` server is checking whether a copy of its data directory is in use, or has found such
-    a copy. A `FOUNDING` server does not count, because its cluster is not yet known to have had a
+    a copy. A `BOOTSTRAPPING` server does not count, because its cluster is not yet known to have had a
     leader.
     """
     members = (Stage.MEMBER, Stage.REGRESSED, Stage.LOOKING)
@@ -215,7 +215,7 @@ def _complete(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> Prom
     - At least one server is already bootstrapping that promise's cluster.
     - Every later promise includes such a server, so no later promise can lead to a cluster.
     """
-    last = memory.pledge
+    last = memory.promise
     if last is None:
         return None
     present = [servers[id_].server for id_ in last.servers if id_ in servers]
@@ -225,16 +225,16 @@ def _complete(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> Prom
         return last
     # A later promise can never complete if it includes a server that is bootstrapping an earlier
     # cluster.
-    founding = {known.server.id: known.server.cluster for known in _founders(servers)}
-    for at, pledge in enumerate(memory.pledges):
-        elsewhere = {id_ for id_, cluster in founding.items() if cluster == pledge.cluster}
-        if elsewhere and all(elsewhere & set(later.servers) for later in memory.pledges[at + 1 :]):
-            return pledge
+    announced = {known.server.id: known.server.cluster for known in _bootstrapping(servers)}
+    for at, promise in enumerate(memory.promises):
+        elsewhere = {id_ for id_, cluster in announced.items() if cluster == promise.cluster}
+        if elsewhere and all(elsewhere & set(later.servers) for later in memory.promises[at + 1 :]):
+            return promise
     return None
 
 
-def _founders(servers: Mapping[str, ServerInfo]) -> list[ServerInfo]:
-    return [known for known in servers.values() if known.server.stage is Stage.FOUNDING]
+def _bootstrapping(servers: Mapping[str, ServerInfo]) -> list[ServerInfo]:
+    return [known for known in servers.values() if known.server.stage is Stage.BOOTSTRAPPING]
 
 
 def _next_promise(
@@ -247,7 +247,7 @@ def _next_promise(
     present = _present(expect, servers)
     if len(present) < minimum or not _takes_along_majorities(memory, present):
         return None
-    last = memory.pledge
+    last = memory.promise
     ballot = 0 if last is None else last.ballot
     others = [known.server for known in servers.values()]
     # If another server promised the same set with a higher ballot, adopt that ballot.
@@ -265,7 +265,7 @@ def _next_promise(
 
 def _present(expect: int, servers: Mapping[str, ServerInfo]) -> tuple[str, ...]:
     """Return the IDs of the live servers that have no cluster yet and the same `expect` setting."""
-    free = (Stage.NEW, Stage.PLEDGED)
+    free = (Stage.NEW, Stage.PROMISED)
     return tuple(
         id_
         for id_, known in sorted(servers.items())
@@ -280,6 +280,6 @@ def _takes_along_majorities(memory: BootstrapState, present: tuple[str, ...]) ->
     `present` holds the IDs of the servers for a new promise.
     """
     return all(
-        2 * len(set(pledge.servers) & set(present)) > len(pledge.servers)
-        for pledge in memory.pledges
+        2 * len(set(promise.servers) & set(present)) > len(promise.servers)
+        for promise in memory.promises
     )

@@ -276,7 +276,7 @@ class NodeMachine(SerfAgent):
             Stage.MEMBER,
             cluster,
         ):
-            self._remember(BootstrapState(memory.id, memory.pledges, cluster))
+            self._remember(BootstrapState(memory.id, memory.promises, cluster))
         return False
 
     def connected(self, server: str, now: float) -> None:
@@ -491,7 +491,7 @@ class NodeMachine(SerfAgent):
         if following is not None or not is_stuck(memory, expect, self.servers):
             return
         here = {id_ for id_, known in self.servers.items() if known.is_alive}
-        needed = {id_ for pledge in memory.pledges for id_ in pledge.servers}
+        needed = {id_ for promise in memory.promises for id_ in promise.servers}
         missing = tuple(sorted(needed - here))
         if (ids := " ".join(missing)) not in self._reported:
             self._reported.add(ids)

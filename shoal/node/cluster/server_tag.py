@@ -27,9 +27,9 @@ class Stage(Enum):
 
     NEW = "new"
     """The server belongs to no cluster, and has not yet agreed to bootstrap a new cluster."""
-    PLEDGED = "pledged"
+    PROMISED = "pledged"
     """The server has promised to bootstrap a cluster with a specific set of servers."""
-    FOUNDING = "founding"
+    BOOTSTRAPPING = "founding"
     """The server belongs to a Raft cluster, but does not yet know of any elected leader."""
     MEMBER = "member"
     """The server belongs to a cluster that has elected a leader at least once."""
@@ -66,7 +66,7 @@ class ServerTag(NamedTuple):
         has_versions: Whether the server halts at a version that it does not know, which Shoal 0.3
             does not. In the encoded tag, True adds a leading 0 to `ballot`.
 
-    >>> tag = ServerTag("n1.8f03", 8300, 3, Stage.PLEDGED, "c4d2", 1).encode()
+    >>> tag = ServerTag("n1.8f03", 8300, 3, Stage.PROMISED, "c4d2", 1).encode()
     >>> tag, parse_server(tag).cluster, parse_server("nonsense")
     ('8300 3 pledged c4d2 1 n1.8f03', 'c4d2', None)
     """

@@ -94,14 +94,14 @@ def encode_bootstrap_state(memory: BootstrapState) -> bytes:
     >>> decode_bootstrap_state(encode_bootstrap_state(state)) == state
     True
     """
-    pledges = tuple((pledge.ballot, pledge.servers) for pledge in memory.pledges)
-    return bytes(msgpack.packb((memory.id, pledges, memory.cluster, memory.founds)))
+    promises = tuple((promise.ballot, promise.servers) for promise in memory.promises)
+    return bytes(msgpack.packb((memory.id, promises, memory.cluster, memory.founds)))
 
 
 def decode_bootstrap_state(data: bytes) -> BootstrapState:
     """Decode a server's bootstrap state. The caller must already have verified the checksum."""
-    id_, pledges, cluster, founds = msgpack.unpackb(data, use_list=False)
-    return BootstrapState(id_, tuple(Promise(*pledge) for pledge in pledges), cluster, founds)
+    id_, promises, cluster, founds = msgpack.unpackb(data, use_list=False)
+    return BootstrapState(id_, tuple(Promise(*promise) for promise in promises), cluster, founds)
 
 
 def _newest(first: list[BootstrapState], copy: list[BootstrapState]) -> list[BootstrapState]:

@@ -177,7 +177,7 @@ class Sender:
 
     async def _deliver(self, batch: _Batch) -> None:
         """Retry a batch for as long as a caller waits for it."""
-        pause, patience, refusal = PAUSES[0], ATTEMPT_TIME, None
+        pause, limit, refusal = PAUSES[0], ATTEMPT_TIME, None
         try:
             while waiting := [it for it in batch.requests if it.outcome and not it.outcome.done()]:
                 if not batch.is_in_doubt:  # a write that has raised `NoAnswer` must not be sent
@@ -188,11 +188,11 @@ class Sender:
                 if (connection := self._connected(batch)) is None:
                     if await self._reconnect():
                         continue
-                elif (outputs := await self._attempt(connection, batch, patience)) is not None:
+                elif (outputs := await self._attempt(connection, batch, limit)) is not None:
                     batch.finish(outputs)
                     return
-                elif boot_time() - began >= patience:  # the statement may just be slow
-                    patience *= 2
+                elif boot_time() - began >= limit:  # the statement may just be slow
+                    limit *= 2
                 await asyncio.sleep(pause)
                 pause = min(2 * pause, PAUSES[1])
         except Refused as error:

@@ -9,7 +9,7 @@ from memberlist import Address
 from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.etcd.transport import Channel
 from shoal.testing.sim.host import current
-from shoal.testing.sim.nodes import PATIENCE
+from shoal.testing.sim.nodes import TIMEOUT_MAX
 
 
 class SimulatedDialer(Dialer):
@@ -25,13 +25,13 @@ class SimulatedDialer(Dialer):
         self._host = current()
 
     def limit(self, timeout: float) -> float:
-        """Return `timeout`, capped at `PATIENCE` seconds for a simulated program.
+        """Return `timeout`, capped at `TIMEOUT_MAX` seconds for a simulated program.
 
         Simulated faults are short. With a longer timeout, a program's requests would outlast the
         faults, and the program's handling of timeouts would not be tested. The cap does not apply
         to calls from the test's own code.
         """
-        return timeout if self._host.process.is_test else min(timeout, PATIENCE)
+        return timeout if self._host.process.is_test else min(timeout, TIMEOUT_MAX)
 
     def open(self, address: Address) -> Channel:
         """Return a channel to the simulated etcd server that stands in for `address`.

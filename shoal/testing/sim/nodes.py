@@ -59,7 +59,7 @@ COMPACT_EVERY = 100
 #: The maximum timeout of a program's call, in seconds. With the default of 30 seconds, no simulated
 #: fault would last long enough to cause an `OutcomeUnknown`, which a longer outage does cause in
 #: production.
-PATIENCE = 3.0
+TIMEOUT_MAX = 3.0
 
 
 class SimulatedDriver(Driver[Any]):
@@ -341,5 +341,5 @@ class SimulatedNode(NodeCore, Simulated):
     def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
         client = super().make_client(local)
         if not current().process.is_test:
-            client.timeout = min(client.timeout, PATIENCE)
+            client.timeout = min(client.timeout, TIMEOUT_MAX)
         return client

@@ -40,7 +40,7 @@ from shoal.remote.postgresql.factory import BackendFactory
 from shoal.remote.postgresql.url import PostgresqlUrl
 from shoal.testing.sim.host import current
 from shoal.testing.sim.network import RETRANSMISSION
-from shoal.testing.sim.nodes import PATIENCE
+from shoal.testing.sim.nodes import TIMEOUT_MAX
 from shoal.testing.sim.remote import ExternalStore
 from shoal.testing.sim.trace import Kind
 
@@ -178,7 +178,7 @@ class SimulatedPostgresql(RemoteStore):
     def __init__(self, name: str, url: PostgresqlUrl, timeout: float) -> None:
         super().__init__(name)
         self._host = host = current()
-        self._timeout = timeout if host.process.is_test else min(timeout, PATIENCE)
+        self._timeout = timeout if host.process.is_test else min(timeout, TIMEOUT_MAX)
         if "postgresql" not in host.world.stores:
             host.world.stores["postgresql"] = PostgresqlCluster(host.world)
         self._cluster: PostgresqlCluster = host.world.stores["postgresql"]

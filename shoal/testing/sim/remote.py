@@ -23,7 +23,7 @@ from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.node import Node
 from shoal.remote.shoal import ShoalServers
 from shoal.testing.sim.host import Host, current
-from shoal.testing.sim.nodes import PATIENCE, SimulatedRequests
+from shoal.testing.sim.nodes import TIMEOUT_MAX, SimulatedRequests
 from shoal.testing.sim.trace import Kind
 
 SERVERS: Final = 3
@@ -163,7 +163,7 @@ class SimulatedServers(ShoalServers):
     def __init__(self, name: str, url: Any, timeout: float, key: bytes | None, tls: Any) -> None:
         del tls, key  # the simulated network is not encrypted
         self._host = host = current()
-        limit = timeout if host.process.is_test else min(timeout, PATIENCE)
+        limit = timeout if host.process.is_test else min(timeout, TIMEOUT_MAX)
         super().__init__(name, url, limit, None, None)
 
     def _make_client(self) -> StoreClient:
