@@ -3,6 +3,8 @@
 
 export PYTEST_ADDOPTS="-p no:cacheprovider" # concurrent stages share one directory
 briefly=(--hypothesis-profile=few --seeds 1)
+node_tests=(tests/shoal/node/test_{node,bootstrap_file,costs,disks,ends,frames,limiter,locks}.py
+  tests/shoal/node/test_{networks,quota,races,security,sizes,tags,watching}.py tests/shoal/sync/test_node.py)
 packages=(--ignore=tests/shoal --ignore=shoal)
 
 # --- every change
@@ -22,7 +24,7 @@ stage_tests() { $pytest --durations=15 --durations-min=0.25; }
 # The slow tests of the node, the recipes and the simulator.
 stage_runtime() {
   $pytest -n 3 "${briefly[@]}" -m 'slow and not smoke and not interop' --durations=10 \
-    tests/shoal/test_node*.py tests/shoal/coordination tests/shoal/objects tests/shoal/testing/test_write_path.py
+    "${node_tests[@]}" tests/shoal/coordination tests/shoal/objects tests/shoal/testing/test_write_path.py
 }
 
 # One real client against each server, and each real peer once.
@@ -110,11 +112,11 @@ compiled() {
 stage_compiled() { compiled -n 2 "${briefly[@]}" -m 'not real_time' tests/raft tests/vivaldi; }
 
 stage_compiled_node() {
-  compiled -n 3 -m 'not interop' tests/shoal/test_node*.py tests/shoal/test_smoke.py \
-    tests/shoal/test_replicated_parts.py tests/shoal/objects tests/shoal/coordination/test_recipes.py
+  compiled -n 3 -m 'not interop' "${node_tests[@]}" tests/shoal/test_smoke.py \
+    tests/shoal/node/test_replicated_parts.py tests/shoal/objects tests/shoal/coordination/test_recipes.py
 }
 
-stage_cron() { "$python" -m tests.shoal.cron_rounds --rounds 60; }
+stage_cron() { "$python" -m tests.shoal.examples.cron_rounds --rounds 60; }
 
 stage_soak() { "$python" -m tests.soak; }
 

@@ -4,7 +4,7 @@ import ast
 
 import pytest
 
-from tests.test_layout import FIVE, modules
+from tests.support.source import FIVE, modules
 
 #: The usual names of calls that consume or change something.
 CHANGING = frozenset(

@@ -6,7 +6,7 @@ import importlib
 
 import pytest
 
-from tests.test_layout import PACKAGES, ROOT
+from tests.support.source import PACKAGES, ROOT
 
 
 @pytest.mark.parametrize("name", PACKAGES)

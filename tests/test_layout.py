@@ -7,18 +7,14 @@ checked. `THIRD_PARTY` restricts a package's third-party imports.
 from __future__ import annotations
 
 import ast
+import re
 import tomllib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from functools import cache
-from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).resolve().parent.parent
-
-FIVE = ("memberlist", "serfevents", "vivaldi", "raft", "kvstore")
-
-PACKAGES = [name for name in FIVE if any((ROOT / name).glob("*.py"))]
+from tests.support.source import FIVE, PACKAGES, ROOT, modules
 
 # Without clock, network, disk, threads, processes and global state.
 STDLIB = frozenset(
@@ -100,13 +96,6 @@ KERNEL_END = "# --- end of the network kernel"
 
 
 parse = cache(ast.parse)
-
-
-def modules(package: str) -> Iterator[tuple[str, str]]:
-    """Yield the dotted name and the source of each module of a package."""
-    for path in sorted((ROOT / package).rglob("*.py")):
-        parts = path.relative_to(ROOT).with_suffix("").parts
-        yield ".".join(parts).removesuffix(".__init__"), path.read_text()
 
 
 # --- imports and calls
@@ -492,6 +481,18 @@ def test_every_folder_of_tests_is_a_package() -> None:
     folders = {path.parent for path in (ROOT / "tests").rglob("*.py")}
 
     assert [str(each) for each in folders if not (each / "__init__.py").is_file()] == []
+
+
+def test_no_test_file_is_imported() -> None:
+    sources = {
+        name: source
+        for name, source in modules("tests")
+        if re.search(r"import.*test_|test_.*import", source)
+    }
+    files = {name for name, _ in modules("tests") if name.rpartition(".")[2].startswith("test_")}
+    graph = dependencies(dict.fromkeys(files, "") | sources)
+
+    assert {name: found & files for name, found in graph.items() if found & files} == {}
 
 
 @pytest.mark.parametrize("package", PACKAGES)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.test_layout import PACKAGES
+from tests.support.source import PACKAGES
 
 ROOT = Path(__file__).resolve().parent.parent
 

@@ -14,7 +14,7 @@ from raft.statemachine import RequestCompleted
 from raft.stored import SnapshotData
 from raft.testing import InvariantBroken, SimulatedDisk
 from raft.wal import Files, WalStorage
-from tests.test_readme import ROOT
+from tests.support.source import ROOT
 
 # The same examples each time, and no time spent on making a failure shorter.
 settings.register_profile(

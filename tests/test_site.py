@@ -11,8 +11,8 @@ from types import SimpleNamespace
 import pytest
 
 from tests.manual import ROOT
-from tests.test_exports import EXPORTS
-from tests.test_layout import PACKAGES
+from tests.support.exports import EXPORTS
+from tests.support.source import PACKAGES
 
 SITE = ROOT / "docs" / "site"
 reference = SimpleNamespace(**runpy.run_path(str(SITE / "reference.py")))

@@ -137,7 +137,7 @@ class Timer:
 class Limit(Timer):
     """A context manager like `asyncio.timeout_at` that measures time with a `DeadlineClock`."""
 
-    __slots__ = ("_cancelling", "_has_ended", "_clock", "_task")
+    __slots__ = ("_cancelling", "_clock", "_has_ended", "_task")
 
     def __init__(self, clock: DeadlineClock, until: float) -> None:
         self.until = until

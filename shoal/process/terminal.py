@@ -15,8 +15,8 @@ GAP = 2
 #: The minimum width to which a column is wrapped.
 NARROWEST = 8
 
-#: The delay in seconds before the first progress line (`PROGRESS_DELAY`), and the minimum seconds between
-#: progress lines if standard error is not a terminal (`REPEAT`).
+#: The delay in seconds before the first progress line (`PROGRESS_DELAY`), and the minimum seconds
+#: between progress lines if standard error is not a terminal (`REPEAT`).
 PROGRESS_DELAY, REPEAT = 2.0, 5.0
 
 #: Matches the cells that are right-aligned: a number with an optional unit.

@@ -170,7 +170,7 @@ def cell(results):
 
 
 def main(rounds=5):
-    from tests.shoal.ports import free_address  # noqa: PLC0415
+    from tests.support.ports import free_address  # noqa: PLC0415
 
     with tempfile.TemporaryDirectory() as directory:
         address, processes, order = free_address(), {}, random.Random(0)

@@ -23,7 +23,7 @@ from pathlib import Path
 import shoal
 from tests.benchmarks.bench_servers import Side, build_load
 from tests.benchmarks.clusters import ORIGINALS, cluster
-from tests.shoal.ports import free_place
+from tests.support.ports import free_place
 
 CONTENDERS = (3, 3, 2)
 

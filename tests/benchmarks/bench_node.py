@@ -35,7 +35,7 @@ from attrs import frozen
 
 from shoal import Node
 from tests.interop.agents import text
-from tests.shoal.ports import free_address
+from tests.support.ports import free_address
 
 JOBS = "writes:1,writes:16,writes:64,reads:1,reads:16,reads:64"
 

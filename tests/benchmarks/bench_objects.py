@@ -25,7 +25,7 @@ from dataclasses import dataclass, field
 import raft
 import shoal
 from shoal.node.core import NodeCore
-from tests.shoal.ports import free_place
+from tests.support.ports import free_place
 
 CALLERS = 64
 SECONDS = 4.0

@@ -24,8 +24,8 @@ from typing import Any, ClassVar
 import msgpack
 
 from memberlist import Address, Config, Keyring, Memberlist, Node
-from tests.shoal.hosts import Running
-from tests.shoal.ports import free_address
+from tests.support.hosts import Running
+from tests.support.ports import free_address
 
 #: Seconds that a condition may take to come true, beyond what detecting a failure needs.
 PATIENCE = 120.0

@@ -21,7 +21,7 @@ import psycopg
 import shoal
 from tests.interop.agents import until
 from tests.interop.conftest import required
-from tests.shoal.ports import free_place
+from tests.support.ports import free_place
 
 PASSWORD = "s3cret-word"
 

@@ -6,7 +6,7 @@ from contextlib import AsyncExitStack, closing, suppress
 from functools import partial
 
 from shoal.net.addresses import format_address
-from tests.shoal.ports import free_address
+from tests.support.ports import free_address
 
 
 class Relays:

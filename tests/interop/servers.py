@@ -20,7 +20,7 @@ from kazoo.handlers.threading import KazooTimeoutError
 
 from memberlist import Address
 from tests.interop.agents import Started, text
-from tests.shoal.ports import free_address
+from tests.support.ports import free_address
 
 ETCD = shutil.which("etcd")
 

@@ -14,7 +14,7 @@ from shoal.node.wire.status import STATUS_REQUEST, decode_status
 from shoal.remote.etcd.endpoints import Method
 from tests.interop.agents import Started
 from tests.interop.relays import Relays
-from tests.shoal.ports import free_place
+from tests.support.ports import free_place
 
 SHOAL = [sys.executable, "-m", "shoal"]
 

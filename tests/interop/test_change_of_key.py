@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from shoal.command.main import main
-from tests.shoal.ports import free_place
-from tests.shoal.test_store_command import Process, serve
+from tests.support.ports import free_place
+from tests.support.serve import Process, serve
 
 pytestmark = pytest.mark.interop
 

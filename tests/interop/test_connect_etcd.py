@@ -4,7 +4,7 @@ import asyncio
 import json
 import shutil
 import subprocess
-from contextlib import AsyncExitStack, asynccontextmanager, closing, contextmanager, suppress
+from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 
 import pytest
 
@@ -19,8 +19,9 @@ from tests.interop.agents import until
 from tests.interop.conftest import required
 from tests.interop.servers import ETCD, Etcd
 from tests.interop.stores import SHOAL
-from tests.shoal.etcd.test_tls import Authority
-from tests.shoal.ports import free_place
+from tests.support.certificates import Authority
+from tests.support.etcd_backends import running
+from tests.support.ports import free_place
 
 pytestmark = pytest.mark.interop
 
@@ -39,15 +40,6 @@ def store(url):
 def etcdctl(server, *words):
     program = required(shutil.which("etcdctl"), "etcdctl", "etcd-client")
     return [program, f"--endpoints={format_address(server.address)}", *words]
-
-
-@contextmanager
-def running(command):
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
 
 
 @pytest.mark.essential

@@ -12,7 +12,7 @@ from kvstore import Count
 from shoal.net.addresses import format_address
 from tests.interop.agents import until
 from tests.interop.conftest import required
-from tests.interop.test_connect_etcd import running
+from tests.support.etcd_backends import running
 
 pytestmark = pytest.mark.interop
 

@@ -18,7 +18,7 @@ import pytest
 from memberlist import Address
 from tests.interop.agents import PATIENCE, Started, text, until
 from tests.interop.mixed import OurAgent
-from tests.shoal.ports import free_address
+from tests.support.ports import free_address
 
 pytestmark = pytest.mark.interop
 

@@ -22,7 +22,7 @@ from kvstore.dialects.etcd.watches import WatchStream
 from tests.interop import servers
 from tests.interop.agents import until
 from tests.interop.real_etcd import RealEtcd
-from tests.interop.test_etcd_differential import call, outcome
+from tests.support.etcd_outcomes import call, outcome
 
 pytestmark = pytest.mark.interop
 

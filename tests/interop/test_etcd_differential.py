@@ -5,7 +5,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from typing import Any
 
@@ -18,12 +18,10 @@ from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import (
     Compare,
     DeleteRangeRequest,
-    EtcdError,
     LeaseTimeToLiveResponse,
     PutRequest,
     RangeRequest,
     RequestOp,
-    ResponseOp,
     TxnRequest,
     WatchCreateRequest,
     WatchEvent,
@@ -34,6 +32,7 @@ from tests.interop import servers
 from tests.interop.agents import until
 from tests.interop.real_etcd import RealEtcd
 from tests.kvstore.driving import restored
+from tests.support.etcd_outcomes import call, outcome
 
 pytestmark = pytest.mark.interop
 
@@ -121,18 +120,6 @@ PRELUDE: tuple[Step, ...] = (
 )
 
 
-def call(etcd: Etcd, request: RequestOp) -> ResponseOp:
-    match request:
-        case PutRequest():
-            return etcd.put(request)
-        case RangeRequest():
-            return etcd.range(request)
-        case DeleteRangeRequest():
-            return etcd.delete_range(request)
-        case TxnRequest():
-            return etcd.txn(request)
-
-
 def full_time(answer: LeaseTimeToLiveResponse) -> LeaseTimeToLiveResponse:
     """Leave out the seconds that are left, which pass on one side only."""
     left = -1 if answer.ttl == -1 else answer.granted_ttl
@@ -171,13 +158,6 @@ def theirs_does(real: RealEtcd, step: Step) -> object:
         case "compact", revision:
             return real.compact(revision)
     raise AssertionError(step)
-
-
-def outcome(does: Callable[[], object]) -> object:
-    try:
-        return does()
-    except EtcdError as refused:
-        return refused.code, refused.message
 
 
 @settings(suppress_health_check=list(HealthCheck))

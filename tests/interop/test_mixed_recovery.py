@@ -8,7 +8,7 @@ from tests.interop.agents import PATIENCE, text, until
 from tests.interop.mixed import KINDS, lines, output, recorder
 from tests.interop.pools import Pool
 from tests.interop.rpc_client import RpcClient
-from tests.shoal.ports import free_address
+from tests.support.ports import free_address
 
 pytestmark = pytest.mark.interop
 

@@ -38,8 +38,8 @@ from shoal.remote.postgresql.requests import LIMITS
 from tests.interop.agents import until
 from tests.interop.postgresql import PASSWORD, PgBouncer, Postgres, Proxy
 from tests.interop.stores import SHOAL
-from tests.shoal.etcd.test_tls import Authority
-from tests.shoal.ports import free_place
+from tests.support.certificates import Authority
+from tests.support.ports import free_place
 
 pytestmark = pytest.mark.interop
 

@@ -10,7 +10,7 @@ import pytest
 from memberlist import Address, JoinFinished, SeedOutcome
 from tests.interop.agents import Agent, Member, alive, packet, send, until
 from tests.interop.conftest import StartAgent, StartMember
-from tests.shoal.ports import free_address
+from tests.support.ports import free_address
 
 pytestmark = pytest.mark.interop
 

@@ -20,7 +20,7 @@ from tests.interop.agents import (
     until,
 )
 from tests.interop.conftest import StartAgent, StartMember
-from tests.shoal.ports import free_address
+from tests.support.ports import free_address
 
 pytestmark = pytest.mark.interop
 

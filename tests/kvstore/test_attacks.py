@@ -65,10 +65,10 @@ from kvstore.watches.values import WaitDone, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
 from tests.kvstore.driving import done, made
 from tests.kvstore.messages import any_command
-from tests.kvstore.snapshots.test_export import busy_store
-from tests.kvstore.snapshots.test_frames import forged
-from tests.kvstore.snapshots.test_importing import imported, told
-from tests.kvstore.test_contract import restored, snapshot
+from tests.support.kvstore.busy_store import busy_store
+from tests.support.kvstore.forged_frames import forged
+from tests.support.kvstore.importing import imported, told
+from tests.support.kvstore.snapshots import restored, snapshot
 
 #: A number that Python refuses to write out.
 HUGE = 10**5000

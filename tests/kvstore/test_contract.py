@@ -20,13 +20,13 @@ from kvstore.config import Config
 from kvstore.errors import StaleIndex, UnknownWatch
 from kvstore.refusals import NoSession
 from kvstore.results import Applied
-from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
 from kvstore.testing import strategies as kv
 from kvstore.testing.strategies import LogEntry
 from kvstore.watches.values import WatchSpec
 from kvstore.watches.watches import Watches
 from tests.kvstore.driving import contents
+from tests.support.kvstore.snapshots import restored, snapshot
 
 SCRIPT = """
 from hashlib import sha256
@@ -80,16 +80,6 @@ def run(store: Store, log: list[LogEntry]) -> list[object]:
         applied = store.apply(command, now=now, actor=actor)
         told.append((applied.index, applied.changed, applied.result, applied.events))
     return told
-
-
-def snapshot(store: Store) -> bytes:
-    return b"".join(SnapshotWriter(store.view()))
-
-
-def restored(data: bytes) -> Store:
-    reader = SnapshotReader(Store.importer)
-    reader.feed(data)
-    return reader.finish()
 
 
 # --- the store

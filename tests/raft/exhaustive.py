@@ -36,7 +36,7 @@ _IGNORED = frozenset(
     (
         *("__weakref__", "_memo", "config", "intent", "outputs", "rng", "stats"),
         *("_handle", "_request", "pending", "_taken_size", "_durable_size"),
-        *("_deadlines", "_heartbeat_due", "_lease_begin", "_patient_until", "_quorum_due"),
+        *("_deadlines", "_heartbeat_due", "_lease_begin", "_no_votes_until", "_quorum_due"),
         *("_times", "_timeout", "_waiting_since", "heard_at", "leader_heard_at", "now"),
     )
 )

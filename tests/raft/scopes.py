@@ -19,8 +19,8 @@ from raft.messages import (
 from raft.stored import Stored
 from tests.raft.exhaustive import Found, Scope, Search
 from tests.raft.planted.campaign import BUGS, NO_BUG
-from tests.raft.test_scenarios_safety import on_disk
 from tests.raft.vocabulary import THREE, founded, voters
+from tests.support.raft.scenarios import on_disk
 
 FOUR = (*THREE, "d")
 ONE_AT_A_TIME = Config(pre_vote=False, check_quorum=False, read_timeout=1e6, append_entries_max=1)

@@ -33,28 +33,15 @@ from raft.messages import (
 from raft.packing import pack_numbers, pack_strings
 from raft.sessions import Sessions
 from tests.raft.effort import calls_of, peak_of
-from tests.raft.test_codec import MESSAGES
-from tests.raft.test_packing import SAMPLE
 from tests.raft.vocabulary import drain, machine, persist_all
 from tests.strategies import hostile
+from tests.support.raft.elements import ELEMENTS
+from tests.support.raft.messages import MESSAGES
+from tests.support.raft.packing import SAMPLE
 
 ENCODED = [encode(message) for message in MESSAGES]
 BATCHES = [encode_batch([("g", message), ("", MESSAGES[0])]) for message in MESSAGES]
 ENTRIES = [encode_entries(SAMPLE)]
-
-#: What stands in good messages, or nearly: numbers at limits, columns, ids.
-ELEMENTS = st.one_of(
-    st.none(),
-    st.booleans(),
-    st.sampled_from((-1, 0, 1, 7, 2**31, 2**63 - 1, 2**63, 2**64 - 1)),
-    st.sampled_from(("", "a", "b", "c", "\0", "é" * 300)),
-    st.sampled_from([pack_numbers(numbers) for numbers in ((), (1, 1), (2, 2), (1, 2, 2, 1))]),
-    st.sampled_from([bytes(4), bytes(8), b"\1\0\0\0", b"\xff" * 4, b"x"]),
-    st.just(Configuration(("a", "b")).encode()),
-    st.floats(),
-    st.lists(st.integers(-9, 9), max_size=3),
-    st.dictionaries(st.text(max_size=2), st.booleans(), max_size=2),
-)
 
 
 @st.composite

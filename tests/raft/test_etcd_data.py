@@ -16,7 +16,7 @@ from raft.membership.changes import AddLearner, AddVoter, ChangeRefused, RemoveM
 from raft.membership.configuration import Configuration
 from raft.membership.quorum import INFINITY, majority, vote_result
 from tests.raft.etcd_data import Case, cases
-from tests.raft.membership.test_quorum import committed_index
+from tests.support.raft.quorum import committed_index
 
 QUORUM_FILES = {
     "majority_commit": 16,

@@ -9,8 +9,8 @@ from raft import Entries
 from raft.codec import DecodeError, _pack_fields, _unpack_fields, decode, encode
 from raft.frequent_messages import unpack_frequent
 from raft.messages import AppendEntries, AppendEntriesResponse, Heartbeat, HeartbeatResponse
-from tests.raft.test_codec_hostile import ELEMENTS
-from tests.raft.test_packing import SAMPLE
+from tests.support.raft.elements import ELEMENTS
+from tests.support.raft.packing import SAMPLE
 
 HEAD = ("n2", "n1", 7)
 ONE_ENTRY = Entries(9, ((9, 6),), (b"x",))

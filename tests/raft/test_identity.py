@@ -28,8 +28,8 @@ from raft.codec import DecodeError, decode, encode
 from raft.messages import AppendEntries, Heartbeat, InstallSnapshot, RequestVote
 from raft.testing import SimulatedDisk
 from raft.wal import WalStorage
-from tests.raft.test_codec import MESSAGES
 from tests.raft.vocabulary import Servers, founding, led, of, voters
+from tests.support.raft.messages import MESSAGES
 
 NAMED = Configuration(voters=["a", "b"], cluster_id="blue", removed=["y", "x"])
 

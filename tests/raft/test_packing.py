@@ -9,7 +9,6 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from raft.entries import INDEX_MAX, NO_ENTRIES, TERM_MAX, Entries, Entry, EntryKind
-from raft.membership.configuration import Configuration
 from raft.packing import (
     ENTRIES_COLUMNS,
     Columns,
@@ -20,18 +19,7 @@ from raft.packing import (
     unpack_numbers,
     unpack_strings,
 )
-
-CONFIGURATION = Configuration(voters=("n1", "n2", "n3"))
-
-SAMPLE = Entries.of(
-    [
-        Entry(2, 7, kind=EntryKind.EMPTY),
-        Entry(2, 8, b"set x"),
-        Entry(2, 9, b"why", EntryKind.CONFIGURATION, CONFIGURATION),
-        Entry(5, 10, b""),
-        Entry(5, 11, kind=EntryKind.EMPTY),
-    ]
-)
+from tests.support.raft.packing import CONFIGURATION, SAMPLE
 
 
 @st.composite

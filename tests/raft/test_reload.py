@@ -11,8 +11,8 @@ from raft import Config, QuiescenceChanged, ReadFailed, Role
 from raft.messages import AppendEntries, AppendEntriesResponse, HeartbeatResponse, Message
 from raft.outputs import ForwardFinished
 from raft.raft import Raft
-from tests.raft.test_scenarios_safety import elected
 from tests.raft.vocabulary import THREE, Servers, drain, led, machine, of, persist_all, sent
+from tests.support.raft.scenarios import elected
 
 PLAIN = Config(pre_vote=False, check_quorum=False)
 

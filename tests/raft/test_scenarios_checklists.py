@@ -22,8 +22,8 @@ from raft import (
 )
 from raft.messages import AppendEntriesResponse, Heartbeat, RequestVote, RequestVoteResponse
 from raft.stored import HardState, Stored
-from tests.raft.test_scenarios_safety import PLAIN, on_disk
 from tests.raft.vocabulary import THREE, Servers, drain, led, machine, of, persist_all, sent
+from tests.support.raft.scenarios import PLAIN, on_disk
 
 FIVE = (*THREE, "d", "e")
 MIXED = {"b": Config(pre_vote=False), "c": Config(pre_vote=False)}

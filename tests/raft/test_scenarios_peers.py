@@ -19,8 +19,8 @@ from raft import (
     TransferOutcome,
 )
 from raft.messages import AppendEntries, HeartbeatResponse, RequestVote, RequestVoteResponse
-from tests.raft.test_scenarios_safety import PLAIN
 from tests.raft.vocabulary import THREE, Servers, led, of, voters
+from tests.support.raft.scenarios import PLAIN
 
 FIVE = (*THREE, "d", "e")
 

@@ -14,8 +14,8 @@ from raft import (
     Role,
 )
 from raft.messages import AppendEntries, HeartbeatResponse, RequestVoteResponse
-from tests.raft.test_scenarios_safety import PLAIN, on_disk
 from tests.raft.vocabulary import THREE, Servers, led, machine, persist_all
+from tests.support.raft.scenarios import PLAIN, on_disk
 
 
 def test_a_transfer_is_aborted_after_its_timeout() -> None:

@@ -20,7 +20,6 @@ from raft import (
     SnapshotInstalled,
     Transition,
 )
-from raft.entries import Entries
 from raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -33,14 +32,11 @@ from raft.messages import (
     RequestVote,
     RequestVoteResponse,
 )
-from raft.raft import Raft
-from raft.stored import HardState, Stored
 from tests.raft.vocabulary import (
     THREE,
     Servers,
     drain,
     entries,
-    founding,
     led,
     machine,
     of,
@@ -48,26 +44,9 @@ from tests.raft.vocabulary import (
     sent,
     voters,
 )
+from tests.support.raft.scenarios import PLAIN, elected, on_disk
 
-PLAIN = Config(pre_vote=False, check_quorum=False)
 FIVE = ("a", "b", "c", "d", "e")
-
-
-def on_disk(names: tuple[str, ...], *terms: int, term: int) -> Stored:
-    """Return a disk with a log of the given terms after the bootstrap entry."""
-    log = [founding(voters(*names)), *entries(*terms, first=2)]
-    return Stored(hard_state=HardState(term, None, 1), entries=Entries.of(log), applied=1)
-
-
-def elected(server: Raft, *grants: str) -> Raft:
-    """Return a server that was elected, its writes done."""
-    server.campaign(0.0)
-    persist_all(server)
-    for voter in grants:
-        server.receive(RequestVoteResponse(server.id, voter, server.term, True), 0.0)
-    persist_all(server)
-    assert server.role is Role.LEADER
-    return server
 
 
 # --- commitment

@@ -12,7 +12,7 @@ import textwrap
 import pytest
 
 import shoal
-from tests.shoal.test_node import node, play
+from tests.support.nodes import node, play
 
 METHODS = "lock semaphore election barrier queue register view increment transact watch ring"
 ENTRY_POINTS = [

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 
 import pytest
 
@@ -13,15 +13,11 @@ import shoal
 from shoal.command.main import COMMANDS
 from tests.manual import ROOT, blocks, page
 from tests.shoal.portable.helpers import FreeAddresses, run, shoal_commands
-from tests.shoal.ports import free_place
-from tests.shoal.test_store_command import ENVIRONMENT, Process
+from tests.support.ports import free_place
+from tests.support.processes import stop
+from tests.support.serve import ENVIRONMENT, Process
 
 pytestmark = pytest.mark.real_time
-
-
-def stop(server):
-    with suppress(ValueError):  # the test has stopped it already
-        server.end()
 
 
 def start_servers(stack, lines, directory):

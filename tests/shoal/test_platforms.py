@@ -17,8 +17,8 @@ from shoal.net.sockets import unix_listener
 from shoal.serf import files
 from shoal.storage.log_directory import Directory
 from tests.manual import ROOT
-from tests.shoal.portable import test_system
 from tests.shoal.portable.helpers import python
+from tests.support.system_calls import check_power_cuts
 
 F_FULLFSYNC = 51
 
@@ -97,7 +97,7 @@ def test_a_full_sync_is_simulated(monkeypatch):
     monkeypatch.setattr(fcntl, "fcntl", lambda *_: 0)  # the real call succeeds on macOS
     monkeypatch.setenv("SHOAL_SEEDS", "40")  # few runs have a power cut that loses data
 
-    test_system.test_synced_files_survive_simulated_power_cuts()
+    check_power_cuts()
 
 
 KQUEUE = """
@@ -116,8 +116,8 @@ sys.modules.pop("selectors", None)
 import selectors
 assert selectors.DefaultSelector is selectors.KqueueSelector
 import shoal.testing
-from tests.shoal.portable.test_system import test_the_default_selector_is_simulated as test
-test()
+from tests.support.system_calls import check_default_selector
+check_default_selector()
 """
 
 

@@ -11,7 +11,7 @@ import sys
 from contextlib import suppress
 from pathlib import Path
 
-from tests.shoal.ports import free_place, free_port
+from tests.support.ports import free_place, free_port
 
 ROOT = Path(__file__).parents[2]
 MB = 1_000_000

@@ -12,7 +12,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.shoal.ports import free_port
 from tests.shoal.zookeeper.raw import mode, wait_for
 from tests.suites.suite import (
     Results,
@@ -25,6 +24,7 @@ from tests.suites.suite import (
     run_go_tests,
     run_pytest,
 )
+from tests.support.ports import free_port
 
 AIOZK, TOOZ = "aiozk==0.32.0", "tooz[zookeeper,etcd3gw,redis,memcached,ipc]==9.2.0"
 

@@ -32,9 +32,9 @@ PLACES_FLAGS: Final = 0xE0F69A2BAA414DE0
 _TTL: Final = 15.0
 #: The maximum duration of one blocking query, in seconds.
 _WAIT: Final = 15
-#: `_CHECK_TIMEOUT` is the timeout for checking that the lock is still held, and `_RETRY` is the pause
-#: after a failed check, both in seconds. With the default number of retries, the checks and pauses
-#: together take about as long as the session's TTL.
+#: `_CHECK_TIMEOUT` is the timeout for checking that the lock is still held, and `_RETRY` is the
+#: pause after a failed check, both in seconds. With the default number of retries, the checks and
+#: pauses together take about as long as the session's TTL.
 _CHECK_TIMEOUT: Final = 3.0
 _RETRY: Final = 1.0
 _RETRIES: Final = 3

@@ -181,8 +181,8 @@ def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
 
     A cluster is assumed to exist if the stage of any server is `MEMBER`, `REGRESSED` or `LOOKING`.
     A `LOOKING` server is checking whether a copy of its data directory is in use, or has found such
-    a copy. A `BOOTSTRAPPING` server does not count, because its cluster is not yet known to have had a
-    leader.
+    a copy. A `BOOTSTRAPPING` server does not count, because its cluster is not yet known to have
+    had a leader.
     """
     members = (Stage.MEMBER, Stage.REGRESSED, Stage.LOOKING)
     return any(known.server.stage in members for known in servers.values())

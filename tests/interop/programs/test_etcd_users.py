@@ -19,7 +19,7 @@ from tests.interop.programs.running import (
 )
 from tests.interop.programs.vault import vault
 from tests.shoal.etcd.client import Client
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.interop
 

@@ -23,7 +23,7 @@ from tests.interop.programs.running import (
     started,
     until_it_answers,
 )
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.interop
 

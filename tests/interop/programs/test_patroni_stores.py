@@ -14,8 +14,8 @@ import shoal.zookeeper
 from shoal.frontend.testing import RunningServer
 from tests.interop.agents import until
 from tests.interop.programs.running import answers, end, find, started
-from tests.interop.programs.test_patroni import DEBIAN, USER, configuration, directory
-from tests.shoal.ports import free_port
+from tests.support.patroni import DEBIAN, USER, configuration, directory
+from tests.support.ports import free_port
 
 __all__ = ["directory"]  # a fixture
 

@@ -18,7 +18,7 @@ import shoal.metrics
 from shoal.consul import testing
 from tests.interop.agents import until
 from tests.interop.programs.running import ask, conda_forge, find, started, until_it_answers
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.interop
 

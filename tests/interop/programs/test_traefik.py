@@ -11,8 +11,8 @@ import pytest
 from shoal.consul import testing
 from tests.interop.agents import until
 from tests.interop.programs.running import answers, ask, conda_forge, find, started
-from tests.shoal.consul.test_rights import MASTER, asker, token
-from tests.shoal.ports import free_port
+from tests.support.consul.tokens import MASTER, asker, token
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.interop
 

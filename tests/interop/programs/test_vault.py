@@ -14,8 +14,8 @@ from tests.interop.agents import until
 from tests.interop.programs.running import answers, ask
 from tests.interop.programs.vault import vault
 from tests.shoal.consul.processes import Trio
-from tests.shoal.consul.test_rights import MASTER
-from tests.shoal.consul.test_small_rights import VAULT
+from tests.support.consul.policies import VAULT
+from tests.support.consul.tokens import MASTER
 
 pytestmark = pytest.mark.interop
 

@@ -19,8 +19,8 @@ from kvstore.dialects.etcd.messages import (
 )
 from kvstore.dialects.etcd.requests import MESSAGE_SIZE_MAX, REQUEST_SIZE_MAX
 from kvstore.store import Store
-from tests.kvstore.dialects.test_etcd import kv, refusal
 from tests.kvstore.driving import restored
+from tests.support.kvstore.etcd_dialect import kv, refusal
 
 # --- several servers of one store
 

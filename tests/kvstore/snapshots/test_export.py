@@ -20,19 +20,10 @@ from kvstore.commands import (
     Command,
     Compact,
     Configure,
-    Create,
     Delete,
     DeleteRange,
-    Lock,
     Noop,
     Put,
-    SessionClose,
-    SessionOpen,
-    SetPolicy,
-    SetQuota,
-    SetRole,
-    SetToken,
-    Tick,
     Txn,
 )
 from kvstore.config import Config
@@ -42,7 +33,7 @@ from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
 from kvstore.testing import strategies as kv
 from kvstore.testing.strategies import LogEntry
-from tests.kvstore.messages import POLICY, ROLE, TOKEN
+from tests.support.kvstore.busy_store import busy_store
 
 GOLDEN = Path(__file__).parents[1] / "golden"
 NEWEST = GOLDEN / "snapshot-store-1.1.bin"
@@ -67,43 +58,6 @@ def restored(stream: bytes, base: Store | None = None) -> Store:
 def replay(store: Store, log: Iterable[LogEntry]) -> Store:
     for command, now, actor in log:
         store.apply(command, now=now, actor=actor)
-    return store
-
-
-def busy_store() -> Store:
-    """Return a store with something in each of its parts."""
-    store = Store(Config(history_age=1_000_000))
-    commands: list[Command] = [
-        SetPolicy(POLICY),
-        SetPolicy(POLICY.__class__("db")),
-        SetRole(ROLE),
-        SetToken(TOKEN),
-        SessionOpen("s1", ttl=10_000, on_end="delete", bindings=("node:a",), meta=(("k", "v"),)),
-        SessionOpen("s2", ttl=20_000),
-        SetQuota("web/", 10, 1000),
-        Put("web/a", b"1"),
-        Put("web/a", b"2"),
-        Put("web/b", b"3", flags=2**64 - 1, ttl=5000),
-        Put("gone", b"x"),
-        Compact(9),
-        Delete("gone"),
-        Put("back", b"1"),
-        Delete("back"),
-        Put("back", b"2"),
-        Lock("locks/a", "s1", b"held"),
-        Lock("locks/b", "s2"),
-        Put("owned", owner="s1"),
-        Create("jobs/", sequence="counter"),
-        Create("jobs/", sequence="counter"),
-        Tick(),
-    ]
-    for i, command in enumerate(commands):
-        store.apply(command, now=1000 + i)
-    store.apply(SessionOpen("s3", lock_delay=60_000), now=1100)
-    store.apply(Lock("locks/c", "s3"), now=1100)
-    store.apply(SessionOpen("s4"), now=1200)
-    store.apply(Lock("locks/d", "s4"), now=1200)
-    store.apply(SessionClose("s4"), now=1200)
     return store
 
 
@@ -345,7 +299,7 @@ def test_two_replicas_write_the_same_bytes(log: list[LogEntry]) -> None:
 
 SCRIPT = """
 from hashlib import sha256
-from tests.kvstore.snapshots.test_export import busy_store, taken
+from tests.support.kvstore.busy_store import busy_store, taken
 print(sha256(taken(busy_store())).hexdigest())
 """
 

@@ -23,6 +23,7 @@ from kvstore.snapshots.frames import (
     FrameReader,
     FrameWriter,
 )
+from tests.support.kvstore.forged_frames import forged
 
 FRAMES: list[Frame] = [(1, b"header"), (2, b"rows" * 100), (2, b""), (0x83, b"option")]
 
@@ -182,16 +183,6 @@ def test_the_end_of_another_stream_does_not_fit() -> None:
 
     with pytest.raises(DecodeError, match="damaged: the hash of the stream is wrong"):
         read(stream + footer + pack(">I", zlib.crc32(footer, one._checksum)))
-
-
-def forged(*frames: tuple[int, int, bytes], magic: bytes = MAGIC) -> bytes:
-    """Return a stream of frames with valid checksums, and a footer only if one is given."""
-    stream, checksum = magic, zlib.crc32(magic)
-    for tag, flags, payload in frames:
-        frame = bytes([tag, flags]) + pack(">I", len(payload)) + payload
-        checksum = zlib.crc32(frame, checksum)
-        stream += frame + pack(">I", checksum)
-    return stream
 
 
 @pytest.mark.parametrize(

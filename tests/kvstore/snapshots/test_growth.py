@@ -14,7 +14,7 @@ from kvstore.snapshots.export import SECTIONS
 from kvstore.snapshots.frames import FOOTER, OPTIONAL, FrameReader, FrameWriter
 from kvstore.snapshots.snapshot import HEADER, MINOR, SnapshotReader, SnapshotWriter
 from kvstore.store import Store
-from tests.kvstore.snapshots.test_export import busy_store
+from tests.support.kvstore.busy_store import busy_store
 
 Edit = Callable[[int, list[Any]], list[Any]]
 

@@ -25,30 +25,11 @@ from kvstore.config import Config
 from kvstore.errors import ImportRefused
 from kvstore.snapshots.export import SECTIONS
 from kvstore.store import Store
-from tests.kvstore.snapshots.test_export import busy_store
+from tests.support.kvstore.busy_store import busy_store
+from tests.support.kvstore.importing import Header, Rows, imported, told
 
-Header = dict[str, Any]
-Rows = dict[str, list[Any]]
 #: Modifies an export.
 Edit = Callable[[Header, Rows], object]
-
-
-def told(store: Store, since: int | None = None) -> tuple[Header, Rows]:
-    """Return everything that a view of a store exports."""
-    rows: Rows = {}
-    with store.view() as view:
-        for section, batch in view.batches(since):
-            rows.setdefault(section, []).extend(batch)
-        return dict(view.header), rows
-
-
-def imported(header: Header, rows: Rows) -> Store:
-    importer = Store.importer(header)
-    for section, batch in rows.items():
-        importer.add(section, batch)
-    store = importer.finish()
-    store.check_invariants()
-    return store
 
 
 def continued(base: Store, since: int, header: Header, rows: Rows) -> Store:

@@ -31,19 +31,13 @@ from tests.kvstore.testing.histories import (
     register_history,
     shapes,
 )
-
-ANSWERED: list[tuple[Any, Any]] = [
-    (Read(), 0),
-    (Read(), 1),
-    (Write(0), None),
-    (Write(1), None),
-    (CompareAndSet(0, 1), True),
-    (CompareAndSet(0, 1), False),
-    (CompareAndSet(1, 0), True),
-    (CompareAndSet(1, 0), False),
-]
-LOST: list[Any] = [Write(0), Write(1), CompareAndSet(0, 1), CompareAndSet(1, 0)]
-REGISTER = Registers(initial=0)
+from tests.support.kvstore.register_histories import (
+    ANSWERED,
+    LOST,
+    REGISTER,
+    hard_history,
+    random_history,
+)
 
 
 def verdict(model: Model[Any, Any, Any], *operations: Operation) -> Verdict:
@@ -118,20 +112,6 @@ def test_larger_random_histories_get_the_verdict_of_the_definition(seed: int) ->
         assert (report.verdict is Verdict.LEGAL) == is_linearizable(REGISTER, history), history
         assert_well_founded(REGISTER, report)
     assert verdicts == {Verdict.LEGAL, Verdict.ILLEGAL}
-
-
-def random_history(rng: Random, count: int) -> list[Operation]:
-    places = list(range(2 * count))
-    rng.shuffle(places)
-    history: list[Operation] = []
-    for client in range(count):
-        called, returned = sorted(places[2 * client : 2 * client + 2])
-        if rng.random() < 0.15:
-            history.append(Operation(client, rng.choice(LOST), called))
-        else:
-            request, output = rng.choice(ANSWERED)
-            history.append(Operation(client, request, called, returned, output))
-    return history
 
 
 # --- planted violations
@@ -362,12 +342,6 @@ def test_no_more_than_five_of_the_longest_linearizations_are_reported() -> None:
 
 
 # --- limits
-
-
-def hard_history(key: str = "") -> list[Operation]:
-    """Twenty concurrent writes and a read of something else: every order leads nowhere."""
-    writes = [Operation(client, Write(client, key), 0, 10) for client in range(20)]
-    return [*writes, Operation("r", Read(key), 11, 12, "never")]
 
 
 def test_a_limit_of_steps_leaves_a_hard_history_undecided() -> None:

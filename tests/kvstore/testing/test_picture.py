@@ -25,7 +25,7 @@ from kvstore.testing import (
     picture,
 )
 from tests.kvstore.testing.histories import register_history
-from tests.kvstore.testing.test_linearizability import hard_history
+from tests.support.kvstore.register_histories import hard_history
 
 ROOT = Path(__file__).resolve().parents[3]
 

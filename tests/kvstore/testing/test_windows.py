@@ -23,7 +23,7 @@ from tests.kvstore.testing.brute_force import (
     possible_states,
 )
 from tests.kvstore.testing.histories import all_histories
-from tests.kvstore.testing.test_linearizability import ANSWERED, LOST, REGISTER, random_history
+from tests.support.kvstore.register_histories import ANSWERED, LOST, REGISTER, random_history
 
 
 def window_of(history: History) -> Window:

@@ -17,6 +17,7 @@ from raft.membership.quorum import (
     quorum_reached,
     vote_result,
 )
+from tests.support.raft.quorum import committed_index
 
 PENDING, WON, LOST = VoteResult.PENDING, VoteResult.WON, VoteResult.LOST
 
@@ -66,13 +67,6 @@ def slow_vote(votes: Mapping[str, bool], *both: tuple[str, ...]) -> VoteResult:
         }
         outcomes.add(all(any(quorum <= granted for quorum in quorums(half)) for half in both))
     return PENDING if len(outcomes) == 2 else WON if outcomes == {True} else LOST
-
-
-def committed_index(
-    match: Mapping[str, int], voters: Sequence[str], outgoing: Sequence[str] = ()
-) -> int:
-    """Return what a quorum of servers has, by what is known of some of them."""
-    return quorum_reached(*([match.get(voter, 0) for voter in half] for half in (voters, outgoing)))
 
 
 # --- brute force

@@ -420,7 +420,7 @@ BUGS = (
         (
             Edit(
                 _ELECTIONS + "sticky_refusal",
-                "if core.now < self._patient_until:",
+                "if core.now < self._no_votes_until:",
                 "if False:",
             ),
         ),

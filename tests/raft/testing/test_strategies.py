@@ -34,7 +34,7 @@ from raft.testing.strategies import (
     proposals,
     scenarios,
 )
-from tests.raft.testing.test_answers import Counter, Forgetful
+from tests.support.raft.counters import Counter, Forgetful
 
 FEW = settings(max_examples=10, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 

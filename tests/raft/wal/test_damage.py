@@ -8,8 +8,7 @@ from random import Random
 
 import pytest
 
-from raft import Configuration, Entries, HardState, Persist, Snapshot
-from raft.entries import NO_ENTRIES
+from raft import Configuration, Entries, HardState, Persist
 from raft.testing import SimulatedDisk
 from raft.wal import (
     SnapshotMissing,
@@ -21,32 +20,14 @@ from raft.wal import (
     salvage,
 )
 from raft.wal.watermark import WATERMARK_BYTES
-
-LOG = bytes(16)
-THREE = Configuration(("n1", "n2", "n3"))
-
-
-def open_log(disk, trailing=2):
-    return WalStorage(disk, log_id=LOG, trailing=trailing)
-
-
-def entry(index):
-    return Persist(index, HardState(1, "n1", index - 1), Entries(index, ((index, 1),), (b"x" * 9,)))
-
-
-def snapshot(index, configuration=THREE):
-    data = Snapshot(index, 1, configuration, 1, b"the state at %d" % index)
-    return Persist(index, HardState(1, "n1", index), NO_ENTRIES, data)
-
-
-def contents(disk):
-    return {name: disk.read(name) for name in disk.names()}
-
-
-def replace(disk, name, data):
-    disk.delete(name)
-    if data is not None:
-        disk.append(name, data)
+from tests.support.raft.logs import (
+    contents,
+    entry,
+    last_index,
+    open_log,
+    replace,
+    snapshot,
+)
 
 
 def write_log(*, snapshots=(3, 7), trailing=2):
@@ -61,11 +42,6 @@ def write_log(*, snapshots=(3, 7), trailing=2):
         for name, data in contents(disk).items():
             versions.setdefault(name, {})[data] = None
     return disk, log, versions
-
-
-def last_index(stored):
-    covered = stored.snapshot.index if stored.snapshot else 0
-    return stored.entries.last_index if stored.entries else covered
 
 
 #: By kind of damage, the contents that a file may have afterwards; None is a deleted file.

@@ -28,7 +28,7 @@ from raft.wal.records import (
     segment_seed,
 )
 from tests.raft.effort import calls_of
-from tests.raft.test_packing import SAMPLE
+from tests.support.raft.packing import SAMPLE
 
 LOG = b"0123456789abcdef"
 Segments = dict[int, bytes]

@@ -31,7 +31,7 @@ from raft.wal.records import (
     segment_seed,
     split_entries,
 )
-from tests.raft.test_packing import SAMPLE
+from tests.support.raft.packing import SAMPLE
 
 LOG = bytes(range(16))
 

@@ -12,7 +12,7 @@ from raft.entries import NO_ENTRIES
 from raft.testing import SimulatedDisk
 from raft.wal import WalForeign, WalStorage, read_log, salvage
 from raft.wal.records import HEADER_BYTES, PREAMBLE_BYTES, RecordKind, encode_record, segment_seed
-from tests.raft.wal.test_damage import (
+from tests.support.raft.logs import (
     LOG,
     THREE,
     contents,

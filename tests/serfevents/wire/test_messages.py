@@ -2,7 +2,7 @@
 
 from serfevents.records import Recovered
 from serfevents.wire.messages import FLAG_ACK, FLAG_NO_BROADCAST, FilterType, MessageType, QueryFlag
-from tests.serfevents.wire.test_vectors import SERF
+from tests.support.serf_vectors import SERF
 
 
 def test_types_have_serfs_numbers() -> None:

@@ -9,7 +9,6 @@ import base64
 import json
 import random
 from collections.abc import Callable, Iterator
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -65,9 +64,8 @@ from serfevents.wire.messages import (
     UserEvent,
 )
 from serfevents.wire.states import decode_state, encode_state
+from tests.support.serf_vectors import HERE, SERF
 
-HERE = Path(__file__).parents[1]
-SERF = json.loads((HERE / "vectors" / "serf.json").read_text(encoding="utf-8"))
 CAPTURE = json.loads(
     (HERE.parent / "interop" / "vectors" / "capture.json").read_text(encoding="utf-8")
 )

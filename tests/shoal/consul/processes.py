@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any, Self
 from urllib.request import urlopen
 
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 #: Seconds until there must be a leader.
 PATIENCE = 180.0

@@ -10,7 +10,7 @@ import pytest
 
 from shoal.consul.command.client import Client, Target
 from shoal.consul.testing import Server, server
-from tests.shoal.consul.test_command import Shell
+from tests.support.consul.shell import Shell
 
 pytestmark = pytest.mark.real_time
 

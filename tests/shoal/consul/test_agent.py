@@ -39,7 +39,8 @@ from shoal.consul.rules.definitions import read_service
 from shoal.consul.state import catalog, coordinates, health, keys, snapshots, tokens
 from shoal.consul.web.request import Reading, Request
 from shoal.parsing.durations import SECOND
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.real_time
 
@@ -80,13 +81,6 @@ async def checks(agent: ServingAgent) -> dict[str, tuple[str, str]]:
     """Return state and text of the node's checks in the catalog."""
     reply = await agent.link.read("", Reading(), health.node, "n1")
     return {each["CheckID"]: (each["Status"], each["Output"]) for each in reply.value}
-
-
-async def until(is_so: Callable[[], Awaitable[bool]]) -> None:
-    """Wait for something to come true."""
-    async with asyncio.timeout(60):
-        while not await is_so():  # noqa: ASYNC110 (a query each time)
-            await asyncio.sleep(0.01)
 
 
 def register(agent: ServingAgent, **definition: Any) -> None:

@@ -21,7 +21,7 @@ import pytest
 
 from shoal.consul.testing import server
 from tests.interop.agents import until
-from tests.shoal.consul.test_original import CONSUL, Original, ask, without_consul
+from tests.support.consul.upstream import CONSUL, Original, ask, without_consul
 
 pytestmark = [pytest.mark.interop, pytest.mark.slow, without_consul]
 

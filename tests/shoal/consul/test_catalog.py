@@ -10,15 +10,12 @@ from shoal.consul.errors import ConsulError
 from shoal.consul.state import catalog, health, keys, members, sessions
 from shoal.parsing.durations import SECOND
 from tests.shoal.consul.replica import State
-from tests.shoal.consul.test_state import put
+from tests.support.consul.registration import register
+from tests.support.consul.state import put
 
 pytestmark = pytest.mark.real_time
 
 SESSION = "11111111-2222-3333-4444-555555555555"
-
-
-def register(state: State, node: str, **more: Any) -> None:
-    state.write(catalog.register, {"Node": node, "Address": "10.0.0.1", **more}, "dc1")
 
 
 def web(status: str = "passing", **service: Any) -> dict[str, Any]:

@@ -21,6 +21,7 @@ from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
 from tests.manual import page
 from tests.shoal.consul.recorded import RECORDS
+from tests.support.consul.shell import Shell
 
 pytestmark = pytest.mark.real_time
 
@@ -29,20 +30,6 @@ pytestmark = pytest.mark.real_time
 def consul() -> Iterator[Server]:
     with server(node_name="s1", disable_remote_exec=False) as started:
         yield started
-
-
-class Shell:
-    """Runs commands against the server of the module."""
-
-    def __init__(self, capfdbinary: pytest.CaptureFixture[bytes]) -> None:
-        self._capture = capfdbinary
-
-    def __call__(self, *words: str) -> tuple[int, str, str]:
-        """Return the exit code, and what was printed."""
-        code = run(words)
-        sys.stdout.flush()
-        out, err = self._capture.readouterr()
-        return code, out.decode(), err.decode()
 
 
 @pytest.fixture

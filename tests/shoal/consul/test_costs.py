@@ -16,12 +16,12 @@ from kvstore.store import Store
 from shoal.consul.agent.state_client import StateClient
 from shoal.consul.agent.sync import Sync
 from shoal.consul.state import catalog, health, overview, policies, queries, sessions
-from shoal.consul.state.reader import Found, Reader
+from shoal.consul.state.reader import Reader
 from shoal.consul.state.reader import Row as ReaderRow
 from shoal.consul.state.tree import Record, decode
-from shoal.consul.web.reply import Reply
 from tests.shoal.consul.replica import State
-from tests.shoal.consul.test_catalog import register
+from tests.support.consul.catalog import Catalog, described_query, described_session
+from tests.support.consul.registration import register
 
 pytestmark = pytest.mark.real_time
 
@@ -111,13 +111,6 @@ def write_queries(state: State, size: int) -> None:
         assert found["Name"] == f"find-{number:03}"
 
 
-def described_query(id_: str, name: str, template: str = "") -> Record:
-    service = {"Service": "web", "Tags": None, "Failover": {"NearestN": 0}, "NodeMeta": None}
-    described = {"Type": template, "Regexp": "", "RemoveEmptyTags": False}
-    more = {"Token": "", "Session": "", "DNS": {"TTL": ""}, "Template": described}
-    return {"ID": id_, "Name": name, "Service": service} | more
-
-
 def list_sessions(state: State, size: int) -> None:
     """Open a session on each node, and list each node's sessions."""
     for number in range(size):
@@ -126,11 +119,6 @@ def list_sessions(state: State, size: int) -> None:
         state.write(sessions.create, described_session(id_, f"n{number}"))
     for number in range(size):
         assert len(state.read(sessions.sessions, f"N{number}").value) == 1
-
-
-def described_session(id_: str, node: str) -> Record:
-    checks: Record = {"NodeChecks": [], "ServiceChecks": []}
-    return {"ID": id_, "Node": node, "Name": "", "Behavior": "", "TTL": "", "LockDelay": 0} | checks
 
 
 @pytest.mark.slow
@@ -162,20 +150,6 @@ def test_successive_lookups_read_each_record_only_a_few_times(
         costs.append(read)
 
     assert 0 < costs[1] <= 11 * costs[0]
-
-
-class Catalog:
-    """Takes all that an agent writes, and counts it."""
-
-    def __init__(self) -> None:
-        self.written = 0
-
-    async def read(self, *_: object) -> Reply:
-        return Reply(Found(None, 0))
-
-    async def write(self, *_: object) -> bool:
-        self.written += 1
-        return True
 
 
 def test_an_agent_examines_only_changed_services() -> None:

@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import subprocess
 import sys
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -21,19 +18,9 @@ import pytest
 from shoal.consul.testing import Server, server
 from shoal.node.wire.responses import Answer, Refused
 from tests.shoal.consul.recorded import RECORDS
+from tests.support.consul.datacenters import ask
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]
-
-
-def ask(consul: Server, method: str, path: str, value: Any = None) -> Any:
-    """Return an answer's value, or its text where it refuses."""
-    body = None if value is None else json.dumps(value).encode()
-    request = urllib.request.Request(consul.url + path, body, method=method)
-    try:
-        with urllib.request.urlopen(request) as answer:
-            return json.loads(answer.read() or "null")
-    except urllib.error.HTTPError as error:
-        return error.read().decode()
 
 
 @pytest.fixture

@@ -23,7 +23,7 @@ from shoal.node.wire.messages import Hello, RequestKind, encode_hello
 from shoal.node.wire.responses import Answer, Done, Refused
 from shoal.node.wire.watch_messages import Cursor, encode_wait, encode_watch
 from tests.interop.programs.running import ask
-from tests.shoal.handshake import shake_hands
+from tests.support.handshake import shake_hands
 
 pytestmark = pytest.mark.real_time
 

@@ -22,7 +22,7 @@ from pathlib import Path
 import pytest
 
 from tests.shoal.consul.recorded import RECORDS
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 SESSIONS = RECORDS / "introductions.md"
 

@@ -16,7 +16,7 @@ import pytest
 from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
 from shoal.node.wire.responses import Answer, Refused
-from tests.shoal.consul.test_datacenters import ask
+from tests.support.consul.datacenters import ask
 
 pytestmark = pytest.mark.real_time
 

@@ -14,7 +14,7 @@ from shoal.consul.errors import ConsulError
 from shoal.consul.state import keys, policies, tokens
 from tests.interop.programs.running import ask
 from tests.shoal.consul.replica import State
-from tests.shoal.consul.test_records import settings
+from tests.support.consul.settings import settings
 
 pytestmark = pytest.mark.real_time
 

@@ -25,8 +25,8 @@ from shoal.consul.state import auth_methods, tokens
 from shoal.consul.testing import Server, server
 from tests.interop.programs.running import ask as send
 from tests.shoal.consul.replica import State
-from tests.shoal.consul.test_command import Shell
-from tests.shoal.consul.test_records import settings
+from tests.support.consul.settings import settings
+from tests.support.consul.shell import Shell
 
 pytestmark = pytest.mark.real_time
 

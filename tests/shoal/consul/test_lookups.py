@@ -12,8 +12,8 @@ from shoal.consul.state import catalog, mirroring, policies, queries, sessions, 
 from shoal.consul.state.lookups import Lookups
 from shoal.consul.state.tree import Record, path
 from tests.shoal.consul.replica import State
-from tests.shoal.consul.test_catalog import register
-from tests.shoal.consul.test_costs import described_query, described_session
+from tests.support.consul.catalog import described_query, described_session
+from tests.support.consul.registration import register
 
 
 def found(lookups: Lookups, node: str) -> dict[str, list[str]]:

@@ -13,7 +13,7 @@ from shoal.consul.testing import server
 from shoal.consul.web.routes import ROUTES, find
 from tests.interop.agents import until
 from tests.shoal.consul.matrix import MASTER, Consul, told
-from tests.shoal.consul.test_original import Original, without_consul
+from tests.support.consul.upstream import Original, without_consul
 
 #: The callers that are permitted to make each request.
 TABLE: Final = {

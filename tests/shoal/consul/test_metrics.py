@@ -14,7 +14,7 @@ import pytest
 from shoal.consul import testing
 from shoal.consul.agent import telemetry
 from shoal.consul.state.calls import READS, WRITES
-from tests.shoal.test_metrics import read
+from tests.support.metrics import read
 
 pytestmark = pytest.mark.real_time
 

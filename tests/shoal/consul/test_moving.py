@@ -18,7 +18,7 @@ from shoal.consul.command.main import run
 from shoal.consul.rules.archives import pack, unpack
 from shoal.consul.rules.original_snapshots import read_records
 from shoal.consul.testing import Server, server
-from tests.shoal.consul.test_datacenters import ask
+from tests.support.consul.datacenters import ask
 
 pytestmark = pytest.mark.real_time
 

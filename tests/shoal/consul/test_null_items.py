@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from shoal.consul.testing import server
-from tests.shoal.consul.test_answers import NODE, Client
+from tests.support.consul.client import NODE, Client
 
 pytestmark = pytest.mark.real_time
 

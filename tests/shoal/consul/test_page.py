@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from shoal.consul.testing import Server, server
-from tests.shoal.browser import CHROMIUM, Browser, browser
+from tests.support.browser import CHROMIUM, Browser, browser
 
 pytestmark = [
     pytest.mark.skipif(

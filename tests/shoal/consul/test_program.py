@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from shoal.consul.command.client import Client, RequestError, Target
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.real_time
 

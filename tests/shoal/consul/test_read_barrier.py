@@ -10,7 +10,7 @@ import pytest
 from raft import Raft
 from shoal.consul.agent import read_barrier
 from shoal.consul.testing import server
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 

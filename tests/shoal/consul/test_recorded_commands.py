@@ -17,7 +17,7 @@ import pytest
 
 from shoal.consul.testing import Server
 from tests.shoal.consul.recorded import RECORDS
-from tests.shoal.consul.test_replay import cluster
+from tests.support.consul.replay import cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

@@ -34,15 +34,9 @@ from shoal.consul.state.tree import path
 from shoal.node.wire.responses import Done
 from shoal.parsing.durations import SECOND
 from tests.shoal.consul.replica import State
+from tests.support.consul.settings import SERVERS, settings
 
-SERVERS = "00000000-0000-4000-8000-000000000001"
 _IDS = (f"10000000-0000-4000-8000-{number:012}" for number in count())
-
-
-def settings(**more: Any) -> dict[str, Any]:
-    """Return settings of access control, as a leader writes them."""
-    usual = {"Enabled": True, "DefaultPolicy": "deny", "KeyListPolicy": False, "Datacenter": "dc1"}
-    return {**usual, "Secret": SERVERS, "CoverRecords": True, **more}
 
 
 @pytest.fixture

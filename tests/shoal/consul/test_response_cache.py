@@ -22,7 +22,7 @@ from shoal.consul.web.request import Request
 from shoal.consul.web.response import LONG, write_json
 from shoal.consul.web.response_cache import ResponseCache
 from tests.shoal.consul.replica import State
-from tests.shoal.consul.test_catalog import register
+from tests.support.consul.registration import register
 
 pytestmark = pytest.mark.real_time
 

@@ -6,13 +6,11 @@ import json
 import logging
 import select
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 from http.client import HTTPConnection
 from types import SimpleNamespace
 from typing import Any
-from urllib.error import HTTPError
-from urllib.request import Request, urlopen
 
 import pytest
 
@@ -23,13 +21,9 @@ from shoal.consul.web.request import Request as Asked
 from shoal.consul.web.response import Response, json_of
 from shoal.consul.web.routes import ROUTES
 from shoal.sync import Member
+from tests.support.consul.tokens import MASTER, Ask, asker, token
 
 pytestmark = pytest.mark.real_time
-
-MASTER = "11111111-2222-3333-4444-555555555555"
-
-#: Returns the status and the JSON of an answer, by the rights of a token.
-Ask = Callable[..., tuple[int, Any]]
 
 
 @pytest.fixture(scope="module")
@@ -42,28 +36,6 @@ def consul() -> Iterator[Server]:
 @pytest.fixture
 def ask(consul: Server) -> Ask:
     return asker(consul)
-
-
-def asker(consul: Server) -> Ask:
-    """Return what asks a server."""
-
-    def answer(method: str, path: str, body: Any = None, token: str = MASTER) -> tuple[int, Any]:
-        data = None if body is None else json.dumps(body).encode()
-        request = Request(consul.url + path, data, {"X-Consul-Token": token}, method=method)
-        try:
-            with urlopen(request, timeout=60) as response:
-                return response.status, json.loads(response.read() or "null")
-        except HTTPError as error:
-            return error.code, error.read().decode()
-
-    return answer
-
-
-def token(ask: Ask, rules: str, **more: Any) -> tuple[str, str]:
-    """Make a token with some rules; return its accessor and its secret."""
-    _, policy = ask("PUT", "/v1/acl/policy", {"Name": f"p{time.monotonic_ns()}", "Rules": rules})
-    _, made = ask("PUT", "/v1/acl/token", {"Policies": [{"ID": policy["ID"]}]} | more)
-    return made["AccessorID"], made["SecretID"]
 
 
 @pytest.fixture

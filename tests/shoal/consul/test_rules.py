@@ -11,8 +11,8 @@ from shoal.consul.state import policies, tokens
 from shoal.consul.state.access import READ
 from shoal.consul.testing import server
 from tests.shoal.consul.replica import State
-from tests.shoal.consul.test_records import settings
-from tests.shoal.consul.test_rights import MASTER, Ask, asker
+from tests.support.consul.settings import settings
+from tests.support.consul.tokens import MASTER, Ask, asker
 
 
 @pytest.fixture(scope="module")

@@ -8,18 +8,14 @@ from typing import Any, Final
 import pytest
 
 from shoal.consul.testing import Server, server
-from tests.shoal.consul.test_rights import MASTER, Ask, asker, token
+from tests.support.consul.policies import VAULT
+from tests.support.consul.tokens import MASTER, Ask, asker, token
 
 pytestmark = pytest.mark.real_time
 
 #: Requests: the method, the path, the body, and the answer, or ... for any.
 Requests = tuple[tuple[str, str, Any, Any], ...]
 
-#: The rules that Vault's manual gives its storage, and what that asks for.
-VAULT: Final = """
-    key_prefix "vault/" { policy = "write" }  session_prefix "" { policy = "write" }
-    service "vault" { policy = "write" }      agent_prefix "" { policy = "read" }
-"""
 _LOCK: Final = "/v1/kv/vault/core/lock"
 _VAULT: Final[Requests] = (
     ("PUT", f"{_LOCK}?acquire={{}}&flags=3304740253564472344", "me", True),

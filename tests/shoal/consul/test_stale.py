@@ -19,7 +19,7 @@ from shoal.consul.state import catalog
 from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.testing import Server, server
 from shoal.consul.web.request import Reading
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.real_time
 

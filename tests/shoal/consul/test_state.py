@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
 from shoal.consul.errors import ConsulError
 from shoal.consul.state import keys, transactions
 from shoal.node.state.replica import ANSWER_BYTES_MAX
 from tests.shoal.consul.replica import State
-
-
-def put(state: State, key: str, value: bytes = b"v", **options: Any) -> Any:
-    given = {"flags": 0, "cas": None, "acquire": None, "release": None} | options
-    return state.write(keys.put, key, value, *given.values())
+from tests.support.consul.state import put
 
 
 def test_a_key_has_its_own_index_and_a_missing_key_has_the_latest_index() -> None:

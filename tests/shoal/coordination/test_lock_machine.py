@@ -2,7 +2,6 @@
 
 import asyncio
 import threading
-import time
 from itertools import count
 
 import pytest
@@ -17,7 +16,8 @@ from hypothesis.stateful import (
 )
 
 import shoal
-from tests.shoal.test_node import CONSENSUS, LIMITS, PATIENCE, QUICK, node
+from tests.support.nodes import CONSENSUS, LIMITS, QUICK, node
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.real_time
 
@@ -99,13 +99,6 @@ class Holder:
     def task_ended(self, task):
         error = asyncio.CancelledError() if task.cancelled() else task.exception()
         self.outcome = "released" if error is None else type(error).__name__
-
-
-def eventually(condition, what):
-    deadline = time.monotonic() + PATIENCE / 2
-    while not condition():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.002)
 
 
 @pytest.fixture
@@ -199,7 +192,7 @@ def test_blocks_overlap_only_after_a_loss(nodes):
             self.deletions += 1
             held = [each for each in self.holders if each.is_inside]
             server.delete(self.name)
-            eventually(lambda: not any(each.hold() for each in held), "the loss is not noticed")
+            wait_until(lambda: not any(each.hold() for each in held), "the loss is not noticed")
 
         @rule()
         def settle(self):
@@ -207,7 +200,7 @@ def test_blocks_overlap_only_after_a_loss(nodes):
                 waiting = [each for each in self.active if each.hold is None]
                 return not waiting or any(each.is_inside and each.hold() for each in self.holders)
 
-            eventually(is_settled, "the lock is free, but a waiter does not get it")
+            wait_until(is_settled, "the lock is free, but a waiter does not get it")
 
         @invariant()
         def is_exclusive(self):
@@ -216,7 +209,7 @@ def test_blocks_overlap_only_after_a_loss(nodes):
         def teardown(self):
             for holder in self.holders:
                 self.let_go(holder)
-            eventually(lambda: not self.active, "a holder never finishes")
+            wait_until(lambda: not self.active, "a holder never finishes")
             for thread in self.threads:
                 thread.join()
             assert not self.violations
@@ -226,7 +219,7 @@ def test_blocks_overlap_only_after_a_loss(nodes):
                 allowed |= {"CancelledError"} if holder.is_cancelled else set()
                 allowed |= set() if holder.timeout is None else {"LockTimeout"}
                 assert holder.outcome in allowed
-            eventually(
+            wait_until(
                 lambda: server.keys() == ["ready"] and not server.keys("\0shoal/"), "keys are left"
             )
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import shoal
-from tests.shoal.test_node import node, play
+from tests.support.nodes import node, play
 
 PAGE = (Path(__file__).parents[3] / "docs" / "how-to" / "recipes.md").read_text()
 BLOCK = r"((?:(?!```).*\n)*)```\n"

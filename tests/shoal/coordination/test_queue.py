@@ -19,8 +19,8 @@ import shoal.testing
 from kvstore import Put, Txn
 from shoal.coordination import jobs
 from shoal.coordination.retry import backoff
-from tests.shoal.coordination.test_recipes import client, record, simulated, started
 from tests.shoal.remote.conformance import fail_next, finish_next, has_job
+from tests.support.recipes import client, record, simulated, started
 
 pytestmark = pytest.mark.slow
 

@@ -5,8 +5,7 @@ import gc
 import threading
 import time
 from collections import Counter
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
-from functools import wraps
+from contextlib import AsyncExitStack, suppress
 from itertools import pairwise
 from types import SimpleNamespace
 from unittest import mock
@@ -21,6 +20,7 @@ from shoal import txn
 from shoal.coordination import claim, key_lock
 from shoal.node.client.store import ShoalBackend
 from shoal.testing.runner.decorator import play
+from tests.support.recipes import client, record, simulated, started
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -30,56 +30,12 @@ def _outside_the_checkout(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)  # a node that the test itself starts creates its directory here
 
 
-def simulated(test):
-    """Run `test(node)` in virtual time and without faults, on a server that has a leader."""
-
-    async def run(cluster):
-        cluster.has_run = True  # the test itself is the program
-        async with shoal.Node("one", directory="one") as node:
-            await node.put("ready", b"")
-            await node.delete("ready")
-            async with asyncio.timeout(600):
-                await test(node)
-
-    @wraps(test, assigned=("__name__", "__doc__"))
-    def wrapper():
-        play(run, 1, ("n1",))
-
-    del wrapper.__wrapped__
-    return wrapper
-
-
 def log_length(node):
     return node.machine.store.raft.commit_index
 
 
 async def all_keys(node):
     return [*await node.keys(), *await node.keys("\0shoal/")]
-
-
-@asynccontextmanager
-async def client(node, name="web", **options):
-    async with shoal.Node(name, join=[node.address], bind="0.0.0.0:7000", **options) as other:
-        await other.get("ready")
-        yield other
-
-
-async def started(work):
-    task = asyncio.create_task(work)
-    await asyncio.sleep(0.2)
-    return task
-
-
-def record(monkey, name):
-    """Return the list of the first arguments with which a method of a backend is called."""
-    calls, method = [], getattr(monkey, name)
-
-    async def recording(first, *args, **options):
-        calls.append(first)
-        return await method(first, *args, **options)
-
-    setattr(monkey, name, recording)
-    return calls
 
 
 # --- locks and semaphores

@@ -17,7 +17,7 @@ from kvstore import Get, Put, decode_result, encode_command
 from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
 from shoal.node.wire.messages import RequestKind
-from tests.shoal.test_node import node, play
+from tests.support.nodes import node, play
 
 pytestmark = pytest.mark.real_time
 

@@ -10,10 +10,12 @@ import pytest
 
 import shoal.sync
 from tests.releases import unpack
+from tests.support.old_release import (
+    release,  # noqa: F401
+)
 
 pytestmark = pytest.mark.real_time
 
-RELEASE = "fc3626e2"
 ROOT = Path(__file__).parents[3]
 
 #: Runs on version 0.1, and follows the commands on its standard input.
@@ -39,14 +41,9 @@ with shoal.sync.Node("old", directory=directory or None, bind="127.0.0.1:0", joi
 """
 
 
-@pytest.fixture(scope="module")
-def release(tmp_path_factory):
-    return unpack(tmp_path_factory.mktemp("release"), RELEASE, "examples/shoal")
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("server", ["old", "new"])
-def test_locks_of_both_versions_exclude_each_other(release, tmp_path, server):
+def test_locks_of_both_versions_exclude_each_other(release, tmp_path, server):  # noqa: F811
     with ExitStack() as stack:
 
         def start_new(**options):
@@ -118,7 +115,7 @@ with shoal.sync.connect(sys.argv[1]) as store, suppress(shoal.LockTimeout):
 
 @pytest.mark.slow
 def test_a_worker_without_retries_loses_no_job(tmp_path):
-    release = unpack(tmp_path)
+    release = unpack(tmp_path)  # noqa: F811
     with shoal.sync.Node("new", directory=tmp_path / "data", bind="127.0.0.1:0") as node:
         for value, attempts in ((b"dead", 1), (b"retried", 2)):
             retry = shoal.RetryPolicy(delay=0.001, max_attempts=attempts)

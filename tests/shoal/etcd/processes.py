@@ -10,7 +10,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 
 class Cluster:

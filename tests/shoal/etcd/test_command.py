@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.shoal.etcd.client import Client
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.real_time
 

@@ -13,8 +13,8 @@ from shoal.etcd.services.backend import VERSION
 from shoal.frontend.server import bind
 from shoal.net.sockets import unix_listener
 from tests.shoal.etcd.client import Client
-from tests.shoal.etcd.test_gateway import get, post
-from tests.shoal.ports import free_port
+from tests.support.etcd.gateway import get, post
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

@@ -7,13 +7,13 @@ import json
 from collections.abc import Iterator
 from contextlib import closing
 from http.client import HTTPConnection
-from typing import Any
 
 import pytest
 
 import shoal.etcd
 from tests.shoal.etcd.client import Client
-from tests.shoal.ports import free_port
+from tests.support.etcd.gateway import get, post
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.real_time
 
@@ -22,21 +22,6 @@ pytestmark = pytest.mark.real_time
 def etcd() -> Iterator[shoal.etcd.RunningServer]:
     with shoal.etcd.server() as server:
         yield server
-
-
-def get(etcd: shoal.etcd.RunningServer, path: str) -> tuple[int, str]:
-    with closing(HTTPConnection(etcd.host, etcd.port, timeout=10)) as connection:
-        connection.request("GET", path)
-        answer = connection.getresponse()
-        return answer.status, answer.read().decode()
-
-
-def post(etcd: shoal.etcd.RunningServer, path: str, **fields: Any) -> tuple[int, Any]:
-    with closing(HTTPConnection(etcd.host, etcd.port, timeout=10)) as connection:
-        connection.request("POST", path, json.dumps(fields))
-        answer = connection.getresponse()
-        text = answer.readline()
-        return answer.status, json.loads(text) if text.startswith(b"{") else text
 
 
 def coded(text: str) -> str:

@@ -12,8 +12,8 @@ import pytest
 import shoal
 from shoal.etcd.serving import Server
 from shoal.etcd.settings import Settings, make_settings
-from tests.shoal.etcd.test_tls import Authority
-from tests.shoal.ports import free_port
+from tests.support.certificates import Authority
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.real_time
 

@@ -16,7 +16,7 @@ from shoal.etcd.services import cluster, large_reads
 from shoal.node.state import replica
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
-from tests.shoal.in_process import in_process
+from tests.support.in_process import in_process
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

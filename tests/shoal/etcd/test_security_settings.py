@@ -18,13 +18,12 @@ from cryptography.hazmat.primitives import hashes
 import shoal.etcd
 from shoal.errors import CannotStart
 from tests.shoal.etcd.client import Client
-from tests.shoal.etcd.test_tls import PEM, Authority
+from tests.support.certificates import PEM, Authority
+from tests.support.etcd.ciphers import AES, AES_IANA, CHACHA
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 URLS = dict.fromkeys(("listen_client_urls", "advertise_client_urls"), "https://127.0.0.1:0")
-AES, CHACHA = "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-CHACHA20-POLY1305"
-AES_IANA = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
 
 
 def responds(server, cipher=None, files=None):

@@ -37,11 +37,9 @@ from shoal.etcd.state.state import State
 from tests.interop.conftest import required
 from tests.shoal.etcd.client import Client
 from tests.shoal.etcd.processes import Cluster
+from tests.support.etcd.snapshot import SNAPSHOT
 
 pytestmark = pytest.mark.real_time
-
-# Of etcd 3.4.23: 30 writes of k0 to k6, compacted at 12; a lease with a key, and `root`.
-SNAPSHOT = Path(__file__).parent / "vectors" / "etcd-3.4.23.snapshot.gz"
 
 
 def saved(state: State) -> bytes:

@@ -17,7 +17,7 @@ from raft import Persist
 from shoal.etcd.state.usage import EMPTY, Usage
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
-from tests.shoal.in_process import in_process
+from tests.support.in_process import in_process
 
 pytestmark = pytest.mark.real_time
 

@@ -7,7 +7,7 @@ import pytest
 
 from shoal.etcd.serving import Server
 from shoal.etcd.settings import make_settings
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

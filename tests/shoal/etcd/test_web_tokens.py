@@ -15,7 +15,7 @@ from shoal.etcd.services.tokens import Tokens
 from shoal.etcd.services.web_tokens import SigningKey, WebTokens
 from shoal.etcd.state.users import Users
 from tests.shoal.etcd.client import Client
-from tests.shoal.etcd.test_tls import Authority
+from tests.support.certificates import Authority
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

@@ -9,7 +9,7 @@ import shoal
 from shoal.node.client.store import ShoalBackend
 from shoal.node.objects import messages
 from shoal.node.objects.handle import Caller
-from tests.shoal.test_node import node, where
+from tests.support.nodes import node, where
 
 
 class OutOfStock(Exception):
@@ -112,11 +112,6 @@ async def start_servers(stack, path, classes, **options):
         started = server(f"n{number}", path, cls, first, expect=len(classes), **options)
         nodes.append(await stack.enter_async_context(started))
     return nodes
-
-
-async def until(condition):
-    while not condition():  # noqa: ASYNC110 - the state belongs to another thread
-        await asyncio.sleep(0.02)
 
 
 async def eventually(call, *args):

@@ -23,9 +23,9 @@ from tests.shoal.objects.shop import (
     request,
     server,
     start_servers,
-    until,
 )
-from tests.shoal.test_node import leads, node, play, where
+from tests.support.nodes import leads, node, play, where
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

@@ -24,16 +24,11 @@ from shoal.node.objects.replica import ObjectReplica
 from shoal.node.objects.state_codec import StateCodec, canonical
 from shoal.node.state.replica import CannotRestore
 from tests.shoal.objects.shop import Order, Shop, caller, request
+from tests.support.objects.copies import copy
 
 pytestmark = pytest.mark.real_time
 
 ROOT = Path(__file__).parents[3]
-
-
-def copy(value, cls=None):
-    codec = StateCodec(type(value))
-    data = memoryview(b"".join(codec.encode(value)))
-    return StateCodec(cls or type(value)).decode(codec.version, data, (), codec.shared(value))
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,7 @@
 import asyncio
 import signal
 from contextlib import asynccontextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 from uuid import uuid4
 
@@ -13,36 +13,11 @@ import shoal
 from shoal.node.objects import catch_up, definition
 from shoal.testing.runner.decorator import Failed, play
 from shoal.testing.sim.fault_plan import Fault
+from tests.support.objects.editions import Edited, Old
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 HOSTS = ("n1", "n2", "n3")
-
-
-@dataclass
-class Old:
-    sales: dict[str, int] = field(default_factory=dict)
-
-    @shoal.writes
-    def sell(self, order: str) -> int:
-        self.sales[order] = self.sales.get(order, 0) + 1
-        return 1
-
-    @shoal.writes
-    def ping(self) -> None:
-        pass
-
-    @shoal.reads
-    def all(self) -> dict[str, int]:
-        return self.sales
-
-
-@dataclass
-class Edited(Old):
-    @shoal.writes
-    def sell(self, order: str) -> int:
-        self.sales[order] = self.sales.get(order, 0) + 2
-        return 2
 
 
 @dataclass

@@ -7,8 +7,8 @@ import pytest
 import shoal
 from shoal.testing.sim.nodes import SimulatedObjects
 from tests.shoal.objects.shop import Shop, eventually
-from tests.shoal.objects.test_watches import serve
 from tests.shoal.testing.support import simulate
+from tests.support.objects.serving import serve
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

@@ -9,10 +9,11 @@ import pytest
 
 import shoal
 from shoal.command.main import main
-from tests.shoal.objects.shop import eventually, server, until
-from tests.shoal.objects.test_deploys import Edited, Old
-from tests.shoal.test_admin import _no_signal_handlers, store  # noqa: F401
-from tests.shoal.test_node import play
+from tests.shoal.objects.shop import eventually, server
+from tests.support.admin import _no_signal_handlers, store  # noqa: F401
+from tests.support.nodes import play
+from tests.support.objects.editions import Edited, Old
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

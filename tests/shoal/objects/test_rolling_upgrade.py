@@ -3,7 +3,6 @@
 import os
 import subprocess
 import sys
-import time
 from contextlib import ExitStack
 
 import pytest
@@ -12,18 +11,11 @@ import shoal.sync
 from tests.manual import ROOT
 from tests.releases import unpack
 from tests.shoal.objects import seller
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 SERVERS = ("n1", "n2", "n3")
-
-
-def wait_until(condition):
-    deadline = time.monotonic() + 180
-    while not (result := condition()):
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
-    return result
 
 
 def test_no_acknowledged_command_is_lost_or_changed(tmp_path):

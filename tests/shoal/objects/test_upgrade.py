@@ -16,8 +16,8 @@ from shoal.node.objects.definition import ServerDefinition
 from shoal.node.objects.manifests import IN_USE
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.state.replica import Replica, request_entry
-from tests.shoal.coordination.test_upgrade import release  # noqa: F401 - a fixture
 from tests.shoal.objects.shop import Shop, request
+from tests.support.old_release import release  # noqa: F401 - a fixture
 
 pytestmark = pytest.mark.real_time
 

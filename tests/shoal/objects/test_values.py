@@ -19,7 +19,7 @@ import shoal
 from shoal.node.objects.definition import Definition
 from shoal.node.objects.state_codec import StateCodec
 from tests.shoal.objects.shop import Order
-from tests.shoal.objects.test_definition import copy
+from tests.support.objects.copies import copy
 
 EVENING = datetime(2026, 3, 1, 20, 30, tzinfo=timezone(timedelta(hours=-5)))
 

@@ -11,14 +11,9 @@ from shoal.node.objects import handle, watches
 from shoal.testing.sim.fault_plan import Fault
 from tests.shoal.objects.shop import Shop, eventually
 from tests.shoal.testing.support import simulate
+from tests.support.objects.serving import serve
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
-
-
-async def serve(name, others):
-    options = {"join": others, "expect": len(others) + 1, "replicated": {"shop": Shop}}
-    async with shoal.Node(name, directory="data", **options):
-        await asyncio.Event().wait()
 
 
 def test_a_watch_sends_no_request_until_its_result_changes(monkeypatch):

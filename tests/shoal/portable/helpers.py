@@ -4,12 +4,12 @@ import os
 import re
 import subprocess
 import sys
-import time
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
 from tests.manual import ROOT, page
-from tests.shoal.ports import free_place
+from tests.support.ports import free_place
+from tests.support.waiting import wait_until
 
 ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT)}
 PATIENCE = 180
@@ -34,14 +34,6 @@ def python(directory, *words):
     done = run([sys.executable, *words], directory)
     assert done.returncode == 0, done.stdout + done.stderr
     return done.stdout
-
-
-def eventually(condition, explain=lambda: "timed out"):
-    deadline = time.monotonic() + PATIENCE
-    while not (result := condition()):
-        assert time.monotonic() < deadline, explain()
-        time.sleep(0.05)
-    return result
 
 
 class Background:
@@ -77,7 +69,7 @@ class Background:
             assert result or not has_ended, self.output()
             return result
 
-        return eventually(check, self.output)
+        return wait_until(check, self.output)
 
     def wait_for(self, pattern):
         return self.until(lambda: re.search(pattern, self.output()))

@@ -11,7 +11,7 @@ from kazoo.client import KazooClient
 
 import shoal.sync
 from tests.shoal.portable.helpers import PATIENCE, Background, python, run
-from tests.shoal.ports import free_place, free_port
+from tests.support.ports import free_place, free_port
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

@@ -7,7 +7,6 @@ import socket
 import sys
 import time
 from contextlib import ExitStack, closing
-from pathlib import Path
 
 import pytest
 
@@ -26,8 +25,8 @@ from shoal.serf.journal import Journal
 from shoal.serf.snapshots import SnapshotFile
 from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
 from shoal.storage.log_directory import SYNCS_BEFORE_ROOM, Directory
-from shoal.testing.sim.fault_plan import KINDS
 from tests.shoal.portable.helpers import PATIENCE
+from tests.support.system_calls import check_default_selector, check_power_cuts
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -169,36 +168,9 @@ def test_a_serf_snapshot_is_compacted(tmp_path):
 # --- the simulator
 
 
-def select_a_socket():
-    left, right = socket.socketpair()
-    with left, right, selectors.DefaultSelector() as selector:
-        selector.register(right, selectors.EVENT_READ)
-        idle = selector.select(5)
-        left.send(b"x")
-        ready = selector.select(5)
-        selector.unregister(right)
-        print("events", len(idle), len(ready), len(selector.select(1)))
-    time.sleep(1000)
+def test_the_default_selector_is_simulated():
+    check_default_selector()
 
 
-@shoal.testing.faults(seeds=1)
-async def test_the_default_selector_is_simulated(cluster):
-    await cluster.run(select_a_socket, virtual_minutes=0.5)
-    assert any("events 0 1 0" in str(line) for line in cluster.printed)
-
-
-def count_durably():
-    path = Path("count")
-    print("starts")
-    while True:
-        count = int(path.read_bytes()) + 1 if path.exists() else 1
-        files.replace(path, b"%d" % count)
-        print("counted", socket.gethostname(), count)
-        time.sleep(15)
-
-
-@shoal.testing.faults(servers=1, seeds=8, without=KINDS.keys() - {"all"})
-async def test_synced_files_survive_simulated_power_cuts(cluster):
-    await cluster.run(count_durably, virtual_minutes=1.5)
-    shoal.testing.sometimes(sum("starts" in str(line) for line in cluster.printed) > 1, "a restart")
-    cluster.check_once(r"counted (\w+ \d+)")
+def test_synced_files_survive_simulated_power_cuts():
+    check_power_cuts()

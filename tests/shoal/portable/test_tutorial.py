@@ -11,11 +11,11 @@ from tests.shoal.portable.helpers import (
     ENVIRONMENT,
     Background,
     FreeAddresses,
-    eventually,
     python,
     run,
     shoal_commands,
 )
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -82,11 +82,11 @@ def test_another_cron_continues_the_count(tmp_path):
             stack.enter_context(Background(tmp_path, *line.split()))
             for line in map(FreeAddresses(), lines)
         ]
-        eventually(lambda: len(runs(*crons)) >= 2)
+        wait_until(lambda: len(runs(*crons)) >= 2)
         leader = max(crons, key=lambda each: max(runs(each), default=0))
         leader.kill()
 
-        eventually(lambda: max(runs(*crons)) > max(runs(leader)))
+        wait_until(lambda: max(runs(*crons)) > max(runs(leader)))
 
     assert len(set(runs(*crons))) == len(runs(*crons))
 

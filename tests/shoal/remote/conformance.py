@@ -11,6 +11,7 @@ from kvstore import CasMismatch, Count, NotFound, Put, Range, Txn
 from kvstore.testing import CompareAndSet, Read, Recorder, Registers, Write, check
 from shoal import txn
 from shoal.coordination.contenders import contenders
+from tests.support.waiting import until
 
 SCENARIOS = []
 
@@ -18,11 +19,6 @@ SCENARIOS = []
 def scenario(function):
     SCENARIOS.append(function)
     return function
-
-
-async def until(condition):
-    while not condition():  # noqa: ASYNC110 - the conditions have no events
-        await asyncio.sleep(0.02)
 
 
 @scenario

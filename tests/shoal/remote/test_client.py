@@ -13,7 +13,7 @@ from shoal.command.kv.parser import add_store
 from shoal.net.addresses import format_address
 from shoal.process.arguments import Parser, add_place
 from shoal.remote.url import parse_url
-from tests.shoal.ports import free_place
+from tests.support.ports import free_place
 
 pytestmark = pytest.mark.real_time
 

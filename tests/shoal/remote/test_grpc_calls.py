@@ -12,7 +12,7 @@ from shoal.remote.etcd import grpc_calls, grpc_managed
 from shoal.remote.etcd.grpc_channel import GrpcChannel
 from shoal.remote.etcd.transport import RpcError
 from shoal.remote.inline import run_inline
-from tests.shoal.ports import free_address
+from tests.support.ports import free_address
 
 pytestmark = pytest.mark.slow
 

@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.interop
 

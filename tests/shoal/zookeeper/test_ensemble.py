@@ -15,8 +15,8 @@ from shoal.errors import CannotStart
 from shoal.node.state import replica
 from shoal.zookeeper.serving import Server
 from shoal.zookeeper.settings import ConfigurationError, make_settings
-from tests.shoal.etcd.test_tls import Authority
-from tests.shoal.ports import free_port
+from tests.support.certificates import Authority
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.real_time
 

@@ -11,7 +11,7 @@ from shoal.zookeeper.clients.freshness import ENTRIES_MAX, SIZE_MAX, Freshness
 from shoal.zookeeper.wire.jute import pack_text
 from shoal.zookeeper.wire.requests import Op
 from tests.shoal.zookeeper.raw import create, read, set_data
-from tests.shoal.zookeeper.test_writes import serving
+from tests.support.zookeeper.serving import serving
 
 pytestmark = pytest.mark.real_time
 

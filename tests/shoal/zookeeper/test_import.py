@@ -31,6 +31,7 @@ from tests.shoal.zookeeper.raw import (
     set_data,
     wait_for,
 )
+from tests.support.zookeeper.snapshots import write_snapshot
 
 pytestmark = pytest.mark.real_time
 
@@ -48,19 +49,6 @@ def write_log(folder, zxid, *records):
     (folder / "version-2").mkdir(parents=True, exist_ok=True)
     path = folder / "version-2" / f"log.{zxid:x}"
     path.write_bytes(b"ZKLG" + struct.pack(">iq", 2, 0) + b"".join(records) + bytes(64))
-    return path
-
-
-def write_snapshot(folder, zxid, *nodes, access=None):
-    """Write a snapshot; each node is (path, data, czxid, mzxid, version)."""
-    data = b"ZKSN" + struct.pack(">iqiiq", 2, -1, 0, 1, 1) + (access or acl())
-    for path, value, czxid, mzxid, version in (("", b"", 0, 0, 0), *nodes):
-        stat = struct.pack(">qqqqiiiqq", czxid, mzxid, 1, 2, version, 0, 0, 0, czxid)
-        data += pack_text(path) + pack_buffer(value) + pack_long(1 if path else -1) + stat
-    data += pack_text("/")
-    (folder / "version-2").mkdir(parents=True, exist_ok=True)
-    path = folder / "version-2" / f"snapshot.{zxid:x}"
-    path.write_bytes(data + pack_long(zlib.adler32(data)) + pack_text("/"))
     return path
 
 

@@ -15,7 +15,7 @@ from shoal.zookeeper.wire.jute import pack_buffer, pack_int, pack_text
 from shoal.zookeeper.wire.requests import Op
 from tests.fuzz.zookeeper import requests
 from tests.fuzz.zookeeper import server as open_reader
-from tests.shoal.in_process import in_process
+from tests.support.in_process import in_process
 
 pytestmark = pytest.mark.real_time
 

@@ -11,9 +11,9 @@ import pytest
 
 from shoal.command.main import main
 from shoal.zookeeper.wire.requests import Op
-from tests.shoal.ports import free_port
 from tests.shoal.zookeeper.raw import Client, connect, create, mode, read, set_data, wait_for, word
-from tests.shoal.zookeeper.test_import import write_snapshot
+from tests.support.ports import free_port
+from tests.support.zookeeper.snapshots import write_snapshot
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

@@ -13,7 +13,7 @@ from kazoo.security import make_digest_acl
 
 from shoal.command.main import main
 from tests.interop.servers import ZooKeeper
-from tests.shoal.ports import free_port
+from tests.support.ports import free_port
 
 pytestmark = pytest.mark.interop
 

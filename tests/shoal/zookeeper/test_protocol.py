@@ -15,7 +15,6 @@ from shoal.errors import CannotStart
 from shoal.zookeeper.state.access import digest_of
 from shoal.zookeeper.wire.jute import pack_int, pack_text
 from shoal.zookeeper.wire.requests import Op
-from tests.shoal.in_process import in_process
 from tests.shoal.zookeeper.raw import (
     Client,
     acl,
@@ -29,6 +28,7 @@ from tests.shoal.zookeeper.raw import (
     wait_for,
     word,
 )
+from tests.support.in_process import in_process
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

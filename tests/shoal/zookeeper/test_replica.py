@@ -7,33 +7,9 @@ import msgpack
 from kvstore.dialects.zookeeper.values import Code
 from shoal.zookeeper.state import replica as kinds
 from shoal.zookeeper.state.access import FORMER_X509
-from shoal.zookeeper.state.replica import ZookeeperReplica, encode_request
+from shoal.zookeeper.state.replica import ZookeeperReplica
 from tests.shoal.zookeeper.raw import acl, create, delete, multi, set_data
-
-
-def run(replica, kind, *fields):
-    zxid, result = msgpack.unpackb(replica.run(encode_request(kind, *fields)[1:], 0))
-    assert not isinstance(result, str), result
-    return zxid, result
-
-
-def upgraded():
-    """Return a replica, a session, and the zxid of the session's handshake."""
-    replica = ZookeeperReplica()
-    run(replica, kinds.CONFIGURE, b"")
-    zxid, (session, _) = run(replica, kinds.OPEN, 10_000, b"password")
-    return replica, session, zxid
-
-
-def write(replica, session, connected_at, *requests, identities=()):
-    _, results = run(replica, kinds.WRITE, 0, session, identities, requests, 0, connected_at)
-    return [code for code, _, _ in results]
-
-
-def restored(replica):
-    copy = ZookeeperReplica()
-    copy.restore(replica.snapshot())
-    return copy
+from tests.support.zookeeper.replica import restored, run, upgraded, write
 
 
 def test_a_superseded_connection_can_neither_write_nor_close_its_session():

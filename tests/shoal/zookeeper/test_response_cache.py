@@ -18,8 +18,8 @@ from shoal.zookeeper.state.response_cache import ResponseCache
 from shoal.zookeeper.wire.jute import Reader
 from shoal.zookeeper.wire.requests import Op
 from tests.shoal.zookeeper.raw import acl, create, read, set_acl, set_data
-from tests.shoal.zookeeper.test_replica import run, upgraded, write
-from tests.shoal.zookeeper.test_set_data import PATHS, random_request
+from tests.support.zookeeper.replica import run, upgraded, write
+from tests.support.zookeeper.requests import PATHS, random_request
 
 CACHED = Op.GET_DATA, Op.GET_CHILDREN, Op.GET_CHILDREN2
 

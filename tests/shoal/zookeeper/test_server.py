@@ -24,8 +24,9 @@ from kazoo.security import OPEN_ACL_UNSAFE, make_acl, make_digest_acl
 
 from shoal.zookeeper import RunningServer
 from shoal.zookeeper.clients import sessions
-from tests.shoal.in_process import in_process
-from tests.shoal.ports import free_port
+from tests.support.in_process import in_process
+from tests.support.ports import free_port
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.real_time
 
@@ -73,13 +74,6 @@ def connect(server: RunningServer) -> Iterator[Clients]:
         client.close()
 
 
-def wait_for(condition: Any) -> None:
-    until = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < until
-        time.sleep(0.01)
-
-
 def test_a_client_sees_its_own_writes_and_their_times(connect: Clients) -> None:
     client = connect()
     assert client.create("/own", b"1") == "/own"
@@ -109,8 +103,8 @@ def test_an_event_comes_before_the_change_that_caused_it_is_seen(connect: Client
     for number in range(1, 50):
         watcher.get("/watched", watch=events.append)
         writer.set("/watched", b"%d" % number)
-        wait_for(lambda number=number: watcher.get("/watched")[0] == b"%d" % number)
-        wait_for(lambda number=number: len(events) == number)
+        wait_until(lambda number=number: watcher.get("/watched")[0] == b"%d" % number)
+        wait_until(lambda number=number: len(events) == number)
 
 
 def test_ephemeral_and_ttl_nodes_expire_with_their_session_or_ttl(
@@ -186,14 +180,14 @@ def test_a_session_its_watches_and_its_nodes_outlive_a_stop_of_the_server(
     session = client.client_id
 
     server.stop()
-    wait_for(lambda: KazooState.SUSPENDED in states)
+    wait_until(lambda: KazooState.SUSPENDED in states)
     server.start()
-    wait_for(lambda: client.connected)
+    wait_until(lambda: client.connected)
 
     assert client.client_id == session
     assert client.exists("/lasting")
     connect().set("/data", b"2")
-    wait_for(lambda: seen[-1] == b"2")
+    wait_until(lambda: seen[-1] == b"2")
     client.stop()
     client.close()
     with pytest.raises(NoNodeError):
@@ -244,7 +238,7 @@ def test_an_exceeded_soft_quota_is_logged(
     client.create("/soft")
     client.create("/zookeeper/quota/soft/zookeeper_limits", b"count=1,bytes=-1", makepath=True)
     client.create("/soft/more")
-    wait_for(lambda: "/soft exceeds its quota" in caplog.text)
+    wait_until(lambda: "/soft exceeds its quota" in caplog.text)
 
 
 def page(port: int, path: str) -> str:

@@ -17,10 +17,10 @@ from shoal.errors import CannotStart
 from shoal.zookeeper.clients.authentication import principal
 from shoal.zookeeper.settings import make_settings
 from tests.interop.conftest import required
-from tests.shoal.etcd.test_security_settings import AES, AES_IANA, CHACHA
-from tests.shoal.etcd.test_tls import Authority
-from tests.shoal.ports import free_port
 from tests.shoal.zookeeper.raw import Client, acl, create
+from tests.support.certificates import Authority
+from tests.support.etcd.ciphers import AES, AES_IANA, CHACHA
+from tests.support.ports import free_port
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

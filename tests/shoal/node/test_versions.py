@@ -1,0 +1,142 @@
+"""Store versions on running nodes: holding, rolling back, halting and repairing."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextlib import AsyncExitStack
+
+import pytest
+from attrs import evolve
+
+from kvstore import Config, Configure, ConfigureOk, Unsupported, decode_result, encode_command
+from raft.statemachine.control import ACTIVATE, control_entry
+from shoal.command.main import main
+from shoal.node.cluster.server_tag import ServerTag, Stage, parse_server
+from shoal.node.state import replica, replicated_store
+from shoal.node.state.replica import STORE, Replica
+from tests.support.admin import cluster, is_ready, store
+from tests.support.divergence import corrupt
+from tests.support.nodes import node, play, where
+from tests.support.waiting import until
+
+
+@pytest.fixture(autouse=True)
+def _no_signal_handlers(monkeypatch):
+    monkeypatch.setattr("shoal.command.store.connection.run", asyncio.run)
+
+
+def machine(each):
+    return each.core.machine.store.machine
+
+
+def version(each):
+    return machine(each).control.version(STORE)
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+def test_an_upgrade_can_be_rolled_back_until_it_is_activated(tmp_path, monkeypatch, capsys, caplog):
+    async def run():
+        async with AsyncExitStack() as stack:
+            nodes = await cluster(stack, tmp_path, 3)
+
+            async def deploy(position, highest):
+                await nodes[position].stop()
+                with monkeypatch.context() as patch:
+                    patch.setattr(replica, "VERSIONS", dict.fromkeys(range(1, highest + 1), 3))
+                    join = [where(nodes[position - 1])]
+                    started = node(nodes[position].name, tmp_path, expect=3, join=join)
+                    nodes[position] = await stack.enter_async_context(started)
+                own, peer = machine(started).raft.id, nodes[position - 1]
+                await until(lambda: machine(peer).control.range_of(own, STORE) == (1, highest))
+
+            await until(lambda: version(nodes[0]) == 2)
+            assert await store(nodes[1], "versions", "--hold") == 0
+            for position, highest in ((0, 3), (1, 3), (2, 3), (2, 2), (2, 3)):
+                await deploy(position, highest)
+                await nodes[position].put("key", b"value")
+            capsys.readouterr()
+            assert await store(nodes[1], "versions") == 0
+            shown = capsys.readouterr().out
+            assert re.search(r"store +2 +1-3 +1-3 +1-3\n\nActivation is held", shown)
+
+            monkeypatch.setitem(replica.VERSIONS, 3, 3)
+            assert await store(nodes[1], "versions", "--release") == 0
+            await until(lambda: {version(each) for each in nodes} == {3})
+            await deploy(2, 2)
+            await until(lambda: machine(nodes[2]).problem)
+
+            assert not is_ready(nodes[2])
+            assert "stopped applying the log: the log needs store version 3" in caplog.text
+            assert "shoal_store_halted 1" in nodes[2].metrics()
+            assert await nodes[2].increment("count") == 1
+            assert (await nodes[2].get("count", stale=True)) in (None, await nodes[0].get("count"))
+
+    play(run)
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+def test_repair_replaces_the_data_of_a_diverged_server(tmp_path, monkeypatch, capsys):
+    settings = evolve(replicated_store._SETTINGS, digest_interval=0.1)
+    monkeypatch.setattr(replicated_store, "_SETTINGS", settings)
+
+    async def repair(name):
+        return await asyncio.to_thread(main, ["store", "repair", str(tmp_path / name)])
+
+    async def run():
+        async with AsyncExitStack() as stack:
+            leader, _, odd = await cluster(stack, tmp_path, 3)
+            await odd.put("account", b"100")
+            await asyncio.to_thread(corrupt, odd.core.machine.store, "account")
+            await until(lambda: not is_ready(odd))
+            await odd.take_snapshot(odd.name)
+            assert await repair(odd.name) != 0  # it is still running
+            await odd.stop()
+
+            assert await repair(odd.name) == 0
+            assert "store.damaged-1" in capsys.readouterr().out
+            assert await repair(odd.name) != 0
+            assert "has no data to replace" in capsys.readouterr().err
+
+            again = node(odd.name, tmp_path, expect=3, join=[where(leader)])
+            await stack.enter_async_context(again)
+            await until(lambda: is_ready(again) and not machine(leader).control.diverged)
+            assert again.core.machine.store.replica.store.get("account").value == b"100"
+
+    play(run)
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+def test_repair_refuses_a_server_that_the_quorum_needs(tmp_path, capsys):
+    async def run():
+        async with node("n1", tmp_path, expect=1) as alone:
+            await alone.put("key", b"value")
+
+    play(run)
+
+    assert main(["store", "repair", str(tmp_path / "n1")]) != 0
+    assert "fewer than 3 voters" in capsys.readouterr().err
+    assert not list(tmp_path.glob("n1/store.*"))
+
+
+def test_a_configure_command_cannot_move_the_feature_level_away_from_the_version():
+    copy = Replica()
+
+    def configure(**fields):
+        command = encode_command(Configure(Config(**fields)))
+        return decode_result(copy._apply_write(copy.store.applied_index + 1, command, 0))
+
+    assert type(configure(feature_level=3)) is Unsupported
+    copy.apply(5, control_entry(ACTIVATE, STORE, 2))
+    assert type(configure(history_changes=7)) is ConfigureOk
+    assert (copy.store.config.feature_level, copy.store.config.history_changes) == (3, 7)
+
+
+def test_a_server_tag_says_whether_the_server_knows_versions():
+    tag = ServerTag("n1.8f03", 8300, 3, Stage.MEMBER, "c4d2")
+
+    assert parse_server(tag.encode()) == tag
+    assert parse_server(tag._replace(has_versions=True).encode()).has_versions

@@ -1,0 +1,61 @@
+"""A certificate authority."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, datetime, timedelta
+from ipaddress import ip_address
+from pathlib import Path
+
+from cryptography import x509
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import ec
+
+PEM = serialization.Encoding.PEM
+
+
+class Authority:
+    """Signs certificates, and writes them to files."""
+
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+        self.key = ec.generate_private_key(ec.SECP256R1())
+        self.name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, "authority")])
+        self.file = self.write("ca.crt", self.sign(self.name, self.key, is_authority=True))
+
+    def write(self, name: str, data: bytes) -> str:
+        (self.directory / name).write_bytes(data)
+        return str(self.directory / name)
+
+    def sign(
+        self, name: x509.Name, key: ec.EllipticCurvePrivateKey, *, is_authority: bool = False
+    ) -> bytes:
+        now = datetime.now(UTC)
+        names = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
+        builder = x509.CertificateBuilder(
+            self.name, name, key.public_key(), 1, now - timedelta(1), now + timedelta(1)
+        )
+        builder = builder.add_extension(names, critical=False)
+        builder = builder.add_extension(
+            x509.BasicConstraints(ca=is_authority, path_length=None), critical=True
+        )
+        # Python 3.13 and later verify certificates strictly by default.
+        usage = x509.KeyUsage(True, *[False] * 4, is_authority, is_authority, False, False)
+        for extension in (
+            x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
+            x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()),
+            usage,
+        ):
+            builder = builder.add_extension(extension, critical=extension is usage)
+        return builder.sign(self.key, hashes.SHA256()).public_bytes(PEM)
+
+    def issue(self, common_name: str) -> Mapping[str, str]:
+        """Return the files of a new certificate and its key."""
+        key = ec.generate_private_key(ec.SECP256R1())
+        name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
+        form = serialization.PrivateFormat.PKCS8
+        secret = key.private_bytes(PEM, form, serialization.NoEncryption())
+        return {
+            "cert_file": self.write(f"{common_name}.crt", self.sign(name, key)),
+            "key_file": self.write(f"{common_name}.key", secret),
+        }

@@ -1,0 +1,12 @@
+"""Catalog registration."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from shoal.consul.state import catalog
+from tests.shoal.consul.replica import State
+
+
+def register(state: State, node: str, **more: Any) -> None:
+    state.write(catalog.register, {"Node": node, "Address": "10.0.0.1", **more}, "dc1")

@@ -1,0 +1,6 @@
+"""Names of cipher suites."""
+
+from __future__ import annotations
+
+AES, CHACHA = "ECDHE-ECDSA-AES128-GCM-SHA256", "ECDHE-ECDSA-CHACHA20-POLY1305"
+AES_IANA = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
