@@ -326,3 +326,23 @@ def test_histories_are_linearizable_across_crashes_pauses_and_a_promotion(server
     in_doubt = sum(name == "swap" for _, name in calls.values())
     with shoal.sync.connect(standby.url()) as store:
         assert store.get("x").version <= changes + in_doubt, "a write was applied twice"
+
+
+def test_a_publication_of_all_tables_stops_no_write(server, keep):
+    server.sql("CREATE PUBLICATION everything FOR ALL TABLES")
+    store = keep(shoal.sync.connect(server.url()))
+    assert store.put("a", b"").version == 1
+
+    server.sql("ALTER TABLE shoal.head REPLICA IDENTITY DEFAULT")
+    with pytest.raises(shoal.StoreRefused, match="replica identity"):
+        store.put("b", b"")
+
+
+def test_a_restart_counts_as_a_failover_without_wal_functions(server, keep):
+    server.sql("REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn FROM PUBLIC")
+    store = keep(shoal.sync.connect(server.url()))
+    assert store.put("a", b"").mod_revision == 2
+
+    server.restart()
+
+    assert store.put("b", b"").mod_revision > 10**15

@@ -35,7 +35,7 @@ SETUP_TIME: Final = 10.0
 
 #: SQLSTATE prefixes of errors that a retry may overcome: connection failures, a read-only server,
 #: rollbacks, lack of resources, lock timeouts, shutdowns and I/O errors.
-_TRANSIENT: Final = ("08", "25006", "40", "53", "55", "57", "58")
+_TRANSIENT: Final = ("08", "25006", "40", "53", "55006", "55P03", "57", "58")
 
 #: The errors for a missing schema or table.
 _MISSING: Final = ("3F000", "42P01")
@@ -179,6 +179,8 @@ class Connection:
         return await self._run(query)
 
     async def _run(self, script: str) -> bytes | None:
+        # The timeout keeps abandoned connections from piling up behind a table lock.
+        script = f"SET LOCAL lock_timeout = '2s'; {script}"
         return await self._exchange(SETUP_TIME, self._pq.send_query, script.encode())
 
     async def listen(self, notify: Callable[[bytes | None], None]) -> None:

@@ -19,6 +19,7 @@ CREATE TABLE "shoal".head (
     timeline text,              -- on which the revisions were issued
     channel text NOT NULL       -- random, because any role may listen and the payloads name keys
 );
+ALTER TABLE "shoal".head REPLICA IDENTITY FULL;  -- or a publication would forbid updates
 INSERT INTO "shoal".head VALUES (1, 1, 0, 0, NULL, NULL, 'shoal_' || md5(gen_random_uuid()::text));
 
 -- The server run in which `recover` has committed. A crash or a promotion empties an unlogged table.
@@ -397,12 +398,17 @@ CREATE FUNCTION "shoal".recover(INOUT head "shoal".head, now bigint, is_restored
 LANGUAGE plpgsql AS $$
 DECLARE
     relation oid := '"shoal".head'::regclass;
-    -- Loading a dump changes the table's OID or the system identifier.
-    timeline text := concat_ws('/', (pg_control_system()).system_identifier,
-        left(pg_walfile_name(pg_current_wal_lsn()), 8), relation);
+    timeline text;
     owned bigint;
 BEGIN
-    IF is_restored OR head.timeline <> timeline THEN
+    BEGIN
+        -- Loading a dump changes the table's OID or the system identifier.
+        timeline := concat_ws('/', (pg_control_system()).system_identifier,
+            left(pg_walfile_name(pg_current_wal_lsn()), 8), relation);
+    EXCEPTION WHEN OTHERS THEN  -- managed services may refuse these functions
+        timeline := 'unknown';
+    END;
+    IF is_restored OR head.timeline = 'unknown' OR head.timeline <> timeline THEN
         -- Unix microseconds outrun any lost revisions. The constant allows for a slow clock.
         head.revision := greatest(head.revision + 10000000, now * 1000);
         -- A holder may not have noticed yet, so its key blocks others until it is released or
@@ -433,7 +439,7 @@ CREATE VIEW "shoal".status AS SELECT head, EXISTS (
 -- The settings keep a plan that was made for an empty table usable for a large one.
 CREATE FUNCTION "shoal".read(ops jsonb) RETURNS json LANGUAGE plpgsql STABLE
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
-SET plan_cache_mode = force_generic_plan AS $$
+SET plan_cache_mode = force_generic_plan SET lock_timeout = '2s' AS $$
 DECLARE
     now bigint := "shoal".clock();
     head "shoal".head;
