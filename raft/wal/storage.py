@@ -94,8 +94,15 @@ class WalStorage:
         self._begin_segment()
 
     def load(self) -> Stored:
-        """Return the state that the server starts from."""
-        return self.stored
+        """Return the stored state. After a `write`, the files are read again.
+
+        Raises:
+            WalFailed: A write failed.
+        """
+        stored = self.stored
+        if self._has_failed:
+            raise WalFailed("an earlier write failed: reopen the log")
+        return read_log(self._disk, trailing=self._trailing).stored if self.syncs else stored
 
     def take_stored(self) -> Stored:
         """Return `stored`, and free this object's references to its snapshot and entries.

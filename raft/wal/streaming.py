@@ -195,7 +195,7 @@ class LogStorage(Protocol):
     """Durable storage for one Raft log, such as `WalStorage`."""
 
     def load(self) -> Stored:
-        """Return the state that the storage contained when it was opened."""
+        """Return the stored state, including every completed write."""
 
     def write(self, persists: Sequence[Persist], /) -> object:
         """Make `Persist`s durable, in order."""
@@ -228,8 +228,8 @@ class StreamingStorage:
         self.snapshots.delete_all_but([self.snapshots.verify(self.stored)])
 
     def load(self) -> Stored:
-        """Return the state that the server starts from."""
-        return self.stored
+        """Return the stored state, including every completed write."""
+        return evolve(self._log.load(), streaming=True)
 
     def write(self, persists: Iterable[Persist]) -> int:
         """Make `Persist`s durable; return the `seq` to pass to `Raft.persisted`.
