@@ -114,10 +114,11 @@ class View:
         replica, configuration = _parse(server), self.configuration
         if replica.generation != self.generation:
             # The user did not choose generation 0, so a higher one does not imply its end.
-            return 0 < replica.generation < self.generation
+            # A generation that has elected no leader replaces nothing.
+            return 0 < replica.generation < self.generation and self.commit_term > 1
         is_same = bool(cluster_id) and cluster_id == configuration.cluster_id
         if self.index == DROPPED:
-            return is_same or self.generation > 0
+            return is_same
         if not replica.number:
             return is_same and server in configuration.removed
         return is_same and replica.number <= self.index and server not in configuration.members

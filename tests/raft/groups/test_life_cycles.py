@@ -224,7 +224,7 @@ def test_a_creation_fails_when_a_later_generation_replaces_it():
     host = Lone()
     host.groups.create("g", ["a", "b"], 0.0)
     host.pump()
-    later = View(2, 1, Configuration(voters=["b#g2r1"], cluster_id="later"))
+    later = View(2, 1, Configuration(voters=["b#g2r1"], cluster_id="later"), 2, 2)
 
     outputs = host.notify(Members("g", "a#g1r1", "b#g2r1", "earlier", later))
 
