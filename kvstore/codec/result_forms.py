@@ -2,7 +2,8 @@
 
 This module defines format version 1 of the results. The compatibility rules are the same as for the
 encoding of commands. A kind number identifies a result class. Kind numbers are never reused, fields
-never change position, and a new field is appended with a default.
+never change position, and a new field is appended with a default. A new refusal declares its
+feature level with `since=`, so that a server can withhold it from an older client.
 """
 
 from __future__ import annotations
@@ -157,6 +158,9 @@ _SUCCESS_FORMS: Final[dict[int, Form[Any]]] = {
     19: Form(results.Ok, []),
     20: Form(results.AnswerTooLarge, _integers("limit")),
 }
+
+#: Refusals are numbered from here, so that a client recognises one that it cannot decode.
+FIRST_REFUSAL: Final = 64
 
 _REFUSAL_FORMS: Final[dict[int, Form[Any]]] = {
     64: Form(refusals.CasMismatch, [*_texts("key"), *_integers("expected"), _CURRENT_OR_NONE]),

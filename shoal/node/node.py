@@ -285,6 +285,9 @@ class _NodeStore(ShoalBackend):
             return await engine.call(self._begin_write, request)
         return await self._node._run(super().send_write(request))  # raises `NotRunning`
 
+    def _store_version(self) -> int | None:
+        return (self._client_here() or self._client()).store_version
+
     def _engine(self) -> backend.Engine | None:
         return None if self._core.has_ended else self._node._engine
 

@@ -36,8 +36,9 @@ from shoal.node.client.request import (
 )
 from shoal.node.client.watch_failover import NO_HISTORY, find_history
 from shoal.node.cluster.server_tag import ServerInfo, Stage
+from shoal.node.wire.capabilities import encode_greeting
 from shoal.node.wire.framing import ENTRY_BYTES_MAX, ENTRY_HEAD_MAX
-from shoal.node.wire.messages import Hello, RequestKind, encode_hello
+from shoal.node.wire.messages import Hello, RequestKind
 from shoal.node.wire.responses import Answer, Retry
 from shoal.node.wire.tls import TlsStream
 
@@ -71,12 +72,12 @@ class LocalChannel:
     """The `Channel` to the server in this process."""
 
     def __init__(self, server: StoreServer) -> None:
-        self._server = server
+        self.server = server
         self.submit = server.submit
 
     def cancel(self, number: int) -> bool:
         """Abandon a request, which the server has always received."""
-        self._server.forget(number)
+        self.server.forget(number)
         return True
 
 
@@ -124,7 +125,7 @@ class StoreClient:
         self.why_alone: Callable[[], str] = str
         self._size_max = entry_size_max - ENTRY_HEAD_MAX
         self.tracker = LeaderTracker(servers, self._local_id, rng, self.clock)
-        hello = encode_hello(Hello("client", name))
+        hello = encode_greeting(Hello("client", name))
         self._connections = ConnectionPool(hello, encrypt, self.clock, dial)
         self._sessions = ClientSessions()
         self._sessions_max = 1 if local is None else SESSIONS_MAX
@@ -148,6 +149,17 @@ class StoreClient:
         """The cluster IDs that live servers advertise. Bootstrapping servers are ignored."""
         tags = (known.server for known in self._servers().values() if known.is_alive)
         return frozenset(tag.cluster for tag in tags if tag.stage not in _BOOTSTRAPPING) - {""}
+
+    @property
+    def store_version(self) -> int | None:
+        """The highest store version that a connected server reports; None if none has replied.
+
+        The value is 0 for servers of Shoal 0.4. Any thread may read it.
+        """
+        versions = [each.store_version for each in self._connections.statements]
+        if self._local is not None:
+            versions.append(self._local.server.store_version)
+        return max(versions, default=None)
 
     # --- requests
 

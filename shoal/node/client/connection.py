@@ -16,10 +16,11 @@ from memberlist import Address
 from shoal.engine.deadlines import DeadlineClock, Timer
 from shoal.node.client.request import Unsent
 from shoal.node.cluster.server_tag import ServerInfo
+from shoal.node.wire.capabilities import STATEMENT, UNSTATED, Capabilities, decode_capabilities
 from shoal.node.wire.connection import CONNECT_TIMEOUT, FramedConnection
 from shoal.node.wire.framing import WireError
 from shoal.node.wire.messages import RequestKind, decode_part, decode_reply, encode_request
-from shoal.node.wire.responses import Answer, Done
+from shoal.node.wire.responses import Answer, Done, Refused
 from shoal.node.wire.tls import TlsStream
 
 #: Seconds between two checks of a connection that has pending requests. After an interval without
@@ -28,6 +29,8 @@ SILENCE: Final = 0.75
 
 #: Maximum size of a response in bytes, including all its parts.
 ANSWER_MAX: Final = 1 << 30
+
+_LAST_UNSTATED: Final = max(UNSTATED.requests)
 
 #: A callback that receives the response to a request, or a `ConnectionError` if the connection was
 #: lost before the response.
@@ -51,7 +54,7 @@ class ClientConnection(FramedConnection):
     """A connection to a server, with multiple requests in flight.
 
     Args:
-        greeting: The encoded handshake frame.
+        greeting: The frames that begin the connection; see `encode_greeting`.
         address: The server's address.
         on_closed: Called when the connection has ended, or could not be established.
         session: The TLS stream that encrypts the connection; None for plaintext.
@@ -60,6 +63,7 @@ class ClientConnection(FramedConnection):
     Attributes:
         address: The server's address.
         is_open: Whether the connection is established and has not been closed.
+        server: What the server has stated about itself; None until its reply arrives.
     """
 
     def __init__(
@@ -74,6 +78,7 @@ class ClientConnection(FramedConnection):
         self.session = session
         self.address = address
         self.is_open = False
+        self.server: Capabilities | None = None
         self._greeting = greeting
         self._on_closed = on_closed
         self._clock = clock or DeadlineClock()
@@ -83,6 +88,8 @@ class ClientConnection(FramedConnection):
         self._pending: dict[int, OnResponse] = {}
         # The frames that wait for the connection to open, or for its write buffer to drain.
         self._unsent: dict[int, bytes] = {}
+        # The requests of a kind that the server may lack, until it has stated its capabilities.
+        self._held: dict[int, tuple[RequestKind, bytes]] = {}
         self._is_writable = False
         self._parts: dict[int, bytearray] = {}
         self._count = 0
@@ -136,19 +143,42 @@ class ClientConnection(FramedConnection):
         number = self._count = self._count + 1
         frame = encode_request(kind, number, data)
         self._pending[number] = on_response
+        if kind > _LAST_UNSTATED and (self.server is None or kind not in self.server.requests):
+            self._held[number] = kind, frame
+            if self.server is not None:
+                self._loop.call_soon(self._release_held)
+        else:
+            self._send(number, frame)
+        if self._watchdog is None and self.is_open:
+            self._start_watchdog()
+        return number
+
+    def _send(self, number: int, frame: bytes) -> None:
         if self._is_writable:
             self.write_soon(frame)
         else:
             self._unsent[number] = frame
-        if self._watchdog is None and self.is_open:
-            self._start_watchdog()
-        return number
+
+    def _release_held(self) -> None:
+        assert self.server is not None
+        while self._held:
+            number = next(iter(self._held))
+            kind, frame = self._held.pop(number)
+            if kind in self.server.requests:
+                self._send(number, frame)
+            else:
+                reason = f"the server's release lacks the request {kind.name}: upgrade the server"
+                self._pending.pop(number)(Refused(reason))
+
+    def _withdraw(self, number: int) -> bool:
+        """Drop a request's frame; return False if it has been sent."""
+        return bool(self._unsent.pop(number, None) or self._held.pop(number, None))
 
     def cancel(self, number: int) -> bool:
         """Stop waiting for the request `number`; return whether it may have been sent."""
         self._parts.pop(number, None)
         is_pending = self._pending.pop(number, None) is not None
-        if self._unsent.pop(number, None) is not None:
+        if self._withdraw(number):
             return False
         if is_pending:
             self.write_soon(encode_request(RequestKind.CANCEL, number))
@@ -208,7 +238,7 @@ class ClientConnection(FramedConnection):
         for number in tuple(self._pending):
             # A callback may cancel other requests.
             if (on_response := self._pending.pop(number, None)) is not None:
-                is_unsent = self._unsent.pop(number, None) is not None
+                is_unsent = self._withdraw(number)
                 error = Unsent() if is_unsent else ConnectionError(f"the connection broke: {cause}")
                 error.__cause__ = cause
                 on_response(error)
@@ -228,6 +258,9 @@ class ClientConnection(FramedConnection):
             answer = Done(b"".join((parts, answer.result)))
         if (on_response := self._pending.pop(number, None)) is not None:
             on_response(answer)
+        elif number == STATEMENT and type(answer) is Done:
+            self.server = decode_capabilities(answer.result)
+            self._release_held()
 
     def _take_part(self, number: int, data: bytes) -> None:
         """Buffer one part of a large response, if its request is still pending."""
@@ -250,7 +283,7 @@ class ClientConnection(FramedConnection):
         elif self._has_pinged:
             self._end(ConnectionError("the server did not respond to a ping"))
         else:
-            self._count += 1  # older servers reject duplicate request numbers
+            self._count += 1
             self.write(encode_request(RequestKind.PING, self._count))
             self._start_watchdog()
             self._has_pinged = True
@@ -270,7 +303,7 @@ class ConnectionPool:
     """A client's connections, at most one per server.
 
     Args:
-        greeting: The encoded handshake frame for each connection.
+        greeting: The frames that begin each connection.
         encrypt: Returns the TLS stream for a connection to a server, or None for plaintext.
         clock: The clock for timeouts. This clock pauses while the event loop is blocked.
         dial: Connects to a server; None to use the address that the server advertises.
@@ -309,6 +342,11 @@ class ConnectionPool:
         if moved is not None:
             moved.close()
         return channel
+
+    @property
+    def statements(self) -> list[Capabilities]:
+        """What the connected servers have stated. Any thread may read this."""
+        return [each.server for each in list(self._channels.values()) if each.server is not None]
 
     def close(self) -> None:
         """Close all connections."""

@@ -11,7 +11,7 @@ from urllib.parse import quote
 from uuid import uuid4
 
 from kvstore.change import Event
-from kvstore.codec.codec import decode_result, encode_command
+from kvstore.codec.codec import encode_command
 from kvstore.commands import (
     Command,
     Count,
@@ -29,6 +29,7 @@ from shoal.coordination.errors import ResponseTooLarge, WatchLost
 from shoal.errors import Refused
 from shoal.node.client.client import OversizedResponse, StoreClient
 from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.results import read_result
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
 from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_wait, encode_watch
 
@@ -84,27 +85,42 @@ class ShoalBackend(Backend):
         """Send an encoded command, which is applied at most once."""
         return await self._client().write(request)
 
+    async def has_store_version(self, version: int) -> bool:
+        """Return whether a server has reported that `version`, 3 or later, is active.
+
+        This sends a request only if no server is connected. A server may lag, and a cluster may be
+        replaced by an older one, so a command can still be refused with `Unsupported`.
+        """
+        if (active := self._store_version()) is None:
+            await self.send_read(b"", RequestKind.PING)  # the statement precedes the reply
+            active = self._store_version()
+        return (active or 0) >= version
+
+    def _store_version(self) -> int | None:
+        return self._client().store_version
+
     async def read(
         self, command: Operation, *, stale: bool = False, actor: str | None = None
     ) -> Result:
         """Execute a read; see `Backend.read`."""
         kind = RequestKind.STALE if stale else RequestKind.READ
-        return decode_result(await self.send_read(encode_command(command, actor=actor), kind))
+        return read_result(await self.send_read(encode_command(command, actor=actor), kind))
 
     async def write(self, command: Command, *, actor: str | None = None) -> Result:
         """Apply a command; see `Backend.write`."""
         try:
-            return decode_result(await self.send_write(encode_command(command, actor=actor)))
+            response = await self.send_write(encode_command(command, actor=actor))
         except OversizedResponse:
             text = (
                 "the command was applied, but its response is too large: read the keys separately"
             )
             raise ResponseTooLarge(text) from None
+        return read_result(response, is_write=True)
 
     async def wait(self, command: Get | Range | Count | Keys, index: int, timeout: float) -> Result:
         """Execute a blocking query."""
         request = encode_wait(index, timeout, encode_command(command))
-        return decode_result(await self.send_read(request, RequestKind.WAIT, timeout))
+        return read_result(await self.send_read(request, RequestKind.WAIT, timeout))
 
     def position(self, revision: int) -> Position:
         """Return the `Position` from which a watch receives the changes after `revision`.
@@ -177,7 +193,7 @@ class ShoalBackend(Backend):
             async with asyncio.timeout(timeout):
                 response = await self._client().read(STATUS_REQUEST, kind=RequestKind.STALE)
             if (status := decode_status(response, has_quorum=has_quorum)) is None:
-                raise Refused("the server does not report its status: upgrade it to version 0.2")
+                raise Refused("the server sent an invalid status")
             return status
         return ClusterStatus(None, (), (), has_quorum)
 

@@ -14,10 +14,19 @@ from typing import Final, Protocol
 from shoal.node.server.limiter import ConnectionLimiter
 from shoal.node.server.log_messages import RateLimitedLog
 from shoal.node.server.tls_policy import TlsPolicy
+from shoal.node.wire.capabilities import (
+    OWN,
+    STATEMENT,
+    UNSTATED,
+    Capabilities,
+    decode_capabilities,
+    encode_capabilities,
+)
 from shoal.node.wire.connection import BACKLOG_MAX, HANDSHAKE_TIMEOUT, FramedConnection
 from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError
 from shoal.node.wire.messages import Hello, RequestKind, decode_hello, decode_request, encode_reply
 from shoal.node.wire.responses import Answer, Done, Retry
+from shoal.node.wire.results import for_level
 
 #: Maximum number of requests in flight on one client connection.
 REQUESTS_MAX: Final = 4096
@@ -36,6 +45,10 @@ class Host(Protocol):
     security: TlsPolicy
     limiter: ConnectionLimiter
     warnings: RateLimitedLog
+
+    @property
+    def capabilities(self) -> Capabilities:
+        """The server's statement to its clients."""
 
     def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
         """Call `receive(data)`, then send any resulting responses and Raft messages."""
@@ -77,13 +90,18 @@ class Host(Protocol):
 
 
 class InboundConnection(FramedConnection):
-    """An inbound connection from a server or a client."""
+    """An inbound connection from a server or a client.
+
+    Attributes:
+        client: What the client has stated about itself.
+    """
 
     def __init__(self, server: Host) -> None:
         super().__init__()
         self._parser = FrameParser(GREETING_BYTES_MAX)
         self._server = server
         self._greeting: Hello | None = None
+        self.client = UNSTATED
         self._has_begun = False
         self._epoch = 0  # see `TlsPolicy`
         # The requests in flight: maps the client's request numbers to the server's.
@@ -194,6 +212,9 @@ class InboundConnection(FramedConnection):
         if kind == RequestKind.CANCEL:
             if number in requests:
                 self._server.forget(requests.pop(number))
+        elif kind == RequestKind.PING and number == STATEMENT and data:
+            self.client = decode_capabilities(data)
+            self.state_capabilities()
         elif kind == RequestKind.PING:  # after a network pause, pings may share a number
             self._reply_now(number, Done(b""))
         elif number in requests:
@@ -208,12 +229,19 @@ class InboundConnection(FramedConnection):
                 kind, data, lambda answer: self._reply(number, self._server.cover(kind, answer))
             )
 
+    def state_capabilities(self) -> None:
+        """Send the server's capabilities, if the client has stated its own."""
+        if self.client is not UNSTATED:
+            self._reply_now(STATEMENT, Done(encode_capabilities(self._server.capabilities)))
+
     def _reply(self, number: int, answer: Answer) -> None:
         if self._is_outdated():
             self.close()
         elif self._requests.pop(number, None) is not None:
             if self.unread > BACKLOG_MAX:
                 answer = Retry("the client has not read earlier responses on this connection")
+            elif self.client.feature_level < OWN.feature_level and type(answer) is Done:
+                answer = Done(for_level(answer.result, self.client.feature_level))
             self._reply_now(number, answer)
 
     def _reply_now(self, number: int, answer: Answer) -> None:

@@ -33,6 +33,7 @@ from shoal.node.server.peers import PeerConnections
 from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.server.watches import PendingWatches, Reply
 from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.wire.capabilities import OWN, Capabilities
 from shoal.node.wire.connection import BACKLOG
 from shoal.node.wire.framing import ENTRY_HEAD_MAX, WireError, frame
 from shoal.node.wire.messages import Hello, RequestKind
@@ -87,6 +88,7 @@ class StoreServer:
     Attributes:
         timings: The latencies of disk syncs, writes and elections.
         is_over: Whether the server has been halted.
+        handlers: By `RequestKind`, the coroutine functions that serve requests outside the store.
         limiter: Limits the resources that inbound connections may use.
         warnings: Logs why connections were closed, at most once a minute for each reason.
         objects: Serves the replicated objects; None if this server does not support replicated
@@ -118,7 +120,8 @@ class StoreServer:
         self._pump = pump
         self._wake_by = wake_by
         self._logger = logger
-        self._relay = relay
+        self.handlers: dict[int, Callable[[bytes], Awaitable[Answer]]] = {RequestKind.RELAY: relay}
+        self._stated = self.capabilities
         self.security = security
         self._is_scheduled = self._is_member_due = False
         self.is_over = False
@@ -194,6 +197,22 @@ class StoreServer:
 
     # --- requests, from connections and from this process
 
+    @property
+    def store_version(self) -> int:
+        """The store version that is active on this server."""
+        return self._store.replica.version
+
+    @property
+    def capabilities(self) -> Capabilities:
+        """This server's statement to its clients."""
+        return OWN._replace(store_version=self.store_version, cluster=self._machine.cluster)
+
+    def _restate(self) -> None:
+        if (capabilities := self.capabilities) != self._stated:
+            self._stated = capabilities
+            for connection in self._connections:
+                connection.state_capabilities()
+
     def submit(self, kind: int, data: bytes, reply: Reply) -> int:
         """Start a request, and return its request number.
 
@@ -217,11 +236,8 @@ class StoreServer:
             return -self._watches.wait(data, reply)
         elif kind == RequestKind.WATCH:
             return -self._watches.watch(data, reply)
-        elif kind == RequestKind.RELAY or (
-            kind == RequestKind.STALE and data.startswith(ADMIN_PREFIX)
-        ):
-            handler = self._relay if kind == RequestKind.RELAY else self._administer
-            return self._spawn(handler, data, reply)
+        elif kind in self.handlers or (kind == RequestKind.STALE and data.startswith(ADMIN_PREFIX)):
+            return self._spawn(self.handlers.get(kind, self._administer), data, reply)
         else:
             answer = self._read_stale(data) if kind == RequestKind.STALE else Done(b"")
             self._loop.call_soon(reply, answer)
@@ -415,6 +431,7 @@ class StoreServer:
                 self._logger.log(level_of(output), "%s: %s", self._machine.name, text)
             if (refusal := self._store.refusal) is not None:
                 self._watches.refuse(refusal)
+            self._restate()
 
     def _written(self, seq: int) -> None:
         self._store.persisted(seq, self._loop.time())

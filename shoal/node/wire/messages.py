@@ -37,7 +37,7 @@ _CLUSTER_MAX: Final = 64
 
 
 class RequestKind(IntEnum):
-    """The kinds of requests."""
+    """The kinds of requests. A kind after `RELAY` is sent only to a server that states it."""
 
     WRITE = 0
     """A write in the encoding of `raft.sessions`. The write is applied at most once."""
@@ -51,7 +51,7 @@ class RequestKind(IntEnum):
     CANCEL = 4
     """Cancels the pending request that has the same request number. There is no reply."""
     PING = 5
-    """A liveness check, to which the server replies immediately."""
+    """A liveness check, to which the server replies immediately; see also `capabilities`."""
     WATCH = 6
     """A long poll for key changes, starting at a position in the history; see `encode_watch`."""
     RELAY = 7
@@ -60,6 +60,9 @@ class RequestKind(IntEnum):
     The Consul agent uses this kind for logins, keyring operations and requests for other
     datacenters. A server whose application has no handler rejects the request.
     """
+
+
+_LAST_KIND: Final = int(max(RequestKind))
 
 
 class Hello(NamedTuple):
@@ -126,7 +129,7 @@ def decode_request(body: bytes) -> tuple[int, int, bytes]:
     Raises:
         WireError: `body` is not a request.
     """
-    if len(body) < _HEAD or body[0] > RequestKind.RELAY:
+    if len(body) < _HEAD or body[0] > _LAST_KIND:
         raise WireError(
             "the frame is not a request: the header is truncated or has an unknown type"
         )

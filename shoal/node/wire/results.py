@@ -1,0 +1,66 @@
+"""The results of store commands between releases, one of which may not know a result."""
+
+from __future__ import annotations
+
+from attrs import evolve
+
+from kvstore.codec.codec import VERSION, decode_result, encode_result
+from kvstore.codec.packing import unpack_head
+from kvstore.codec.result_forms import FIRST_REFUSAL, RESULTS
+from kvstore.errors import DecodeError
+from kvstore.refusals import Malformed, Refusal, TxnFailed
+from kvstore.results import Result
+from shoal.coordination.errors import OutcomeUnknown, StoreRefused
+
+
+def read_result(response: bytes, *, is_write: bool = False) -> Result:
+    """Decode a server's response to a store command.
+
+    Raises:
+        StoreRefused: The response is an unknown refusal, or an unknown result of a read.
+        OutcomeUnknown: The response is an unknown result of a write.
+    """
+    try:
+        return decode_result(response)
+    except DecodeError as error:
+        why = f"that this release of Shoal cannot read ({error}): upgrade the client"
+    if _is_refusal(response):
+        raise StoreRefused(f"the store refused the request, for a reason {why}")
+    if is_write:
+        raise OutcomeUnknown(f"the command may have been applied, with a result {why}")
+    raise StoreRefused(f"the store sent a result {why}")
+
+
+def for_level(response: bytes, level: int) -> bytes:
+    """Return `response` with only the refusals that a client of this feature level knows.
+
+    A newer refusal becomes `Malformed`, with the same text. Other results stay as they are, because
+    only a new command has a new result.
+    """
+    if not _is_refusal(response):
+        return response
+    try:
+        result = decode_result(response)
+    except DecodeError:  # the response of another service, such as a replicated object
+        return response
+    assert isinstance(result, Refusal)
+    known = _known(result, level)
+    return response if known == result else encode_result(known)
+
+
+def _known(refusal: Refusal, level: int) -> Refusal:
+    if type(refusal) is TxnFailed:
+        errors = (evolve(each, refusal=_known(each.refusal, level)) for each in refusal.errors)
+        return TxnFailed(tuple(errors))
+    if RESULTS[type(refusal)][1].level(refusal) > level:
+        return Malformed("command", f"was refused: {refusal}")
+    return refusal
+
+
+def _is_refusal(response: bytes) -> bool:
+    if response[1:2] == b"\x01" and response[2:3] < bytes([FIRST_REFUSAL]):  # the usual success
+        return False
+    match unpack_head(response[:16], 2):
+        case [int(version), int(kind)]:
+            return version == VERSION and kind >= FIRST_REFUSAL
+    return False
