@@ -10,6 +10,9 @@ from kvstore.codec.wire import UNREADABLE, Form, by_class
 from kvstore.commands import Txn
 from kvstore.refusals import Unsupported
 
+# The highest `Config.operations_max`. Every configuration refuses a larger transaction.
+_OPERATIONS_MAX: Final = 1_000_000
+
 
 class Gate:
     """Refuses a command that the feature level lacks, as a release that cannot decode it does.
@@ -37,15 +40,15 @@ class Gate:
 
     def _levels(self, outermost: Txn) -> Iterator[int]:
         # The transaction is not validated yet, and may contain one transaction many times.
-        pending, seen = [outermost], set()
-        while pending:
+        pending, room = [outermost], _OPERATIONS_MAX
+        while pending and room > 0:
             txn = pending.pop()
             for part in (txn.when, txn.then, txn.otherwise):
                 for item in part if type(part) is tuple else ():
+                    room -= 1
                     if (form := self._operations.get(type(item))) is not None:
                         yield form.level(item)
-                    if type(item) is Txn and id(item) not in seen:
-                        seen.add(id(item))
+                    if type(item) is Txn:
                         pending.append(item)
 
 

@@ -9,7 +9,7 @@ import pytest
 
 import shoal
 from tests.interop.agents import text, until
-from tests.releases import unpack
+from tests.support.releases import unpack
 
 pytestmark = pytest.mark.interop
 
@@ -61,8 +61,8 @@ def test_a_serf_agent_ignores_member_state(agent, key):
 
 
 @pytest.mark.slow
-def test_the_previous_release_ignores_member_state(tmp_path):
-    unpack(tmp_path)
+def test_a_release_without_member_state_ignores_it(tmp_path):
+    unpack(tmp_path, "0.3.3")
     with (
         shoal.sync.Member("a", **LOCAL) as a,
         shoal.sync.Member("b", join=[a.address], **LOCAL) as b,

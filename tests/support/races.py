@@ -19,6 +19,7 @@ from shoal.node.server.server import StoreServer
 from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.server.watches import PendingWatches, Reply
 from shoal.node.state.replica import Replica, request_entry, upkeep_entry
+from shoal.node.wire.capabilities import OWN
 from shoal.node.wire.connection import HANDSHAKE_TIMEOUT
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done
@@ -40,6 +41,8 @@ class Counting(Replica):
 
 class Backend:
     """A server without consensus: every request is an entry of its own, a millisecond later."""
+
+    capabilities = OWN
 
     def __init__(self) -> None:
         self.replica = Counting()

@@ -7,8 +7,9 @@ from urllib.request import Request, urlopen
 
 import pytest
 
+from kvstore.config import FEATURE_LEVEL
 from shoal.consul.testing import server
-from shoal.node.state import replica
+from tests.support.releases import support_up_to
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -37,7 +38,7 @@ def test_indexes_rise_across_restores():
             indexes += [call(own, "GET", "kv/first")[1], write(own)]
 
         assert indexes == sorted(set(indexes))
-        assert own.agent.node.replica_here.store.config.feature_level == 3
+        assert own.agent.node.replica_here.store.config.feature_level == FEATURE_LEVEL
 
 
 def unbind_a_query(consul):
@@ -61,7 +62,7 @@ def test_a_query_outlives_its_former_session():
 def test_version_1_keeps_its_results_and_the_upgrade_detaches_its_queries(monkeypatch):
     with server() as current:
         newer = call(current, "GET", "snapshot")[0]
-        monkeypatch.delitem(replica.VERSIONS, 2)
+        support_up_to(1, monkeypatch)
         monkeypatch.setattr("shoal.node.embedded.ACTIVATION_TIMEOUT", 0)
         with server() as old:
             session = unbind_a_query(old)

@@ -13,10 +13,10 @@ import shoal.etcd
 from kvstore.dialects.etcd import Etcd
 from shoal.etcd.messages import pb
 from shoal.etcd.services import cluster, large_reads
-from shoal.node.state import replica
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
 from tests.support.in_process import in_process
+from tests.support.releases import support_up_to
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -57,7 +57,7 @@ def test_lowered_limits_count_nested_operations():
 
 def test_default_limits_hold_while_a_server_runs_an_earlier_release(monkeypatch):
     monkeypatch.setattr(cluster, "LEVEL", 0)
-    monkeypatch.delitem(replica.VERSIONS, 2)
+    support_up_to(1, monkeypatch)
     monkeypatch.setattr("shoal.node.embedded.ACTIVATION_TIMEOUT", 0)
     with in_process("etcd", max_txn_ops=1000) as etcd:
         client = Client(etcd)

@@ -22,8 +22,8 @@ from kazoo.handlers.threading import KazooTimeoutError
 
 from raft.statemachine.control import REPORT, control_entry
 from tests.manual import ROOT
-from tests.releases import unpack
 from tests.support.ports import free_port
+from tests.support.releases import unpack
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

@@ -192,10 +192,10 @@ def test_a_sent_request_has_an_unknown_outcome_even_if_all_servers_are_gone() ->
         """Open a session; then take a command, and vanish."""
         parser = FrameParser()
         bodies: list[bytes] = []
-        while len(bodies) < 3:
+        while len(bodies) < 4:  # the handshake, the statement, the session, the command
             bodies += parser.feed(await reader.read(1 << 16))
-            if len(bodies) == 2:
-                writer.write(encode_reply(decode_request(bodies[1])[1], Opened(1)))
+            if len(bodies) == 3:
+                writer.write(encode_reply(decode_request(bodies[2])[1], Opened(1)))
         servers.clear()
         writer.close()
 

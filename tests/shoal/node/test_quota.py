@@ -11,6 +11,7 @@ import sys
 from random import Random
 
 import pytest
+from attrs import evolve
 
 import shoal
 from kvstore import Get, Put, Store, Txn, encode_command
@@ -19,11 +20,11 @@ from raft.sessions import Command, Register, encode_request
 from raft.statemachine.control import ACTIVATE, control_entry
 from shoal.consul.state.replica import ConsulReplica
 from shoal.node.client.call import Call
-from shoal.node.state import replica as replica_module
 from shoal.node.state import snapshots
 from shoal.node.state.limits import HISTORY_BYTES, QUOTA, Limits, quota_of
 from shoal.node.state.replica import STORE, Replica, request_entry
 from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.state.versions import VERSIONS
 from shoal.node.wire.responses import Done, Oversized
 from shoal.process.arguments import byte_size
 from tests.support.nodes import node, play, where
@@ -97,7 +98,7 @@ def test_a_retry_gets_the_whole_response_although_the_cache_omits_its_values(com
 
 @pytest.mark.parametrize("version", [1, 2])
 def test_cached_responses_are_limited_from_version_2(monkeypatch, version):
-    monkeypatch.setattr(replica_module, "RESPONSE_BYTES", 25_000)
+    monkeypatch.setitem(VERSIONS, 2, evolve(VERSIONS[2], response_bytes=25_000))
     replica = with_session(upgraded(Replica()) if version == 2 else Replica())
     replica.apply(3, entry(1, Put("a", bytes(10_000))))
     read = Txn((), (Get("a"), Put("b", bytes(2_000))))

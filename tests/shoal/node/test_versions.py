@@ -18,6 +18,7 @@ from shoal.node.state.replica import STORE, Replica
 from tests.support.admin import cluster, is_ready, store
 from tests.support.divergence import corrupt
 from tests.support.nodes import node, play, where
+from tests.support.releases import support_up_to
 from tests.support.waiting import until
 
 
@@ -37,6 +38,9 @@ def version(each):
 @pytest.mark.slow
 @pytest.mark.real_time
 def test_an_upgrade_can_be_rolled_back_until_it_is_activated(tmp_path, monkeypatch, capsys, caplog):
+    rows = dict(replica.VERSIONS)
+    support_up_to(2, monkeypatch)
+
     async def run():
         async with AsyncExitStack() as stack:
             nodes = await cluster(stack, tmp_path, 3)
@@ -44,7 +48,7 @@ def test_an_upgrade_can_be_rolled_back_until_it_is_activated(tmp_path, monkeypat
             async def deploy(position, highest):
                 await nodes[position].stop()
                 with monkeypatch.context() as patch:
-                    patch.setattr(replica, "VERSIONS", dict.fromkeys(range(1, highest + 1), 3))
+                    patch.setattr(replica, "VERSIONS", {n: rows[n] for n in range(1, highest + 1)})
                     join = [where(nodes[position - 1])]
                     started = node(nodes[position].name, tmp_path, expect=3, join=join)
                     nodes[position] = await stack.enter_async_context(started)
@@ -61,7 +65,7 @@ def test_an_upgrade_can_be_rolled_back_until_it_is_activated(tmp_path, monkeypat
             shown = capsys.readouterr().out
             assert re.search(r"store +2 +1-3 +1-3 +1-3\n\nActivation is held", shown)
 
-            monkeypatch.setitem(replica.VERSIONS, 3, 3)
+            monkeypatch.setitem(replica.VERSIONS, 3, rows[3])
             assert await store(nodes[1], "versions", "--release") == 0
             await until(lambda: {version(each) for each in nodes} == {3})
             await deploy(2, 2)

@@ -9,8 +9,8 @@ import pytest
 
 import shoal.sync
 from tests.manual import ROOT
-from tests.releases import unpack
 from tests.shoal.objects import seller
+from tests.support.releases import unpack
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]

@@ -12,11 +12,11 @@ import pytest
 from kazoo.client import KazooClient
 
 from shoal.errors import CannotStart
-from shoal.node.state import replica
 from shoal.zookeeper.serving import Server
 from shoal.zookeeper.settings import ConfigurationError, make_settings
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
+from tests.support.releases import support_up_to
 
 pytestmark = pytest.mark.real_time
 
@@ -89,7 +89,7 @@ def test_the_state_is_upgraded_only_when_every_server_supports_that(
     async def run() -> None:
         async with server(1) as current:
             with monkeypatch.context() as patch:
-                patch.delitem(replica.VERSIONS, 2)
+                support_up_to(1, patch)
                 async with server(2):
                     await asyncio.to_thread(write_and_read, current.address[1])
                     assert current.sessions.copy.format == 1

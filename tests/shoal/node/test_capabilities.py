@@ -32,11 +32,14 @@ from shoal.node.wire.framing import WireError
 from shoal.node.wire.messages import Hello, RequestKind, encode_hello
 from shoal.node.wire.responses import Done, Refused
 from shoal.node.wire.results import for_level, read_result
-from tests.shoal.test_node import node, play, where
-from tests.shoal.test_node_ends import store_of
+from tests.support.nodes import node, play, where
 
 HELLO = Hello("client", "tester")
 Later = IntEnum("Later", {"ECHO": max(RequestKind) + 1})
+
+
+def store_of(server):
+    return server.machine.servers[server.machine.store.raft.id].address
 
 
 @asynccontextmanager

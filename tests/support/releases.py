@@ -1,0 +1,36 @@
+"""Earlier releases, for tests of upgrades."""
+
+import io
+import os
+import subprocess
+import tarfile
+from pathlib import Path
+
+import pytest
+
+from shoal.node.state.versions import VERSIONS
+
+#: CI runs the tests in a copy without history, and names the checkout here.
+REPOSITORY = os.environ.get("SHOAL_REPOSITORY") or Path(__file__).parents[2]
+
+#: The commit of each release that tests run, oldest first.
+RELEASES = {"0.3.3": "4f11e044", "0.4.0": "3acec254"}
+LAST = list(RELEASES)[-1]
+
+
+def unpack(folder, release=LAST):
+    """Write a release's packages to `folder` and return it; skip the test without its commit."""
+    packages = ["shoal", "kvstore", "memberlist", "raft", "serfevents", "vivaldi"]
+    command = ["git", "archive", RELEASES[release], *packages]
+    archive = subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=False)
+    if archive.returncode:
+        pytest.skip(f"this checkout does not have release {release}, commit {RELEASES[release]}")
+    with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
+        files.extractall(folder, filter="data")
+    return folder
+
+
+def support_up_to(version, monkeypatch):
+    """Make servers in this process support no store version after `version`."""
+    for later in [number for number in VERSIONS if number > version]:
+        monkeypatch.delitem(VERSIONS, later)
