@@ -13,11 +13,12 @@ handshake.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
 from math import inf
 from typing import Any, Final
 
-from attrs import define
+from attrs import define, field
 
 from memberlist.node import Address
 from memberlist.outputs import CloseStream, OpenStream, SendStream
@@ -46,6 +47,7 @@ class End:
         clock: The virtual time, in seconds, at which this side's latest segment reaches the peer.
             Later segments never arrive earlier. The value is `inf` after a segment was lost
             permanently.
+        unsent: The data that waits for a throttled link. None stands for the end of the stream.
     """
 
     name: str
@@ -55,6 +57,7 @@ class End:
     sending: bool = True
     receiving: bool = True
     clock: float = 0.0
+    unsent: deque[memoryview | None] = field(factory=deque)
 
 
 class Connections:
@@ -88,7 +91,7 @@ class Connections:
         end = End(name, network.machines[name], output.stream)
         self._ends[name, output.stream] = end
         if network.reaches(name, to) and network.reaches(to, name):
-            network.at(network.now + network.lag(name, to), self._answer, to, end, source)
+            network.at(self._handshake(name, to), self._answer, to, end, source)
         else:
             network.at(network.now + output.timeout, self._ended, name, end, None)
 
@@ -97,15 +100,8 @@ class Connections:
         end = self._ends.get((name, output.stream))
         if end is None or end.peer is None or not end.sending:
             return
-        peer, data = end.peer, output.data
-        self.bytes += len(data)
-        at = self._arrival(end)
-        for start in range(0, len(data), self._chunk):
-            piece = data[start : start + self._chunk]
-            self._network.at(at, self._received, peer.name, peer, piece)
-        if output.eof:
-            end.sending = False
-            self._network.at(at, self._ended, peer.name, peer, None)
+        self.bytes += len(output.data)
+        self._write(end, output.data, eof=output.eof)
 
     def close(self, name: str, output: CloseStream) -> None:
         """Close one end; the peer receives EOF after the bytes that were already written."""
@@ -123,18 +119,56 @@ class Connections:
         del self._ends[end.name, end.number]
         end.receiving = False
         if end.peer is not None and end.sending:
-            end.sending = False
-            self._network.at(self._arrival(end), self._ended, end.peer.name, end.peer, None)
+            self._write(end, b"", eof=True)
 
-    def _arrival(self, end: End) -> float:
-        """Return when bytes sent now will arrive, or `inf` if a segment was lost permanently."""
+    def _write(self, end: End, data: bytes, *, eof: bool) -> None:
+        assert end.peer is not None
+        end.sending = not eof
+        if not self._network.path(end.name, end.peer.name):
+            self._deliver(end, data, self._network.now, eof=eof)
+            return
+        is_idle = not end.unsent
+        end.unsent += [memoryview(data), None] if eof else [memoryview(data)]
+        if is_idle:
+            self._drain(end.name, end, None)
+
+    def _drain(self, name: str, end: End, _: None) -> None:
+        network, peer = self._network, end.peer
+        assert peer is not None
+        data, again = end.unsent.popleft(), network.now
+        if data is None:
+            self._deliver(end, b"", network.now, eof=True)
+        elif peer.receiving and end.clock != inf:
+            size, leaves, again = network.queue_segment(network.path(name, peer.name), len(data))
+            self._deliver(end, bytes(data[:size]), leaves, eof=False)
+            if size < len(data):
+                end.unsent.appendleft(data[size:])
+        if end.unsent:
+            network.at(again, self._drain, name, end, None)
+
+    def _deliver(self, end: End, data: bytes, leaves: float, *, eof: bool) -> None:
+        peer, at = end.peer, self._arrival(end, leaves)
+        assert peer is not None
+        for start in range(0, len(data), self._chunk):
+            self._network.at(at, self._received, peer.name, peer, data[start : start + self._chunk])
+        if eof:
+            self._network.at(at, self._ended, peer.name, peer, None)
+
+    def _handshake(self, source: str, to: str) -> float:
+        """Return when a segment without data arrives. It waits behind the queued data."""
+        network = self._network
+        leaves = max([network.now, *(link.idle_at for link in network.path(source, to))])
+        return float(leaves + network.lag(source, to))
+
+    def _arrival(self, end: End, leaves: float) -> float:
+        """Return when a segment arrives, or `inf` if it or an earlier one is lost permanently."""
         network, peer = self._network, end.peer
         assert peer is not None
         if network.reaches(end.name, peer.name) and network.reaches(peer.name, end.name):
             lag = network.lag(end.name, peer.name)
             for _ in range(TRANSMISSIONS_MAX):
                 if not network.loses():
-                    end.clock = max(end.clock, network.now + lag)
+                    end.clock = max(end.clock, leaves + lag)
                     return end.clock
                 lag += RETRANSMISSION_TIMEOUT
         end.clock = inf
@@ -144,7 +178,7 @@ class Connections:
 
     def _answer(self, name: str, opener: End, source: Address) -> None:
         network = self._network
-        back = network.now + network.lag(name, opener.name)
+        back = self._handshake(name, opener.name)
         if name not in network.machines:  # No process listens there, so refuse the connection.
             network.at(back, self._ended, opener.name, opener, None)
             return

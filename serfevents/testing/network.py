@@ -47,25 +47,22 @@ class Link:
     """One direction of a throttled host's connection to the network: a queue that drains at `rate`.
 
     Attributes:
-        rate: Bytes per second.
-        queue_size: A packet is dropped if it finds at least this many bytes in the queue.
+        rate: Bytes per second; infinite once the limit is removed.
+        queue_time: The seconds that a full queue takes to drain.
         bytes: The number of bytes that the link has accepted.
+        idle_at: When the queue will be empty.
     """
 
     def __init__(self) -> None:
-        self.rate = self.queue_size = inf
+        self.rate = self.queue_time = inf
         self.bytes = 0
-        self._idle_at = 0.0
-
-    def is_full(self, now: float) -> bool:
-        """Return whether a packet would be dropped."""
-        return self._idle_at - now >= self.queue_size / self.rate
+        self.idle_at = 0.0
 
     def take(self, size: int, now: float) -> float:
         """Queue `size` bytes, and return the time at which the last of them leaves."""
         self.bytes += size
-        self._idle_at = max(self._idle_at, now) + size / self.rate
-        return self._idle_at
+        self.idle_at = max(self.idle_at, now) + size / self.rate
+        return self.idle_at
 
 
 class Network:
@@ -251,7 +248,8 @@ class Network:
         Args:
             name: The host.
             rate: Bytes per second in each direction; None removes the limit.
-            queue_size: A packet is dropped if it finds this many bytes queued. Stream data waits.
+            queue_size: A packet is dropped if it finds this many bytes queued. Streams take turns
+                to keep the queue half full.
 
         Raises:
             ValueError: `rate` or `queue_size` is not positive.
@@ -263,27 +261,30 @@ class Network:
             return
         self.disturb(name)
         for link in self.links.setdefault(name, (Link(), Link())):
-            link.rate, link.queue_size = rate or inf, queue_size if rate else inf
+            link.rate = rate or inf
+            link.queue_time = queue_size / link.rate or inf
 
     def path(self, source: str, to: str) -> list[Link]:
         """Return the throttled links between two hosts."""
-        ends = enumerate((source, to))
+        ends = enumerate((source, to) if source != to else ())
         return [self.links[name][way] for way, name in ends if name in self.links]
 
-    def segment_size(self, source: str, to: str) -> int:
-        """Return how many bytes a stream queues at a time, so that streams share a link."""
-        rate = min([1e9, *(link.rate for link in self.path(source, to))])
-        return max(1460, int(rate * 0.02))
-
-    def enqueue(self, source: str, to: str, size: int, *, lossy: bool = True) -> float:
-        """Queue `size` bytes on the throttled links between two hosts; return when they leave.
-
-        The result is infinite if `lossy` is true and a queue is full.
-        """
-        path = self.path(source, to)
-        if lossy and any(link.is_full(self.now) for link in path):
-            return inf
+    def queue_packet(self, path: list[Link], size: int) -> float | None:
+        """Queue a packet on `path`; return when it leaves, or None if a queue is full."""
+        if any(link.idle_at - self.now >= link.queue_time for link in path):
+            return None
         return max([self.now, *(link.take(size, self.now) for link in path)])
+
+    def queue_segment(self, path: list[Link], size: int) -> tuple[int, float, float]:
+        """Queue the first of a stream's `size` unsent bytes on `path`, which must not be empty.
+
+        Returns:
+            How many bytes were queued, when they leave, and when the stream may queue more.
+        """
+        fitting = min(link.rate * min(0.02, link.queue_time / 8) for link in path)
+        size = int(min(size, max(1460, fitting)))
+        leaves = max(link.take(size, self.now) for link in path)
+        return size, leaves, max(self.now, *(link.idle_at - link.queue_time / 2 for link in path))
 
     def pause(self, name: str, *, timers: bool = False) -> None:
         """Pause a state machine, and queue up to `self.buffer` inputs until it resumes.
@@ -370,9 +371,9 @@ class Network:
         """
         if self._faulty and self.held(source, self.send, source, to, method, args):
             return
-        if not (self.links and self.path(source, to) and self.reaches(source, to)):
+        if not (self.links and (path := self.path(source, to)) and self.reaches(source, to)):
             self._transmit(source, to, (method, args))
-        elif (at := self.enqueue(source, to, self.size_of(args[0]))) != inf:
+        elif (at := self.queue_packet(path, self.size_of(args[0]))) is not None:
             self.at(at, self._transmit, source, to, (method, args))
         else:
             self.tell(source, "sent", to=to, method=method, args=args, arrives=None)

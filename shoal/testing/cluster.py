@@ -247,6 +247,16 @@ class Cluster(Checks):
         self.hosts = tuple(name for name in self.hosts if name != host)
         await self._supervisor.retire(retired)
 
+    def throttle(self, host: str, rate: float | None) -> None:
+        """Limit a host's sockets and gossip to `rate` bytes per second in each direction.
+
+        None removes the limit. The link queues 256 KiB, and drops datagrams beyond that.
+
+        Raises:
+            ValueError: The host is unknown, or `rate` is not positive.
+        """
+        self._world.network.throttle(self._host(host).name, rate)
+
     def _inject(self, finished: asyncio.Future[None], seconds: float) -> None:
         """Schedule the faults of the next `seconds`, and resolve `finished` afterwards."""
         world, began = self._world, self.now

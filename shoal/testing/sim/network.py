@@ -13,6 +13,7 @@ from typing import Any
 
 from memberlist import Address, PingCompleted
 from memberlist.testing import Birth, Cluster
+from memberlist.testing.network import Link
 from raft import Message
 
 #: Seconds after which TCP retransmits a lost segment.
@@ -26,12 +27,14 @@ class Network(Cluster):
         seed: The seed for delays and losses.
         on_output: Called with a member's name and each output of its state machine, except the
             outputs that send gossip traffic, and the results of periodic probes.
+        host_of: Returns the name of a member's host.
     """
 
     def __init__(
         self,
         seed: int,
         on_output: Callable[[str, object], None],
+        host_of: Callable[[str], str],
     ) -> None:
         super().__init__(
             self._born,
@@ -43,6 +46,7 @@ class Network(Cluster):
         )
         self._maker: Callable[[Address, float], Any]
         self._usual_latency = self.latency
+        self._host_of = host_of
 
     def step(self, end: float) -> bool:
         """Run the next action that is due before `end`, and return True.
@@ -61,6 +65,14 @@ class Network(Cluster):
     def add_host(self, name: str) -> None:
         """Register a host, so that partitions also affect the sockets that its program opens."""
         self._entered[name] = None
+
+    def path(self, source: str, to: str) -> list[Link]:
+        """Return the throttled links between the hosts of two members."""
+        return self.host_path(self._host_of(source), self._host_of(to))
+
+    def host_path(self, source: str, to: str) -> list[Link]:
+        """Return the throttled links between two hosts."""
+        return super().path(source, to)
 
     def degrade(self) -> None:
         """Enable packet loss, extra delay, reordering and duplication on all links."""

@@ -14,6 +14,7 @@ from itertools import count
 from math import inf
 from typing import Any, Final
 
+from memberlist.testing.network import Link
 from shoal.errors import describe_errno
 from shoal.testing.errors import refuse
 from shoal.testing.sim.network import RETRANSMISSION, Network
@@ -141,6 +142,10 @@ class Sockets:
         if not self.network.reaches(source.name, to.name) or self.network.loses():
             return None
         return self.network.lag(source.name, to.name)
+
+    def path(self, source: Any, to: Any) -> list[Link]:
+        """Return the throttled links between two hosts."""
+        return self.network.host_path(source.name, to.name) if self.network.links else []
 
     def at(self, time: float, function: Callable[[], object]) -> None:
         """Add a call of `function` at the virtual time `time` to the simulator's event queue."""
@@ -272,9 +277,12 @@ class Datagrams(Endpoint):
             if (receiver := sockets.receiver(target, Datagrams, to)) is not None:
                 receiver.deliver(data, source)
 
-        for _ in range(2 if sockets.network.duplicates() else 1):
+        network = sockets.network
+        for _ in range(2 if network.duplicates() else 1):
             if (seconds := sockets.latency(self.host, target)) is not None:
-                sockets.at(sockets.world.loop.time() + seconds, arrive)
+                leaves = network.queue_packet(sockets.path(self.host, target), len(data))
+                if leaves is not None:
+                    sockets.at(max(sockets.world.loop.time(), leaves) + seconds, arrive)
         return len(data)
 
     def deliver(self, data: bytes, source: Address) -> None:
@@ -459,10 +467,27 @@ class Stream(Endpoint):
                 self._queue(Control.RST)
             return
         self._stalled_since = inf
-        arrival = max(now + seconds, self._in_flight[-1][0] if self._in_flight else 0.0)
-        self._in_flight.extend((arrival, segment) for segment in self._outbox)
-        self._outbox.clear()
+        if path := sockets.path(self.host, self._target):
+            segments, leaves = self._queue_on(path)
+        else:
+            segments, leaves, self._outbox = self._outbox, now, deque()
+        arrival = max(leaves + seconds, self._in_flight[-1][0] if self._in_flight else 0.0)
+        self._in_flight.extend((arrival, segment) for segment in segments)
         sockets.at(arrival, self._arrive)
+
+    def _queue_on(self, path: list[Link]) -> tuple[deque[bytes | Control], float]:
+        """Move one segment from the outbox to throttled links; return it, and when it leaves."""
+        first = self._outbox.popleft()
+        data = b"" if isinstance(first, Control) else first
+        while data and self._outbox and len(data) < 1460 and type(self._outbox[0]) is bytes:
+            data += self._outbox[0]
+            self._outbox.popleft()
+        size, leaves, again = self._sockets.network.queue_segment(path, len(data))
+        if size < len(data):
+            self._outbox.appendleft(data[size:])
+        if self._outbox or again > self._sockets.network.now:
+            self._wait(again)
+        return deque([data[:size] or first]), leaves
 
     def _arrive(self) -> None:
         while self._in_flight and self._in_flight[0][0] <= self._sockets.network.now:

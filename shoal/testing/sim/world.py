@@ -82,7 +82,7 @@ class World:
     def __init__(self, seed: int, names: tuple[str, ...]) -> None:
         rng = self._rng = Random(seed)
         self._mounts = ExitStack()
-        self.network = Network(rng.getrandbits(32), self._hear)
+        self.network = Network(rng.getrandbits(32), self._hear, self._host_of)
         self.sockets = Sockets(self, self.network)
         self.loop = Loop(self.network, self.sockets, Random(rng.getrandbits(32)))
         self.hosts = {
@@ -133,6 +133,9 @@ class World:
         self.hosts[name] = host
         self.network.add_host(name)
         return host
+
+    def _host_of(self, member: str) -> str:
+        return self.members[member].host.name if member in self.members else member
 
     def has_retired_voter(self) -> bool:
         """Return whether a running server still counts a server of a retired host as a voter."""

@@ -234,3 +234,48 @@ def test_members_declare_each_other_dead_under_total_packet_loss() -> None:
     cluster.run(120.0)
 
     assert [len(cluster.machine(name).members) for name in cluster.names] == [1, 1, 1]
+
+
+def received(cluster: Cluster, name: str, stream: int) -> list[tuple[Any, ...]]:
+    return [entry for entry in cluster.machine(name).heard if entry[:2] == ("received", stream)]
+
+
+def test_streams_share_a_throttled_link_and_end_after_their_data() -> None:
+    cluster = two()
+    streams = [connect(cluster), connect(cluster)]
+    cluster.throttle("n2", 100_000, queue_size=20_000)
+    began = cluster.now
+
+    for stream in streams:
+        cluster.call("n1", "say", SendStream(stream, b"a" * 50_000))
+        cluster.call("n1", "say", SendStream(stream, b"b" * 50_000, eof=True))
+    cluster.run(5.0)
+
+    for stream in (3, 5):
+        parts = received(cluster, "n2", stream)
+        assert b"".join(part[2] for part in parts) == b"a" * 50_000 + b"b" * 50_000
+        assert parts[-1][-1] - began == pytest.approx(2.05, abs=0.1)
+    assert min(cluster.machine("n2").times("closed")) - began > 1.9
+
+
+def test_a_handshake_waits_behind_queued_data() -> None:
+    cluster = two()
+    stream = connect(cluster)
+    cluster.throttle("n2", 100_000, queue_size=200_000)
+    say(cluster, "n1", SendStream(stream, bytes(300_000)), wait=0.0)
+    began = cluster.now
+
+    connect(cluster, wait=5.0)
+
+    assert cluster.machine("n2").times("accepted")[-1] - began == pytest.approx(1.1, abs=0.03)
+
+
+def test_data_for_a_closed_peer_takes_no_more_bandwidth() -> None:
+    cluster = two()
+    stream = connect(cluster)
+    cluster.throttle("n2", 100_000, queue_size=20_000)
+
+    say(cluster, "n1", SendStream(stream, bytes(1_000_000)))
+    say(cluster, "n2", CloseStream(3), wait=20.0)
+
+    assert 100_000 < cluster.links["n2"][1].bytes < 120_000

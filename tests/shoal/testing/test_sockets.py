@@ -15,7 +15,9 @@ from contextlib import closing, suppress
 
 import pytest
 
+from shoal import Member
 from shoal.testing import CannotSimulate
+from shoal.testing.runner.decorator import play
 from shoal.testing.sim.fault_plan import Fault
 from tests.shoal.testing.support import failure, simulate, story
 
@@ -354,3 +356,56 @@ def test_a_connection_is_closed_if_its_server_closes_right_after_accepting_it():
         writer.close()
 
     assert simulate(program, seconds=3).printed == ["b''"]
+
+
+def throttled(program, rate):
+    async def test(cluster):
+        cluster.throttle("n1", rate)
+        await cluster.run(program, virtual_minutes=0.6)
+
+    return play(test, 1, ["n1", "n2"], planned=()).printed
+
+
+async def upload(name):
+    if name == "n1":
+        await asyncio.start_server(echo, port=9000)
+        await forever()
+    await asyncio.sleep(1.0)
+    reader, writer = await asyncio.open_connection("n1", 9000)
+    began, data = time.monotonic(), bytes(range(250)) * 4000
+    for start in range(0, len(data), 500):
+        writer.write(data[start : start + 500])
+    print(await reader.readexactly(len(data)) == data, round(time.monotonic() - began))
+    await forever()
+
+
+@pytest.mark.parametrize(("rate", "seconds"), [(100_000, 10), (None, 0)])
+def test_a_throttled_host_limits_its_connections(rate, seconds):
+    assert throttled(upload, rate) == [f"True {seconds}"]
+
+
+def flood(name):
+    with socket.socket(type=socket.SOCK_DGRAM) as udp:
+        udp.bind(("", 9000))
+        time.sleep(1.0)
+        if name == "n2":
+            for _ in range(100):
+                udp.sendto(bytes(1 << 15), ("n1", 9000))
+        while True:
+            print(len(udp.recv(1 << 16)), round(time.monotonic()))
+
+
+def test_a_throttled_host_drops_the_datagrams_that_its_queue_cannot_hold():
+    assert throttled(flood, 1 << 15) == [f"32768 {second}" for second in range(2, 10)]
+
+
+async def publish(name, address, others):
+    async with Member(name=name, bind=address, join=others) as member:
+        await member.set_state("k", bytes(200_000))
+        await member.states.wait_for(lambda states: len(states) == 2)
+        print(round(time.monotonic()))
+        await forever()
+
+
+def test_a_throttled_host_limits_its_gossip():
+    assert min(map(int, throttled(publish, 40_000))) >= 5
