@@ -78,3 +78,7 @@ class Replicated(Generic[_T]):
     def accept_replay(self) -> None:
         """Let edited commands replay logged calls; see `shoal.Replicated.accept_replay`."""
         self._run(self._caller.accept_replay())
+
+    def delete(self) -> None:
+        """Discard the object's state on every server; see `shoal.Replicated.delete`."""
+        self._run(self._caller.delete())

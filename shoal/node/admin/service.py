@@ -157,12 +157,7 @@ class AdminService:
     # --- snapshots
 
     async def _take_snapshot(self) -> Snapshot:
-        try:
-            await self._perform(self._store.take_snapshot)
-        except TryAgain:
-            if (objects := self._server.objects) is not None and objects.snapshot_problem:
-                raise Refused(f"{self._machine.name} {objects.snapshot_problem}") from None
-            raise
+        await self._perform(self._store.take_snapshot)
         if self._raft.snapshot is None:
             raise TryAgain(f"{self._machine.name} has no data yet")
         return self._raft.snapshot
@@ -226,7 +221,7 @@ class AdminService:
             voters=tuple(status.configuration.all_voters),
             learners=tuple(status.configuration.learners),
             problem=self._store.machine.problem or problem,
-            object_problem="" if objects is None else objects.problem or objects.snapshot_problem,
+            object_problem="" if objects is None else objects.status,
             sizes=messages.Sizes(sizes.data, sizes.quota, sizes.history, sizes.log, sizes.snapshot),
             active_versions=dict(control.active),
             versions_held=control.is_held,

@@ -2,13 +2,14 @@
 
 A command is a call of a `@shoal.writes` method. Commands use the same Raft log and Raft client
 sessions as the key-value store. The I/O thread validates commands and filters out duplicates, but
-does not execute commands. Each object has a dedicated thread that executes its commands, so that
-Raft and the store keep running during a slow command.
+does not execute commands. A thread pool does, one at a time for each object, so that Raft and
+the store keep running during a slow command.
 
 | module | purpose |
 |---|---|
 | `definition` | `writes`, `reads`, and the codecs that are derived from a class's annotations |
-| `fingerprints` | whether two servers have the same code for a command |
+| `contracts` | whether two classes run a command alike, on the same stored format |
+| `fingerprints`, `guards`, `schemas` | a contract's parts: source, tested versions, and types |
 | `context` | the time, random numbers and version of the current command |
 | `handle` | `Replicated`, through which applications call methods |
 | `batching` | combines concurrent calls into one log entry |
@@ -18,12 +19,15 @@ Raft and the store keep running during a slow command.
 | `sharing` | preserves shared references across a snapshot |
 | `state_codec` | incremental snapshots and checksums of an object's state |
 | `instance` | one server's copy of one object |
+| `journal` | stands in for a copy that a snapshot cannot wait for or encode |
 | `replica` | a server's replicated state: the store and the objects, saved in one snapshot |
-| `manifests` | the methods that each server supports |
+| `manifests` | the classes that each server publishes |
 | `admission` | whether the leader accepts a call |
 | `catch_up` | unblocks a copy that lacks the code for logged calls |
 | `clean_stop` | the record that a server's snapshot contains all that it has acknowledged |
 | `watches` | reads that wait for a change |
 | `interfaces` | what the service needs from the node |
-| `service` | runs the objects' threads, and serves requests |
+| `workers`, `scheduler` | the thread pool, and the hand-over of work to and from it |
+| `health`, `housekeeping`, `stopping` | reports, the work that follows a change, and a clean stop |
+| `service` | serves requests |
 """

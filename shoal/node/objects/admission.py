@@ -1,97 +1,207 @@
-"""Decides on the leader whether a call is logged: only if every voter has the same code for it."""
+"""Decides on the leader whether a call is logged, and logs the voters' contract before it."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Final
+from functools import lru_cache
+from itertools import combinations
+from typing import Final, NamedTuple, TypeAlias
 
 import msgspec
 
-from shoal.node.cluster.machine import NodeMachine
+from kvstore.codec.codec import encode_command
+from kvstore.commands import Put
 from shoal.node.cluster.server_tag import name_in
-from shoal.node.objects.definition import Method, ServerDefinition
-from shoal.node.objects.manifests import Manifest, find_obstacle, read_manifest, signature_in
+from shoal.node.objects import messages
+from shoal.node.objects.contracts import Contract, Narrowing, checksum, merge
+from shoal.node.objects.definition import ServerDefinition
+from shoal.node.objects.manifests import IN_USE, Published, class_in, find_obstacle, read_manifest
 from shoal.node.objects.messages import Body
-from shoal.node.objects.replica import ObjectReplica
+from shoal.node.objects.scheduler import Scheduler
+from shoal.node.objects.schemas import Mismatch, has_variable_default
 
-_VERDICTS_MAX: Final = 1024
+_BUSY: Final = "the leader is temporarily rejecting proposals"
+
+#: The voters' IDs and classes.
+_Classes: TypeAlias = tuple[tuple[str, Published], ...]
+
+
+class _Agreement(NamedTuple):
+    classes: _Classes
+    contract: Contract
+    data: bytes
+    checksum: int
+
+
+class _Verdict(NamedTuple):
+    narrowing: Narrowing
+    fingerprints: dict[int, str]
+    has_variable_default: bool
 
 
 class Admission:
-    """Checks calls against the servers' manifests."""
+    """Checks calls against the voters' manifests."""
 
-    def __init__(
-        self,
-        machine: NodeMachine,
-        replica: ObjectReplica,
-        definitions: Mapping[str, ServerDefinition],
-    ) -> None:
-        assert machine.store is not None
-        self._machine, self._raft, self._replica = machine, machine.store.raft, replica
+    def __init__(self, scheduler: Scheduler, definitions: Mapping[str, ServerDefinition]) -> None:
+        self._machine, self._raft = scheduler.machine, scheduler.raft
+        self._replica, self._propose = scheduler.replica, scheduler.propose
         self._definitions = definitions
-        # Valid for one store revision and one set of servers.
-        self._verdicts: dict[tuple[str, str, tuple[str, ...]], str | dict[int, str]] = {}
-        self._verdicts_for: object = None
+        # By object, the term and the classes of the last contract that this server has proposed.
+        self._proposed: dict[str, tuple[int, _Classes]] = {}
+        self._deleted: set[str] = set()
 
-    def admit(self, call: Body) -> Body | str:
-        """Return the call with the voters' fingerprints, or the reason to reject it."""
-        epoch = self._replica.store.revision, self._raft.configuration, self._machine.servers
-        if self._verdicts_for != epoch or len(self._verdicts) > _VERDICTS_MAX:
-            self._verdicts_for, self._verdicts = epoch, {}
-        key = call.name, call.method, call.parameters
-        if key not in self._verdicts:
-            self._verdicts[key] = self._compare_voters(call)
-        if isinstance(verdict := self._verdicts[key], str):
+    def admit(self, call: Body) -> Body | str:  # noqa: PLR0911
+        """Return the call as it must be logged, or the reason to reject it."""
+        name = call.name
+        if isinstance(agreement := self._agreement(name), str):
+            return agreement
+        active = self._replica.version_of(name)
+        verdict = _judge(agreement.classes, call.method, call.parameters, active)
+        if isinstance(verdict, str):
             return verdict
         if self._awaits_activation(call):
             return "the class's version is not active yet"
-        method = self._definitions[call.name].methods[call.method]
+        method = self._definitions[name].methods[call.method]
         try:
-            for data in (call.data, *call.more):
-                method.decode_arguments(data)
+            calls = list(map(verdict.narrowing.apply, (call.data, *call.more)))
+            decoded = list(map(method.decode_arguments, calls))
+            if verdict.has_variable_default:  # each server would draw its own
+                calls = [
+                    verdict.narrowing.apply(method.encode_arguments((), it)[1]) for it in decoded
+                ]
+        except Mismatch as error:
+            return f"a voter lacks a field of the arguments, and {error}"
         except Exception as error:  # noqa: BLE001 - `__post_init__` may raise anything
             return f"server {self._machine.name} does not accept the arguments: {error}"
-        return msgspec.structs.replace(call, fingerprints=verdict)
+        if not self._log_contract(name, agreement):
+            return _BUSY
+        return msgspec.structs.replace(
+            call,
+            data=calls[0],
+            more=tuple(calls[1:]),
+            fingerprints=verdict.fingerprints,
+            contract=agreement.checksum,
+        )
 
-    def obstacle(self, server: str, call: Body, *, writes: bool) -> str:
-        """Return why a server cannot execute a call; "" if it can."""
-        return find_obstacle(self._manifest(server), server, call, writes=writes)
+    def update_format(self, name: str) -> None:
+        """Log the contract of an object without calls, if the voters' stored format is new."""
+        agreement, old = self._agreement(name), self._replica.instances[name].contract
+        if isinstance(agreement, str) or not all(it.contract.state for _, it in agreement.classes):
+            return
+        if name not in self._deleted and (old is None or old.format != agreement.contract.format):
+            self._log_contract(name, agreement)
 
-    def _manifest(self, server: str) -> Manifest | None:
+    def forget(self, name: str, *, is_deleted: bool = False) -> None:
+        """Note that a proposed entry may remove the object's contract."""
+        self._proposed.pop(name, None)
+        if is_deleted and name in self._definitions:
+            self._deleted.add(name)
+
+    def legacy_obstacle(self, name: str) -> str:
+        """Return why a leader of Shoal 0.4, which checks less, must admit no command; or ""."""
+        if self._replica.instances[name].is_preview:
+            return "its stored format is new: finish or revert the deploy"
+        own, active = self._definitions[name], self._replica.version_of(name)
+        for voter in self._raft.configuration.all_voters:
+            other = self._class(voter, name)
+            if not isinstance(other, str) and not other.contract.state:
+                for method in other.contract.commands.keys() & own.contract.commands.keys():
+                    is_raised = other.methods[method].version != own.versions[1]
+                    if is_raised and own.contract.call_difference(
+                        other.contract, method, (), active
+                    ):
+                        return "its `version` is new: finish or revert the deploy"
+        return ""
+
+    def obstacle(self, server: str, call: Body) -> str:
+        """Return why a server cannot execute a read; "" if it can."""
+        return find_obstacle(self._class(server, call.name), server, call, writes=False)
+
+    def _class(self, server: str, name: str) -> Published | str:
         known = self._machine.servers.get(server)
-        # The manifest is outdated if the server has restarted without objects, or as version 0.1.
+        # The manifest is outdated if the server has restarted without objects.
         is_withdrawn = known is not None and not known.server.has_objects
-        return None if is_withdrawn else read_manifest(self._replica.store, server)
+        manifest = None if is_withdrawn else read_manifest(self._replica.store, server)
+        return class_in(manifest, server, name)
 
-    def _own(self, call: Body) -> Method | None:
-        definition = self._definitions.get(call.name)
-        return None if definition is None else definition.methods.get(call.method)
+    def _agreement(self, name: str) -> _Agreement | str:
+        own, classes = self._raft.id, {}
+        for voter in self._raft.configuration.all_voters:
+            if isinstance(published := self._class(voter, name), str):
+                return published
+            classes[voter] = published
+        if (definition := self._definitions.get(name)) is None:
+            return f"server {self._machine.name} lacks {name!r} in `replicated=`"
+        classes[own] = definition.published  # the manifest may be outdated
+        agreement = _agree(tuple(sorted(classes.items())))
+        if isinstance(agreement, str) or agreement.contract.migration is not None:
+            return agreement
+        if 0 < self._replica.instances[name].stored_version < definition.state.version:
+            return (
+                "the object needs a migration, but the voters differ in `migrate_snapshot`,"
+                " `version` or their release of Shoal: finish or revert the deploy"
+            )
+        return agreement
 
-    def _compare_voters(self, call: Body) -> str | dict[int, str]:
-        voters = self._raft.configuration.all_voters
-        for voter in voters:
-            if obstacle := self.obstacle(voter, call, writes=True):
-                return obstacle
-        if (method := self._own(call)) is None or not method.writes:  # the manifest is outdated
-            return f"server {self._machine.name} lacks the method"
-        signatures = [(self._raft.id, method.signature)]
-        for voter in voters:
-            signature = signature_in(self._manifest(voter), call)
-            if signature is None or not signature.fingerprint:
-                continue
-            code = signature.fingerprints
-            for owner, first in signatures:
-                if first.conflicts(code) or signature.conflicts(first.fingerprints):
-                    other = "it has published" if owner == voter else f"server {name_in(owner)}"
-                    return f"server {name_in(voter)} has other code for the method than {other}"
-            signatures.append((voter, signature))
-        return {key: each for _, it in signatures[::-1] for key, each in it.fingerprints.items()}
+    def _log_contract(self, name: str, agreement: _Agreement) -> bool:
+        proposal = self._raft.term, agreement.classes
+        if self._proposed.get(name) != proposal:
+            is_marked = name not in self._deleted and name in self._replica.in_use
+            if not (is_marked or self._propose(encode_command(Put(IN_USE + name, b"")))):
+                return False
+            self._deleted.discard(name)
+            body = Body(name, data=agreement.data)
+            if not self._propose(messages.encode(messages.CONTRACT, body)):
+                return False
+            self._proposed[name] = proposal
+        return True
 
     def _awaits_activation(self, call: Body) -> bool:
         """Return whether a new object, or a single server's, is about to get a higher version."""
         replica, members = self._replica, self._raft.configuration.members
-        if (call.name in replica.in_use and len(members) > 1) or replica.control.is_held:
+        own = self._definitions[call.name].versions[1]
+        if own <= replica.version_of(call.name) or replica.control.is_held:
             return False
-        signatures = (signature_in(self._manifest(member), call) for member in members)
-        common = min(1 if each is None else each.version for each in signatures)
-        return min(common, self._definitions[call.name].versions[1]) > replica.version_of(call.name)
+        if call.name in replica.in_use and len(members) > 1:
+            return False
+        classes = (self._class(each, call.name) for each in members if each != self._raft.id)
+        signatures = (
+            None if isinstance(it, str) else it.methods.get(call.method) for it in classes
+        )
+        common = min([own, *(1 if each is None else each.version for each in signatures)])
+        return common > replica.version_of(call.name)
+
+
+@lru_cache(maxsize=1024)
+def _agree(classes: _Classes) -> _Agreement | str:
+    for (first, one), (second, other) in combinations(classes, 2):
+        if why := other.contract.format_difference(one.contract):
+            return (
+                f"server {name_in(second)} has another stored format than server {name_in(first)}"
+                f" ({why}): finish or revert the deploy"
+            )
+    contract = merge([each.contract for _, each in classes])
+    data = msgspec.msgpack.encode(contract)
+    return _Agreement(classes, contract, data, checksum(data))
+
+
+@lru_cache(maxsize=1024)
+def _judge(
+    classes: _Classes, method: str, parameters: tuple[str, ...], active: int
+) -> _Verdict | str:
+    for server, each in classes:
+        if obstacle := find_obstacle(each, server, Body("", method, parameters), writes=True):
+            return obstacle
+    for (first, one), (second, other) in combinations(classes, 2):
+        if why := other.contract.call_difference(one.contract, method, parameters, active):
+            return (
+                f"server {name_in(second)} has other code for the method than server"
+                f" {name_in(first)} ({why}): finish or revert the deploy"
+            )
+    agreement = _agree(classes)
+    assert not isinstance(agreement, str)
+    contract = agreement.contract
+    narrowing = Narrowing((it.contract for _, it in classes), contract, method, parameters)
+    schemas = (contract.commands[method].parameters or {}).values()
+    is_variable = any(map(has_variable_default, schemas))
+    return _Verdict(narrowing, contract.fingerprints[method], is_variable)

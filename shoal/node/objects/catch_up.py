@@ -3,32 +3,31 @@
 The server takes the snapshot of a peer that has executed the calls. If no peer has, the leader
 appends a `Resolution`: it discards calls that provably were never acknowledged, such as those in
 flight when all servers stopped cleanly, and otherwise waits for the old code or the operator.
-
-Servers ask each other with stale reads, which a server of Shoal 0.3 rejects.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from math import inf
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import Any, Final, NamedTuple
 from zlib import crc32
 
 import msgspec
 from msgspec.msgpack import decode, encode
 
 from raft import Role
-from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import name_in
 from shoal.node.objects import messages
+from shoal.node.objects.admission import Admission
+from shoal.node.objects.health import Health
 from shoal.node.objects.instance import CommandId, Header, Instance
-from shoal.node.objects.interfaces import Client
 from shoal.node.objects.messages import Body, Resolution
-from shoal.node.objects.replica import ObjectReplica, control_name
+from shoal.node.objects.replica import control_name
+from shoal.node.objects.scheduler import Scheduler
 from shoal.node.wire.responses import Done
 
 LOGGER = logging.getLogger("shoal.node")
@@ -43,8 +42,11 @@ KEEP: Final = 30.0
 PROGRESS_TIMEOUT: Final = 5.0
 FETCH_TIMEOUT: Final = 120.0
 
-#: Runs a function on the named object's thread, after the entries that are already applied.
-OnThread: TypeAlias = Callable[[str, Callable[[], Any]], Awaitable[Any]]
+#: The shortest and longest pause between two attempts for one object, in seconds.
+PAUSES: Final = (0.05, 0.5)
+
+#: Maximum number of attempts per second, for all objects together, once the first have failed.
+ATTEMPT_RATE: Final = 50
 
 
 class Progress(msgspec.Struct, array_like=True, frozen=True):
@@ -84,28 +86,26 @@ class CatchUp:
 
     Args:
         stopped_cleanly: The objects in the server's `CleanStopFile`.
-        propose: Proposes an internal command, and returns whether Raft accepted it.
+
+    Attributes:
+        on_change: Called when an object is unblocked, or cannot be.
     """
 
     def __init__(
-        self,
-        machine: NodeMachine,
-        replica: ObjectReplica,
-        client: Client,
-        on_thread: OnThread,
-        propose: Callable[[bytes], bool],
-        stopped_cleanly: set[str],
+        self, scheduler: Scheduler, health: Health, admission: Admission, stopped_cleanly: set[str]
     ) -> None:
-        assert machine.store is not None
-        self._machine, self._raft, self._replica = machine, machine.store.raft, replica
-        self._client, self._on_thread, self._propose = client, on_thread, propose
+        self._scheduler, self._health, self._admission = scheduler, health, admission
+        self._machine, self._raft, replica = scheduler.machine, scheduler.raft, scheduler.replica
+        self._replica, self._on_thread = replica, scheduler.on_thread
+        self.on_change: Callable[[], None] = lambda: None
+        self._blocked: set[str] = set()
         # By object, the index of the last command in the snapshot of the clean stop.
         self._stopped_cleanly = {
             name: replica.instances[name].executed if name in replica.instances else 0
             for name in stopped_cleanly
         }
         self._last_at_start = self._raft.last_index
-        self._time = asyncio.get_running_loop().time
+        self._time = scheduler.loop.time
         self._offers: dict[str, _Offer] = {}
         self._offered_at: dict[str, float] = {}
         self._offering = asyncio.Lock()
@@ -113,19 +113,22 @@ class CatchUp:
 
     # --- for peers
 
-    async def progress(self, name: str) -> Progress:
+    def progress(self, name: str) -> asyncio.Future[Progress]:
         """Return this server's progress, once the object's thread has reached the applied index."""
         if not self._may_offer(name):
-            return Progress()
-        work = partial(self._progress, name, self._replica.instances[name], self._replica.index)
-        progress: Progress = await self._on_thread(name, work)
-        return progress
+            unknown: asyncio.Future[Progress] = self._scheduler.loop.create_future()
+            unknown.set_result(Progress())
+            return unknown
+        instance = self._replica.instances[name]
+        return self._on_thread(
+            instance, partial(self._progress, name, instance, self._replica.index)
+        )
 
     def _progress(self, name: str, instance: Instance, applied: int) -> Progress:
         through = instance.through(applied)
         # An earlier run cannot have executed an entry that was not in its log.
         is_complete = through >= min(self._last_at_start, self._stopped_cleanly.get(name, inf))
-        schema = "" if instance.definition is None else instance.definition.state.schema
+        schema = "" if instance.definition is None else instance.definition.state.label
         return Progress(through, instance.blocked_at, is_complete, crc32(schema.encode()))
 
     def _may_offer(self, name: str) -> bool:
@@ -145,23 +148,56 @@ class CatchUp:
             if is_stale and not offset and self._may_offer(name):
                 replica = self._replica
                 retained = frozenset(replica.sessions.retained())
-                work = partial(_offer, replica.instances[name], replica.index, needed, retained)
-                offer = await self._on_thread(name, work)
+                instance = replica.instances[name]
+                work = partial(_offer, instance, replica.index, needed, retained)
+                offer = await self._on_thread(instance, work)
             if offer is None:
                 return messages.NOT_DEPLOYED
             self._offers[name], self._offered_at[name] = offer, self._time()
         data = offer.data[offset : offset + CHUNK_BYTES]
         return messages.RETURNED + encode(msgspec.structs.replace(offer.description, data=data))
 
-    def expire(self) -> None:
-        """Forget the offers and failures that are older than `KEEP`."""
+    def expire(self) -> bool:
+        """Forget the offers and failures that are older than `KEEP`; return whether any remain."""
         oldest = self._time() - KEEP
         self._offers = {
             it: each for it, each in self._offers.items() if self._offered_at[it] > oldest
         }
         self._failed_at = {key: at for key, at in self._failed_at.items() if at > oldest}
+        return bool(self._offers or self._failed_at)
 
     # --- for this server's copy
+
+    def start(self, name: str) -> None:
+        """Keep trying to unblock an object of this server's `replicated=`."""
+        instance = self._replica.instances.get(name)
+        is_new = name not in self._blocked and not self._scheduler.is_closed
+        if is_new and instance is not None and instance.definition is not None:
+            self._blocked.add(name)
+            self._scheduler.spawn(self._unblock(name))
+
+    async def _unblock(self, name: str) -> None:
+        failures, stuck = 0, self._health.stuck
+        try:
+            while self._replica.instances[name].problem:
+                if await self.attempt(name):
+                    failures, self._replica.wants_snapshot = 0, True
+                    stuck.discard(name)
+                    self.on_change()
+                    await asyncio.sleep(PAUSES[1])  # more such calls may be on their way
+                    continue
+                # The first attempts may precede the peers' start, or their own replay.
+                failures += 1
+                is_alone = len(self._raft.configuration.members) == 1 and self._raft.leader
+                if name not in stuck and (failures > 3 or is_alone):
+                    stuck.add(name)
+                    self.on_change()
+                pause = min(PAUSES[1], PAUSES[0] * 2 ** min(failures, 8))
+                await asyncio.sleep(max(pause, len(stuck) / ATTEMPT_RATE))
+        finally:
+            self._blocked.discard(name)
+            stuck.discard(name)
+            self.on_change()
 
     async def attempt(self, name: str) -> bool:
         """Try once to unblock an object; return whether a snapshot was taken or calls discarded."""
@@ -179,11 +215,27 @@ class CatchUp:
             each is not None and each.blocked_at == first and each.is_complete
             for each in (own, *peers.values())
         )
-        if is_unacknowledged and raft.term == term and await self._resolve(name, first, None):
+        if (
+            is_unacknowledged
+            and raft.term == term
+            and await self._resolve(instance, Resolution(first, 0))
+        ):
             text = "%s: discarded calls of %r that were in flight when their code was replaced"
             LOGGER.warning(text, self._machine.name, name)
             return True
+        # Only the leader, so that a migration runs at one position. The others take its snapshot.
+        is_last_resort = raft.role is Role.LEADER and not ahead and not self._silent(peers)
+        if is_last_resort and instance.is_unverified:
+            text = "%s: replaying calls of %r that Shoal 0.4 logged, although the class has changed"
+            LOGGER.warning(text, self._machine.name, name)
+            await self._on_thread(instance, partial(instance.trust, self._replica.index))
+            return True
         return False
+
+    def _silent(self, peers: dict[str, Progress | None]) -> str:
+        """Return a running peer that has not answered, or ""."""
+        alive = {id_ for id_, known in self._machine.servers.items() if known.is_alive}
+        return next((peer for peer, it in peers.items() if it is None and peer in alive), "")
 
     async def accept_replay(self, name: str) -> str | None:
         """On the leader, replay the backlog with this server's code unless a peer is ahead.
@@ -191,36 +243,40 @@ class CatchUp:
         Return why the object remains blocked, or "". Return None if the caller must retry.
         """
         instance = self._replica.instances[name]
-        if await self._on_thread(name, lambda: instance.problem):
+        if await self._on_thread(instance, lambda: instance.problem):
             await self.attempt(name)
-        if not await self._on_thread(name, lambda: instance.is_edited):
+        if not await self._on_thread(instance, lambda: instance.is_edited):
             return instance.problem
         first = (await self.progress(name)).blocked_at
-        for peer, progress in (await self._poll(name)).items():
-            known = self._machine.servers.get(peer)
-            if progress is None and known is not None and known.is_alive:
-                return f"server {name_in(peer)} does not respond, or runs an older release"
+        if silent := self._silent(peers := await self._poll(name)):
+            return f"server {name_in(silent)} does not respond"
+        for peer, progress in peers.items():
             if progress is not None and progress.through >= first:
                 return f"server {name_in(peer)} has executed them, but its snapshot cannot be used"
         assert instance.definition is not None
-        signatures = {key: method.signature for key, method in instance.definition.methods.items()}
-        code = {key: it.fingerprints for key, it in signatures.items() if it.writes}
-        if not await self._resolve(name, first, code):
+        own = instance.definition.contract
+        if not await self._resolve(instance, Resolution(first, 0, own.fingerprints, encode(own))):
             return None
         LOGGER.warning("%s: replayed calls of %r with edited code", self._machine.name, name)
         return instance.problem
 
-    async def _resolve(self, name: str, first: int, code: dict[str, dict[int, str]] | None) -> bool:
+    async def _resolve(self, instance: Instance, resolution: Resolution) -> bool:
+        """Decide the calls up to the applied index."""
         raft, replica, term = self._raft, self._replica, self._raft.term
-        body = Body(name, data=encode(Resolution(first, replica.index, code)))
-        if raft.role is not Role.LEADER or not first:
+        resolution = msgspec.structs.replace(resolution, last=replica.index)
+        entry = messages.encode(messages.RESOLVE, Body(instance.name, data=encode(resolution)))
+        if (
+            raft.role is not Role.LEADER
+            or not resolution.first
+            or not self._scheduler.propose(entry)
+        ):
             return False
-        if not self._propose(messages.encode(messages.RESOLVE, body)):
-            return False
+        self._admission.forget(instance.name)
         index = raft.last_index
-        while replica.index < index and raft.term == term and raft.role is Role.LEADER:  # noqa: ASYNC110
-            await asyncio.sleep(0.02)
-        await self._on_thread(name, bool)
+        await self._scheduler.until(
+            lambda: replica.index >= index or raft.term != term or raft.role is not Role.LEADER
+        )
+        await self._on_thread(instance, bool)
         return replica.index >= index and raft.term == term
 
     async def _poll(self, name: str) -> dict[str, Progress | None]:
@@ -232,7 +288,7 @@ class CatchUp:
     async def _ask(self, peer: str, request: bytes, kind: type, seconds: float) -> Any:
         with suppress(OSError, msgspec.DecodeError):  # includes `TimeoutError`
             async with asyncio.timeout(seconds):
-                answer = await self._client.read_from(peer, request)
+                answer = await self._scheduler.client.read_from(peer, request)
             if type(answer) is Done and answer.result.startswith(messages.RETURNED):
                 return decode(answer.result[1:], type=kind)
         return None
@@ -250,13 +306,10 @@ class CatchUp:
                 return False
             data += chunk.data
         # The state must not be ahead of this server's log.
-        with suppress(TimeoutError):
-            async with asyncio.timeout(KEEP):
-                while self._replica.index < first.applied:  # noqa: ASYNC110
-                    await asyncio.sleep(0.02)
-        if self._replica.index < max(first.applied, first.through):
+        index = max(first.applied, first.through)
+        if not await self._scheduler.until(lambda: self._replica.index >= index, KEEP):
             return False
-        if problem := await self._on_thread(name, partial(_adopt, instance, first, data)):
+        if problem := await self._on_thread(instance, partial(_adopt, instance, first, data)):
             self._failed_at[name, peer, progress.schema] = self._time()
             text = "%s: cannot use the snapshot of %r from %s: %s"
             LOGGER.warning(text, self._machine.name, name, name_in(peer), problem)
@@ -271,8 +324,8 @@ def _offer(
     through = instance.through(applied)
     if through < max(needed, 0) or (snapshot := instance.save(retained)) is None:
         return None
-    header = encode(msgspec.structs.replace(snapshot[0], backlog=[], versions={}))
-    data = b"".join([header, *snapshot[1]])
+    header = encode(msgspec.structs.replace(snapshot.header, backlog=[], versions={}))
+    data = header + snapshot.state
     return _Offer(_Chunk(through, applied, len(data), len(header), crc32(data)), data)
 
 

@@ -6,8 +6,9 @@ This module also derives codecs from the type annotations of such a class.
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import Callable, Iterable, Mapping
-from functools import cached_property, partial
+from functools import cache, partial
 from typing import Any, ClassVar, Final, NamedTuple, TypeVar, get_type_hints, overload
 from zlib import crc32
 
@@ -16,8 +17,12 @@ from msgspec.inspect import AnyType, DateTimeType
 from msgspec.msgpack import Decoder, encode
 
 from raft.statemachine.control import VERSION_MAX
-from shoal.node.objects.fingerprints import differ, fingerprint, read_source
-from shoal.node.objects.state_codec import StateCodec, check_annotation, mentions, outline
+from shoal.node.objects.contracts import Code, Command, Contract
+from shoal.node.objects.fingerprints import fingerprint, read_source
+from shoal.node.objects.guards import find_guards
+from shoal.node.objects.manifests import Published, Signature, check_size
+from shoal.node.objects.schemas import describe
+from shoal.node.objects.state_codec import StateCodec, check_annotation, complete, mentions, outline
 from shoal.node.objects.values import check_decoded, encode_argument, encode_with_offsets
 
 _F = TypeVar("_F", bound=Callable[..., Any])
@@ -51,7 +56,8 @@ def writes(method: Any = None, /, *, raises: Raises = ()) -> Any:
     Each call is logged with a fingerprint of the method's parameters, decorators and body, and is
     never replayed by other code. Comments, docstrings, formatting and the Python version do not
     count. The fingerprint misses changes to whatever the method refers to: other functions and
-    methods, constants, closure variables, classes and libraries.
+    methods, constants, closure variables, classes and libraries. Raise the class's `version` when
+    you change those.
 
     Args:
         method: The method, when the decorator is used without arguments.
@@ -95,36 +101,6 @@ def _decorate(method: Any, raises: Raises, *, is_write: bool) -> Any:
     return mark if method is None else mark(method)
 
 
-class Signature(msgspec.Struct, array_like=True, frozen=True):
-    """What a server publishes about a method. Shoal 0.3 publishes only the first three fields.
-
-    Attributes:
-        version: The version that the class declares.
-        since: The lowest version for which the fingerprint stands. A class that never calls
-            `command_version` behaves alike in all its versions, so raising its `version` must not
-            hide an edit.
-    """
-
-    writes: bool
-    parameters: tuple[str, ...]
-    required: tuple[str, ...]
-    fingerprint: str = ""
-    version: int = 1
-    since: int = 1
-
-    @property
-    def fingerprints(self) -> dict[int, str]:
-        """The fingerprint, in the form of `Body.fingerprints`."""
-        return {self.since: self.fingerprint, self.version: self.fingerprint}
-
-    def conflicts(self, fingerprints: Mapping[int, str]) -> bool:
-        """Return whether `fingerprints` has other code for a version for which this one stands."""
-        return any(
-            self.since <= version <= self.version and differ(other, self.fingerprint)
-            for version, other in fingerprints.items()
-        )
-
-
 class Method:
     """A method decorated with `writes` or `reads`, and the codecs of its arguments and result.
 
@@ -133,7 +109,7 @@ class Method:
             or a positional-only parameter.
     """
 
-    def __init__(self, name: str, function: Callable[..., Any], versions: tuple[int, int]) -> None:
+    def __init__(self, name: str, function: Callable[..., Any]) -> None:
         self.name = name
         self.function = function
         self.writes, self.raises, self._source = getattr(function, _MARK)
@@ -156,7 +132,7 @@ class Method:
                 raise TypeError(f"{subject} needs a type annotation")
             check_annotation(hints[each], subject)
         required = tuple(each.name for each in parameters if each.default is each.empty)
-        self._names, self._required, self._versions = names, required, versions
+        self._hints, self._required = {each: hints[each] for each in names}, required
         self._encoders = {each: _argument_encoder(hints[each]) for each in names}
         self._positional = [each.name for each in parameters if each.kind is not each.KEYWORD_ONLY]
         fields: list[Any] = [
@@ -174,11 +150,16 @@ class Method:
         is_typed = has_offsets and not mentions(hints["return"], AnyType)
         self.encode_result: Callable[[Any], bytes] = encode_with_offsets if is_typed else encode
 
-    @cached_property
-    def signature(self) -> Signature:
-        code = fingerprint(self.function, self._source) if self.writes else ""
-        since, version = self._versions
-        return Signature(self.writes, self._names, self._required, code, version, since)
+    def describe(self, cls: type, versions: tuple[int, int]) -> tuple[Signature, Command | None]:
+        """Return what a server publishes about the method."""
+        (lowest, highest), names = versions, tuple(self._hints)
+        if not self.writes:
+            return Signature(False, names, self._required, "", highest, lowest), None
+        guards = find_guards(self.function, self._source, cls, versions)
+        code = Code(fingerprint(self.function, self._source), highest, *guards)
+        since = highest if min(guards) < highest else lowest
+        signature = Signature(True, names, self._required, code.fingerprint, highest, since)
+        return signature, Command((code,), {it: describe(self._hints[it]) for it in names})
 
     def encode_arguments(
         self, args: tuple[Any, ...], kwargs: Mapping[str, Any]
@@ -215,6 +196,7 @@ class Method:
         values = {name: value for name, value in values.items() if value is not msgspec.UNSET}
         if exact:
             check_decoded(data, values)
+        complete(values, self._arguments)
         return values
 
 
@@ -241,13 +223,8 @@ class Definition:
         self.versions = _declared_versions(cls)
         members = {name: value for base in cls.__mro__[::-1] for name, value in vars(base).items()}
         functions = {name: value for name, value in members.items() if inspect.isfunction(value)}
-        lowest, highest = self.versions
-        if lowest < highest and any(map(_may_test_version, functions.values())):
-            lowest = highest
         self.methods = {
-            name: Method(name, value, (lowest, highest))
-            for name, value in functions.items()
-            if hasattr(value, _MARK)
+            name: Method(name, value) for name, value in functions.items() if hasattr(value, _MARK)
         }
         if not self.methods:
             raise TypeError(
@@ -280,10 +257,7 @@ class Definition:
 
 
 class ServerDefinition(Definition):
-    """A replicated object's `Definition`, plus the codec for snapshots of the object's state.
-
-    The `Definition` describes the object's `@shoal.writes` and `@shoal.reads` methods.
-    """
+    """A `Definition`, plus the codec of the state and what the server publishes."""
 
     def __init__(self, cls: type) -> None:
         super().__init__(cls)
@@ -297,12 +271,16 @@ class ServerDefinition(Definition):
                         f"{method.title} calls command_version(), but {cls.__name__}.version is not"
                         " a declared version: assign a positive integer, without an annotation"
                     )
-
-
-def _may_test_version(function: Callable[..., Any]) -> bool:
-    """Return whether a method, or the file of a command, mentions `command_version`."""
-    source = getattr(function, _MARK).source if hasattr(function, _MARK) else []
-    return any("command_version" in each for each in (*function.__code__.co_names, *source))
+        described = {name: it.describe(cls, self.versions) for name, it in self.methods.items()}
+        state, version = self.state, self.versions[1]
+        self.contract = Contract(
+            {name: command for name, (_, command) in sorted(described.items()) if command},
+            state.version,
+            state.schema,
+            Code(state.migration, version, version, version),
+            ("{}.{}".format(*sys.version_info[:2]),),
+        )
+        self.published = Published({name: it for name, (it, _) in described.items()}, self.contract)
 
 
 def _constant(cls: type, name: str) -> int | None:
@@ -342,4 +320,10 @@ def define_all(replicated: Mapping[str, type] | None) -> dict[str, ServerDefinit
     """Validate a node's `replicated` argument, and return each object's definition by name."""
     if replicated is not None and not isinstance(replicated, Mapping):
         raise TypeError(f"replicated must map names to classes, not {replicated!r}")
-    return {check_name(name): ServerDefinition(cls) for name, cls in (replicated or {}).items()}
+    define = cache(ServerDefinition)
+    definitions = {
+        check_name(name): define(cls) if isinstance(cls, type) else ServerDefinition(cls)
+        for name, cls in (replicated or {}).items()
+    }
+    check_size({name: each.published for name, each in definitions.items()})
+    return definitions

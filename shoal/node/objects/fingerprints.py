@@ -49,6 +49,12 @@ def fingerprint(function: Callable[..., Any], lines: list[str]) -> str:
     return _hash(sys.implementation.cache_tag, form)
 
 
+def syntax_of(function: Callable[..., Any], lines: list[str]) -> ast.FunctionDef | None:
+    """Return the syntax tree of `function`, if `lines` contain it."""
+    code = function.__code__
+    return _functions("".join(lines)).get((code.co_name, code.co_firstlineno))
+
+
 def differ(first: str, second: str) -> bool:
     """Return whether two fingerprints are comparable and different. "" is not comparable."""
     return first != second and first.partition(":")[0] == second.partition(":")[0]

@@ -27,8 +27,8 @@ _P = ParamSpec("_P")
 #: lacks the method. A server that has just started needs a short time to publish its methods.
 PAUSES: Final = (0.05, 0.05, 0.1, 0.2, 0.4, 0.8, 1.4)
 
-#: Seconds between the reads of a watch on a server of Shoal 0.3, which answers at once.
-POLL_INTERVAL: Final = 0.25
+#: The first store version that can delete an object.
+DELETION_VERSION: Final = 3
 
 _EXECUTED: Final = (messages.RETURNED, messages.RAISED, messages.TOO_LARGE, messages.UNCHANGED)
 
@@ -83,9 +83,7 @@ class Caller:
             response = await self.send(
                 method, msgspec.structs.replace(request, seen=seen), stale=False
             )
-            if response == last:
-                await asyncio.sleep(POLL_INTERVAL)
-            elif response != messages.UNCHANGED:
+            if response != messages.UNCHANGED:
                 # Two servers may encode one set in different orders.
                 if not last or self.decode(method, response) != self.decode(method, last):
                     return response
@@ -96,6 +94,18 @@ class Caller:
         response = await self._store.send_read(request, RequestKind.READ, WAIT)
         if not response.startswith(messages.RETURNED):
             raise NotDeployed(f"the calls of {self.name!r} were not replayed: {_reason(response)}")
+        return response
+
+    async def delete(self) -> bytes:
+        response = b""
+        if await self._store.has_store_version(DELETION_VERSION):
+            request = messages.encode(messages.DELETE, messages.Body(self.name))
+            response = await self._store.send_write(request)
+        if response != messages.RETURNED:
+            raise NotDeployed(
+                f"{self.name!r} was not deleted, because store version {DELETION_VERSION} is not"
+                " active: see `shoal store versions`"
+            )
         return response
 
     async def send(self, method: Method, request: messages.Body, *, stale: bool) -> bytes:
@@ -181,8 +191,8 @@ class Replicated(Generic[_T]):
                 could not run the object; nothing was executed.
             MethodFailed: The method raised an exception that is neither built in nor covered by the
                 decorator's `raises=`. See `MethodFailed` for the other causes.
-            ResponseTooLarge: The method ran, but its result is unavailable. Either the result is
-                too large, or the call was retried after the server had discarded the result.
+            ResponseTooLarge: The method ran, but its result is unavailable. The result is too
+                large, was discarded before a retry fetched it, or belongs to a deleted object.
             NoAnswer: The cluster did not serve the call within the node's timeout; nothing was
                 changed.
             OutcomeUnknown: A call of a `@shoal.writes` method was sent, but no result arrived. The
@@ -225,3 +235,16 @@ class Replicated(Generic[_T]):
             NoAnswer: The cluster did not answer within the node's timeout.
         """
         await self._caller.accept_replay()
+
+    async def delete(self) -> None:
+        """Discard the object's state and version on every server, even if it is blocked or stuck.
+
+        The handle's class does not matter. If the name is still in `replicated=`, the next call
+        finds a new object.
+
+        Raises:
+            NotDeployed: An upgrade from Shoal 0.4 is not complete.
+            NoAnswer: The cluster did not answer within the node's timeout; nothing was changed.
+            OutcomeUnknown: The request was sent, but no response arrived.
+        """
+        await self._caller.delete()

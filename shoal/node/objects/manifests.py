@@ -1,9 +1,9 @@
-"""Records which replicated objects and methods each server supports.
+"""What each server publishes about its replicated objects.
 
-Each server that has replicated objects publishes a manifest under an internal key of the store. The
-manifest lists the server's objects and their method signatures. The manifests are replicated, so
-the leader can look up which methods a voter supports even while that voter is down. A version 0.1
-server publishes no manifest.
+A manifest is stored under an internal key, so the leader knows a voter's classes even while that
+voter is down. Shoal 0.4 reads a map from each object's name to its signatures, or to the reason why
+the server cannot run it. The empty name, which no object has, holds the `_Groups` as JSON; from
+store version 3 on, the map has no other item.
 """
 
 from __future__ import annotations
@@ -14,9 +14,11 @@ from typing import Final, TypeAlias
 
 import msgspec
 
+from kvstore.config import Config
 from kvstore.store import Store
 from shoal.node.cluster.server_tag import name_in
-from shoal.node.objects.definition import Signature
+from shoal.node.objects.contracts import Code, Command, Contract
+from shoal.node.objects.fingerprints import differ
 from shoal.node.objects.messages import Body
 
 #: The key prefix of the manifests. The rest of each key is a server ID.
@@ -27,51 +29,129 @@ MANIFESTS: Final = "\0shoal/objects/servers/"
 #: object's state was lost.
 IN_USE: Final = "\0shoal/objects/used/"
 
-#: Maps the name of each replicated object of a server to the object's method signatures by name, or
-#: to a string that explains why the server cannot run the object.
-Manifest: TypeAlias = Mapping[str, dict[str, Signature] | str]
+_SIZE_MAX: Final = Config().value_size_max
+_PROBLEM_MAX: Final = 600
+
+
+class Signature(msgspec.Struct, array_like=True, frozen=True):
+    """A method, as Shoal 0.4 describes it. Shoal 0.3 has only the first three fields.
+
+    Attributes:
+        version: The version that the class declares.
+        since: The lowest version whose fingerprint is compared with this one.
+    """
+
+    writes: bool
+    parameters: tuple[str, ...]
+    required: tuple[str, ...]
+    fingerprint: str = ""
+    version: int = 1
+    since: int = 1
+
+    def conflicts(self, fingerprints: Mapping[int, str]) -> bool:
+        """Return whether a call without a contract was logged for other code."""
+        since = self.version if self.version in fingerprints else self.since
+        return any(
+            since <= version <= self.version and differ(other, self.fingerprint)
+            for version, other in fingerprints.items()
+        )
+
+
+class Published(msgspec.Struct, array_like=True, frozen=True, eq=False):
+    """One class of one server. Instances are compared by identity, which makes them cache keys."""
+
+    methods: dict[str, Signature]
+    contract: Contract
+
+
+#: By object name, the server's class, or the reason why the server cannot run the object.
+Manifest: TypeAlias = Mapping[str, Published | str]
+
+_Groups: TypeAlias = list[tuple[Published | str, list[str]]]
 
 _DECODER: Final = msgspec.msgpack.Decoder(dict[str, dict[str, Signature] | str])
+
+
+def encode_manifest(manifest: Manifest, legacy: Manifest | None = None) -> bytes:
+    """Encode a manifest, and `legacy` for Shoal 0.4 if both fit in a value."""
+    for limit in _PROBLEM_MAX, _PROBLEM_MAX // 10, 1:
+        groups: dict[Published | str, list[str]] = {}
+        for name, each in sorted(manifest.items()):
+            groups.setdefault(each[:limit] if isinstance(each, str) else each, []).append(name)
+        compact = {"": msgspec.json.encode(list(groups.items())).decode()}
+        old = {
+            name: each[:limit] if isinstance(each, str) else each.methods
+            for name, each in sorted((legacy or {}).items())
+        }
+        for items in compact | old, compact:
+            if len(data := msgspec.msgpack.encode(items)) <= _SIZE_MAX:
+                return data
+    return data
+
+
+def check_size(manifest: Manifest) -> None:
+    """Raise `ValueError` if a server cannot publish the manifest."""
+    if (size := len(encode_manifest(manifest))) > _SIZE_MAX:
+        raise ValueError(
+            f"the names and classes in replicated= take {size} bytes to describe, but the limit is"
+            f" {_SIZE_MAX}"
+        )
 
 
 @lru_cache(maxsize=32)
 def _decode(data: bytes) -> Manifest | None:
     try:
-        return _DECODER.decode(data)
-    except (ValueError, msgspec.DecodeError):
+        items = _DECODER.decode(data)
+        if not isinstance(compact := items.get(""), str):
+            return {
+                name: it if isinstance(it, str) else _upgraded(it) for name, it in items.items()
+            }
+        groups = msgspec.json.decode(compact, type=_Groups)
+    except (ValueError, msgspec.DecodeError, RecursionError):
         return None
+    return {name: each for each, names in groups for name in names}
+
+
+def _upgraded(methods: dict[str, Signature]) -> Published:
+    commands = {}
+    for name, it in methods.items():
+        since = 1 if it.since == it.version else it.version  # 0.4 raises `since` if it finds guards
+        if it.writes:
+            commands[name] = Command((Code(it.fingerprint, it.version, since, since),))
+    return Published(methods, Contract(commands))
 
 
 def read_manifest(store: Store, server: str) -> Manifest | None:
-    """Return a server's manifest, or None if the manifest is missing or unreadable.
-
-    The manifest lists the replicated objects that the server supports, and their methods.
-    """
+    """Return a server's manifest, or None if it is missing or unreadable."""
     entry = store.get(MANIFESTS + server)
     return None if entry is None else _decode(entry.value)
 
 
-def signature_in(manifest: Manifest | None, call: Body) -> Signature | None:
-    methods = (manifest or {}).get(call.name)
-    return methods.get(call.method) if isinstance(methods, dict) else None
-
-
 def has_object(store: Store, server: str, name: str) -> bool:
     """Return whether `server` has published that it supports the replicated object `name`."""
-    return isinstance((read_manifest(store, server) or {}).get(name), dict)
+    return isinstance((read_manifest(store, server) or {}).get(name), Published)
 
 
-def find_obstacle(manifest: Manifest | None, server: str, call: Body, *, writes: bool) -> str:
-    """Return the reason why a server cannot execute a call; "" if the server can execute it."""
+def class_in(manifest: Manifest | None, server: str, name: str) -> Published | str:
+    """Return a server's class of an object, or the reason why the server cannot run the object."""
+    found = None if manifest is None else manifest.get(name)
+    if isinstance(found, Published):
+        return found
     subject = f"server {name_in(server)}"
     if manifest is None:
-        return f"{subject} has no replicated objects: it lacks `replicated=`, or runs version 0.1"
-    methods = manifest.get(call.name)
-    if methods is None:
-        return f"{subject} lacks {call.name!r} in `replicated=`"
-    if isinstance(methods, str):
-        return f"{subject} cannot run the object: {methods}"
-    signature = methods.get(call.method)
+        return (
+            f"{subject} has no replicated objects: it lacks `replicated=`, or has only just started"
+        )
+    if found is None:
+        return f"{subject} lacks {name!r} in `replicated=`"
+    return f"{subject} cannot run the object: {found}"
+
+
+def find_obstacle(published: Published | str, server: str, call: Body, *, writes: bool) -> str:
+    """Return why a server's class lacks a method that fits the call, or ""."""
+    if isinstance(published, str):
+        return published
+    subject, signature = f"server {name_in(server)}", published.methods.get(call.method)
     if signature is None or signature.writes != writes:
         return f"{subject} lacks the method"
     if not set(signature.required) <= set(call.parameters) <= set(signature.parameters):

@@ -7,9 +7,8 @@ Objects share the Raft log with the key-value store. No command of `kvstore` beg
 so in every Shoal version the key-value store treats an object's entry as an unknown command.
 
 To call a `@shoal.writes` method, a client sends a `CALL` request. The leader verifies that all
-voters have the method, and then converts the `CALL` to a `COMMAND` entry, which the servers
-execute. A leader that runs Shoal 0.1 appends the `CALL` to the log unchanged, and no server
-executes a `CALL` entry.
+voters can run it, and then converts the `CALL` to a `COMMAND` entry, which the servers execute. A
+rejected `CALL` is logged unchanged, and no server executes it.
 """
 
 from __future__ import annotations
@@ -19,6 +18,9 @@ from struct import Struct
 from typing import Final
 
 import msgspec
+from msgspec import Raw
+
+from raft.sessions import Command, decode_request
 
 PREFIX: Final = b"\xc1obj"
 
@@ -31,9 +33,12 @@ ACCEPT: Final = PREFIX + b"a"
 PROGRESS: Final = PREFIX + b"p"
 FETCH: Final = PREFIX + b"f"
 
-#: The prefixes of log entries. `COMMAND` executes calls, and `RESOLVE` carries a `Resolution`.
-#: `CHECK` restarts the checksum of the results. Only leaders of Shoal 0.3 propose it.
+#: The prefixes of log entries. `COMMAND` executes calls, `CONTRACT` carries a `Contract`, and
+#: `RESOLVE` a `Resolution`. `DELETE` is also the client's request. `CHECK` restarts the checksum of
+#: the results; it occurs in backlogs, and in the logs of Shoal 0.3.
 COMMAND: Final = PREFIX + b"x"
+CONTRACT: Final = PREFIX + b"t"
+DELETE: Final = PREFIX + b"d"
 RESOLVE: Final = PREFIX + b"s"
 CHECK: Final = PREFIX + b"c"
 
@@ -58,9 +63,11 @@ class Body(msgspec.Struct, array_like=True, frozen=True):
         parameters: The names of the arguments that the caller has passed.
         data: The encoded arguments.
         more: The encoded arguments of each additional call in a batch.
-        fingerprints: The voters' fingerprints of the command, by version; see
-            `Signature.since`. The leader sets this field; it is empty in the entries of Shoal 0.3.
+        fingerprints: The voters' fingerprints of the command, by declared version, for Shoal 0.4.
+            It is empty in the entries of Shoal 0.3.
         seen: For a watch, the `response_hash` of the result that the caller already has.
+        contract: The `checksum` of the contract under which the leader admitted the call; 0 if
+            only `fingerprints` apply.
     """
 
     name: str
@@ -70,6 +77,7 @@ class Body(msgspec.Struct, array_like=True, frozen=True):
     more: tuple[bytes, ...] = ()
     fingerprints: dict[int, str] = {}
     seen: bytes = b""
+    contract: int = 0
 
 
 class Resolution(msgspec.Struct, array_like=True, frozen=True):
@@ -77,14 +85,28 @@ class Resolution(msgspec.Struct, array_like=True, frozen=True):
 
     Attributes:
         fingerprints: By method, the code that replays the commands; None to discard them.
+        contract: The encoded contract under which they are replayed; empty from Shoal 0.4.
     """
 
     first: int
     last: int
     fingerprints: dict[str, dict[int, str]] | None = None
+    contract: bytes = b""
 
 
 _DECODER: Final = msgspec.msgpack.Decoder(Body)
+_COMMAND: Final = msgspec.msgpack.Decoder(tuple[Raw, Raw, Raw, Raw, Raw, memoryview])
+
+
+def object_request(data: bytes) -> Command | None:
+    """Decode a session's request if it concerns an object. Other payloads are not copied."""
+    try:
+        if _COMMAND.decode(data)[-1][: len(PREFIX)].tobytes() != PREFIX:
+            return None
+        request = decode_request(data)
+    except (ValueError, msgspec.DecodeError, RecursionError):
+        return None
+    return request if type(request) is Command else None
 
 
 def encode(kind: bytes, body: Body) -> bytes:

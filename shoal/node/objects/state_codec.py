@@ -22,16 +22,26 @@ from __future__ import annotations
 import dataclasses
 import inspect
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from copy import copy
 from datetime import date, datetime, time
 from enum import Enum
 from functools import lru_cache
-from itertools import islice, pairwise
+from itertools import chain, islice, pairwise
 from math import isnan
 from traceback import walk_tb
 from types import GenericAlias
-from typing import Any, ClassVar, Final, NamedTuple, TypeAlias, get_args, get_origin, get_type_hints
+from typing import (
+    Any,
+    ClassVar,
+    Final,
+    NamedTuple,
+    TypeAlias,
+    cast,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 from zlib import crc32
 
 import attrs
@@ -39,7 +49,9 @@ import msgspec
 from msgspec import Raw
 from msgspec.msgpack import Decoder, Encoder, encode
 
+from shoal.node.objects import schemas
 from shoal.node.objects.fingerprints import fingerprint, read_source
+from shoal.node.objects.schemas import Conversion, Mismatch, Schema
 from shoal.node.objects.sharing import Shared, find_shared, share
 from shoal.node.objects.values import (
     ValueChanged,
@@ -48,6 +60,8 @@ from shoal.node.objects.values import (
     encode_exact,
     encode_with_offsets,
     restore_integers,
+    split,
+    store_defaults,
 )
 
 _FIELD, _WHOLE, _DICT, _LIST, _BATCH, _ITEM, _END = range(7)
@@ -66,6 +80,9 @@ _encode_default: Final = Encoder(enc_hook=list).encode  # the hook is for `deque
 _SORTING: Final = Encoder(order="deterministic")
 
 _UINT8: Final = 0xCC
+_MIGRATE: Final = (
+    "deploy the class that wrote it, or increase `snapshot_version` and define `migrate_snapshot`"
+)
 
 #: The kind and data of each frame, and whether the data needs `restore_integers`.
 _Frames: TypeAlias = Iterator[tuple[int, Raw, bool]]
@@ -77,6 +94,31 @@ _Pack: TypeAlias = Callable[[int, Any, Any], "_Part"]
 @lru_cache(maxsize=1024)
 def _decoder(annotation: Any) -> Decoder[Any]:
     return Decoder(annotation)
+
+
+@lru_cache(maxsize=1024)
+def inherited_defaults(decoder: Decoder[Any]) -> dict[type, dict[str, Any]]:
+    """Return the argument of `store_defaults` for the values that `decoder` returns."""
+    found = {}
+    for part in _nested_types(msgspec.inspect.type_info(decoder.type)):
+        cls: Any = getattr(part, "cls", None)
+        cls = get_origin(cls) or cls
+        if dataclasses.is_dataclass(cls) and "__dict__" in dir(cls):
+            defaults = {
+                field.name: field.default
+                for field in dataclasses.fields(cls)
+                if field.init and getattr(cls, field.name, ...) is field.default
+            }
+            if defaults:
+                found[cast("type", cls)] = defaults
+    return found
+
+
+def complete(value: Any, decoder: Decoder[Any]) -> Any:
+    """Return a value that `decoder` has returned, with the defaults of its missing fields."""
+    if classes := inherited_defaults(decoder):
+        store_defaults(value, classes)
+    return value
 
 
 def check_annotation(annotation: Any, subject: str) -> None:
@@ -168,7 +210,9 @@ class StateCodec:
 
     Attributes:
         version: The class's `snapshot_version`.
-        schema: Describes the format. Checksums are comparable only if their schemas are equal.
+        schema: The stored format: a record of the attributes.
+        label: Checksums are comparable only if their labels are equal.
+        migration: The fingerprint of `migrate_snapshot`, or "".
 
     Raises:
         TypeError: The class is invalid. For example, the class needs constructor arguments, or its
@@ -189,10 +233,13 @@ class StateCodec:
             subject = f"{title}.{name or 'to_snapshot()'}"
             check_annotation(_Shape(annotation).batch, subject)
         batches = tuple(_Shape(annotation).batch for annotation in self._types.values())
-        self._canonical = canonical_encoder(Decoder(GenericAlias(tuple, batches)))
-        self.schema = f"{self.version} {' '.join(self._types)} {' '.join(map(outline, batches))}"
-        if self._is_custom and inspect.isfunction(cls.to_snapshot):  # its result may be untyped
-            self.schema += fingerprint(cls.to_snapshot, read_source(cls.to_snapshot))
+        decoder = Decoder(GenericAlias(tuple, batches))
+        self._canonical = canonical_encoder(decoder)
+        self.label = f"{self.version} {' '.join(self._types)} {' '.join(map(outline, batches))}"
+        self.label += _fingerprint_of(cls, "to_snapshot")  # its result may be untyped
+        if inherited_defaults(decoder):  # Shoal 0.4 omits these from its checksum
+            self.label += " with defaults"
+        self.migration = _fingerprint_of(cls, "migrate_snapshot")
         try:
             self._initial = cls()
         except TypeError as error:
@@ -200,9 +247,22 @@ class StateCodec:
                 f"the constructor {title}() must work without arguments: {error}"
             ) from error
         list(self._parts(self._initial, _pack_plain))
+        self.schema = self._describe(dict(zip(self._types, batches, strict=True)))
         # Encoded now, because a mutable class attribute is shared with the live object.
         defaults = {} if self._is_custom else self._fields(self._initial)
         self._defaults = {name: (it, _encode_default(it)) for name, it in defaults.items()}
+
+    def _describe(self, types: dict[str, Any]) -> Schema:
+        if self._is_custom:
+            is_untyped = mentions(types[""], msgspec.inspect.AnyType)
+            code = _fingerprint_of(self._cls, "to_snapshot") if is_untyped else ""
+            return schemas.describe_record(types, {}, code)
+        first, second = self._fields(self._initial), self._fields(self._cls())
+        defaults = {
+            name: schemas.encode_default(first.get(name, msgspec.UNSET), second.get(name))
+            for name in types
+        }
+        return schemas.describe_record(types, defaults, "")
 
     def _find_types(self) -> dict[str, Any]:
         cls = self._cls
@@ -256,7 +316,7 @@ class StateCodec:
         return frames
 
     def at_default(self, instance: object) -> list[str]:
-        """Return the attributes that still have the value that the constructor gives them."""
+        """Return the attributes that have their initial value, which Shoal 0.4 can drop."""
         return [
             name
             for name, (initial, data) in self._defaults.items()
@@ -305,11 +365,16 @@ class StateCodec:
         data: memoryview,
         at_default: Collection[str] = (),
         shared: Shared | None = None,
+        formats: Sequence[Schema] = (),
     ) -> Any:
         """Create an instance from the output of `encode`, after migrating an older `version`.
 
-        The class may lack the attributes in `at_default`, so that a deploy that only added an
-        attribute can be reverted.
+        Args:
+            version: The `snapshot_version` of the class that encoded the data.
+            data: The encoded state.
+            at_default: The attributes that the class may lack.
+            shared: See `shared`.
+            formats: The schema of the class that encoded the data, and then the object's formats.
 
         Raises:
             ValueError: The class cannot hold all of the data.
@@ -320,8 +385,12 @@ class StateCodec:
                 f"the snapshot has version {version}, which is newer than "
                 f"{cls.__name__}.snapshot_version ({self.version}): deploy the newer class"
             )
+        for old, new in pairwise(formats):
+            frames = _converted(frames, Conversion(old, new, fills=True))
         if version < self.version:
-            frames, shared = self._migrate(version, frames), None
+            frames, shared = self._migrate(version, frames, formats), None
+        elif formats:
+            frames = self._adapt(frames, formats[-1])
         instance = None if self._is_custom else self.create()
         values = {}
         for _, raw, _ in frames:
@@ -332,23 +401,9 @@ class StateCodec:
             if name not in self._types:
                 raise ValueError(
                     f"the snapshot has {f'the attribute `{name}`' if name else 'a custom format'},"
-                    " which the class lacks: increase `snapshot_version` and define"
-                    " `migrate_snapshot`"
+                    f" which the class lacks: {_MIGRATE}"
                 )
-            initial: Any = getattr(instance, name, None)
-            try:
-                value = _read(frames, self._types[name], initial)
-            except (ValueChanged, msgspec.ValidationError) as error:
-                raise ValueError(
-                    f"{cls.__name__}.{name or 'to_snapshot()'} does not fit the snapshot ({error}):"
-                    " increase `snapshot_version` and define `migrate_snapshot`"
-                ) from None
-            if type(value) is dict and type(initial) in _MAPPINGS[1:]:
-                # An annotation such as `MutableMapping` is decoded as a plain dictionary.
-                items, value = value, initial.copy()
-                value.clear()
-                value.update(items)
-            values[name] = value
+            values[name] = self._read_attribute(frames, name, getattr(instance, name, None))
         share(values, shared or [])
         if self._is_custom:
             return cls.from_snapshot(values[""]) if values else self.create()
@@ -356,18 +411,46 @@ class StateCodec:
             object.__setattr__(instance, name, value)
         return instance
 
-    def _migrate(self, version: int, frames: _Frames) -> _Frames:
+    def _read_attribute(self, frames: _Frames, name: str, initial: Any) -> Any:
+        try:
+            value = _read(frames, self._types[name], initial)
+        except (ValueChanged, msgspec.ValidationError) as error:
+            subject = f"{self._cls.__name__}.{name or 'to_snapshot()'}"
+            raise ValueError(f"{subject} does not fit the snapshot ({error}): {_MIGRATE}") from None
+        if type(value) is dict and type(initial) in _MAPPINGS[1:]:
+            # An annotation such as `MutableMapping` is decoded as a plain dictionary.
+            items, value = value, initial.copy()
+            value.clear()
+            value.update(items)
+        return value
+
+    def _adapt(self, frames: _Frames, stored: Schema) -> _Frames:
+        try:
+            schemas.check_meaning(stored, self.schema)
+        except Mismatch as error:
+            text = f"{self._cls.__name__} does not fit the snapshot ({error}): {_MIGRATE}"
+            raise ValueError(text) from None
+        return _converted(frames, Conversion(stored, self.schema))
+
+    def _migrate(self, version: int, frames: _Frames, formats: Sequence[Schema]) -> _Frames:
         if not hasattr(self._cls, "migrate_snapshot"):
             raise ValueError(
                 f"the snapshot has version {version}, which is older than "
                 f"{self._cls.__name__}.snapshot_version ({self.version}): define `migrate_snapshot`"
             )
-        old = {_decoder(str).decode(raw): _read(frames, Any) for _, raw, _ in frames}
+        stored = {_decoder(str).decode(raw): list(_value_frames(frames)) for _, raw, _ in frames}
+        old = {name: _read(iter(each), Any) for name, each in stored.items()}
         new = self._cls.migrate_snapshot(version, old.get("", old))
-        for name, value in ({"": new} if self._is_custom else new).items():
+        new = {"": new} if self._is_custom else new
+        for name, value in new.items():
             yield _FIELD, Raw(encode(name)), False
             for part in _write(value, self._types.get(name, Any), _pack_migrated):
                 yield from _frames(memoryview(part.frame))
+        omitted = (it for it in stored if it in self._types and it not in new)
+        kept = chain.from_iterable(
+            [(_FIELD, Raw(encode(it)), False), *stored[it]] for it in omitted
+        )
+        yield from _converted(kept, Conversion(formats[-1], self.schema)) if formats else kept
 
     def checksum(self, instance: object) -> int:
         """Return a checksum of the state, converted to the annotated types: `0` equals `0.0`.
@@ -387,6 +470,12 @@ class StateCodec:
         return total
 
 
+def _fingerprint_of(cls: type, name: str) -> str:
+    function = getattr(cls, name, None)
+    function = getattr(function, "__func__", function)
+    return fingerprint(function, read_source(function)) if inspect.isfunction(function) else ""
+
+
 def _frame(kind: int, value: object, has_integers: bool = False) -> bytes:
     data = encode((Raw(bytes([_UINT8, kind])) if has_integers else kind, value))
     return len(data).to_bytes(_WORD, "big") + data
@@ -398,6 +487,76 @@ def _frames(data: memoryview) -> _Frames:
         start = offset + _WORD
         offset = start + int.from_bytes(data[offset:start], "big")
         yield *_FRAME.decode(data[start:offset]), data[start + 1] == _UINT8
+
+
+def _value_frames(frames: _Frames) -> _Frames:
+    """Yield the frames of the next value."""
+    depth = 0
+    for frame in frames:
+        yield frame
+        depth += (frame[0] in (_DICT, _LIST)) - (frame[0] == _END)
+        if not depth:
+            return
+
+
+def _converted(frames: _Frames, conversion: Conversion) -> _Frames:
+    """Convert a state, one frame at a time."""
+    if not conversion.changes():
+        yield from frames
+        return
+    old, new = conversion.old[0], conversion.new[0]
+    missing = dict.fromkeys(new.parts if conversion.fills else ())
+    for field in frames:
+        name, value = _decoder(str).decode(field[1]), _value_frames(frames)
+        missing.pop(name, None)
+        if name in old.parts and name in new.parts:
+            value = _converted_value(value, conversion, old.parts[name], new.parts[name])
+        elif name in old.values:
+            value = iter(stored := list(value))
+            data = _joined(iter(stored))
+            if schemas.normal(data, conversion.old, old.parts[name]) == old.values[name]:
+                continue
+        yield field
+        yield from value
+    for name in missing:
+        if (default := schemas.fillable(new, name)) is not None:
+            yield _FIELD, Raw(encode(name)), False
+            kind = conversion.new[new.parts[name]].kind
+            if kind in ("dict", "list", "set"):
+                yield _DICT if kind == "dict" else _LIST, Raw(), False
+                yield from [(_BATCH, Raw(default), True), (_END, Raw(), False)]
+            else:
+                yield _WHOLE, Raw(default), True
+
+
+def _converted_value(frames: _Frames, conversion: Conversion, first: int, second: int) -> _Frames:
+    one, other = conversion.old[first].parts, conversion.new[second].parts
+    for kind, raw, has_integers in _value_frames(frames):
+        data = raw
+        if kind in (_WHOLE, _BATCH):
+            data = Raw(conversion.convert(bytes(raw), first, second))
+        elif kind == _ITEM and "key" in one and "key" in other:
+            key = conversion.convert(split(bytes(raw))[1][0], one["key"], other["key"])
+            data = Raw(schemas.join(list, [key]))
+        yield kind, data, has_integers
+        if kind == _ITEM and "item" in one and "item" in other:
+            yield from _converted_value(frames, conversion, one["item"], other["item"])
+        elif kind == _ITEM:
+            yield from _value_frames(frames)
+
+
+def _joined(frames: _Frames) -> bytes:
+    """Return the next value in one piece."""
+    kind, raw, _ = next(frames)
+    if kind == _WHOLE:
+        return bytes(raw)
+    items = []
+    while (part := next(frames))[0] != _END:
+        if part[0] == _BATCH or kind == _DICT:
+            items += split(bytes(part[1]))[1]
+        if part[0] == _ITEM:
+            items.append(_joined(frames))
+    return schemas.join(dict if kind == _DICT else list, items)
 
 
 class _Part(NamedTuple):
@@ -486,7 +645,7 @@ def _decode(data: Raw | bytes, annotation: Any, has_integers: bool = False) -> A
     if has_integers:
         value = restore_integers(value, data)
     check_decoded(bytes(data), value)
-    return value
+    return complete(value, _decoder(annotation))
 
 
 def _read(frames: _Frames, annotation: Any, initial: Any = None) -> Any:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 from collections import Counter, defaultdict, deque
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from datetime import datetime, time, timezone
 from decimal import Decimal
 from enum import Enum
@@ -240,7 +240,7 @@ def _check_converted(before: Any, after: Any, where: str) -> None:
         before = Decimal(str(before))
     data = encode_with_offsets(before)
     if isinstance(after, _SETS):  # duplicates are no loss
-        data = encode(list(map(Raw, set(_split(data)[1]))))
+        data = encode(list(map(Raw, set(split(data)[1]))))
     _check_contains(data, encode_with_offsets(after), where)
 
 
@@ -264,6 +264,32 @@ def set_field(record: Any, name: str, value: Any) -> None:
         msgspec.structs.force_setattr(record, name, value)
     else:
         object.__setattr__(record, name, value)
+
+
+def store_defaults(value: Any, classes: Mapping[type, Mapping[str, Any]]) -> None:
+    """Give the decoded dataclasses in `value` the defaults that they only inherit from `classes`.
+
+    msgspec leaves a missing field to the class attribute, and then omits it from the encoding.
+    """
+    pending = [[value]]
+    while pending:
+        values = pending.pop()
+        kinds = set(map(type, values))
+        for cls in kinds:
+            if not (names := fields_of(cls)) and not issubclass(cls, (dict, *_SEQUENCES, *_SETS)):
+                continue
+            group: list[Any] = (
+                values if len(kinds) == 1 else [it for it in values if type(it) is cls]
+            )
+            for name, default in classes.get(cls, {}).items():
+                for record in group:
+                    vars(record).setdefault(name, default)
+            if names:
+                pending += ([getattr(it, name, None) for it in group] for name in names)
+                continue
+            pending.append(list(chain.from_iterable(group)))
+            if issubclass(cls, dict):
+                pending.append(list(chain.from_iterable(map(dict.values, group))))
 
 
 def _align(before: set[Any], after: set[Any]) -> tuple[list[Any], list[Any]]:
@@ -319,15 +345,15 @@ def restore_integers(value: Any, data: bytes | Raw) -> Any:
         return value
     if (names := fields_of(cls)) is not None:
         _restore_fields(value, names, data)
-    elif cls is dict and len(items := _split(data)[1]) == 2 * len(value):
+    elif cls is dict and len(items := split(data)[1]) == 2 * len(value):
         keys = map(restore_integers, value, items[::2])
         value = dict(zip(keys, map(restore_integers, value.values(), items[1::2]), strict=True))
     elif issubclass(cls, (list, tuple)):
-        items = _split(data)[1]
+        items = split(data)[1]
         restored = [*map(restore_integers, value, items), *value[len(items) :]]
         value = tuple.__new__(cls, restored) if issubclass(cls, tuple) else restored
     elif cls in _SETS:
-        stored = {_as_text(item): item for item in _split(data)[1]}
+        stored = {_as_text(item): item for item in split(data)[1]}
         pairs = ((each, stored.get(_as_text(encode(each)))) for each in value)
         value = cls(restore_integers(each, item) if item else each for each, item in pairs)
     return value
@@ -356,14 +382,14 @@ def _restore_fields(record: Any, names: Sequence[str], data: bytes) -> None:
 
 def _as_text(data: bytes) -> Hashable:
     """Return a form of an encoded value that does not depend on the types of its numbers."""
-    kind, items = _split(data)
+    kind, items = split(data)
     if kind is not None:
         return tuple(map(_as_text, items))
     value = decode(data)
     return str(int(value) if type(value) is float and value.is_integer() else value)
 
 
-def _split(data: bytes) -> tuple[type | None, list[bytes]]:
+def split(data: bytes) -> tuple[type | None, list[bytes]]:
     """Return `list` and the items of an encoded array, or `dict` and a map's keys and values."""
     head = data[0]
     if 0x90 <= head <= 0x9F or head in (0xDC, 0xDD):
@@ -371,7 +397,7 @@ def _split(data: bytes) -> tuple[type | None, list[bytes]]:
     if 0x80 <= head <= 0x8F or head in (0xDE, 0xDF):
         start = {0xDE: 3, 0xDF: 5}.get(head, 1)
         count = int.from_bytes(data[1:start], "big") if start > 1 else head & 0x0F
-        return dict, _split(b"\xdd" + (2 * count).to_bytes(4, "big") + data[start:])[1]
+        return dict, split(b"\xdd" + (2 * count).to_bytes(4, "big") + data[start:])[1]
     return None, []
 
 
@@ -382,7 +408,7 @@ def _is_text(data: bytes) -> bool:
 def _check_contains(old: bytes, new: bytes, where: str) -> None:
     if old == new:
         return
-    (kind, items), (new_kind, new_items) = _split(old), _split(new)
+    (kind, items), (new_kind, new_items) = split(old), split(new)
     if kind is not new_kind or (kind is list and len(new_items) < len(items)):
         raise ValueChanged(f"the value{where} would change its type or lose items")
     if kind is dict:
@@ -422,7 +448,7 @@ def _check_array(old: list[bytes], new: list[bytes], where: str) -> None:
 
 
 def _keys(data: bytes) -> Iterator[bytes]:
-    kind, items = _split(data)
+    kind, items = split(data)
     if kind is dict:
         yield from items[::2]
     for item in items:
@@ -431,7 +457,7 @@ def _keys(data: bytes) -> Iterator[bytes]:
 
 def _unordered(data: bytes, keys: set[bytes]) -> Hashable:
     """Return an order-independent form of an encoded value, without the keys not in `keys`."""
-    kind, items = _split(data)
+    kind, items = split(data)
     if kind is dict:
         pairs = zip(items[::2], items[1::2], strict=True)
         return frozenset((key, _unordered(item, keys)) for key, item in pairs if key in keys)

@@ -22,7 +22,6 @@ from shoal.node.admin.messages import PREFIX as ADMIN_PREFIX
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.outputs import SaveBootstrapState
 from shoal.node.cluster.server_tag import name_in
-from shoal.node.objects.messages import PREFIX as OBJECT_PREFIX
 from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.inbound import InboundConnection
 from shoal.node.server.limiter import ConnectionLimiter
@@ -35,7 +34,7 @@ from shoal.node.server.watches import PendingWatches, Reply
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.capabilities import OWN, Capabilities
 from shoal.node.wire.connection import BACKLOG
-from shoal.node.wire.framing import ENTRY_HEAD_MAX, WireError, frame
+from shoal.node.wire.framing import WireError, frame
 from shoal.node.wire.messages import Hello, RequestKind
 from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, encode_status
@@ -225,7 +224,7 @@ class StoreServer:
             self._loop.call_soon(reply, store.refusal or self._absence())
             return 0
         self.schedule_flush()
-        if self.objects is not None and OBJECT_PREFIX in data[:ENTRY_HEAD_MAX]:
+        if self.objects is not None:
             data, reply = self.objects.intercept(kind, data, reply)
         if kind == RequestKind.WRITE:
             number = store.execute(data, now)

@@ -33,6 +33,10 @@ class Version:
     has_limits: bool = False
     #: Whether every server applies a revision skip.
     has_skip: bool = False
+    #: Whether a replicated object can be deleted.
+    deletes_objects: bool = False
+    #: Whether a server's manifest describes each class only once, which Shoal 0.4 cannot read.
+    has_compact_manifests: bool = False
     #: Consul: whether a restore keeps indexes increasing, and the blocking indexes cover records.
     consul_covers_records: bool = False
     #: Consul: whether a prepared query that drops its session outlives that session.
@@ -59,6 +63,8 @@ _V3: Final = evolve(
     release="0.5.0",
     feature_level=4,
     defaults={},
+    deletes_objects=True,
+    has_compact_manifests=True,
 )
 
 #: The store versions that this release supports.

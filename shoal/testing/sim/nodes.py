@@ -28,6 +28,7 @@ from shoal.node.client.watch_failover import NO_HISTORY
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
 from shoal.node.objects.clean_stop import CleanStopFile
+from shoal.node.objects.instance import Instance
 from shoal.node.objects.replica import Task
 from shoal.node.objects.service import ObjectService
 from shoal.node.server.inbound import InboundConnection
@@ -242,18 +243,15 @@ class SimulatedObjects(ObjectService):
 
     clean_stop_file = _CleanStop
 
-    def _submit(self, name: str, run: Callable[[list[Task]], None], tasks: list[Task]) -> None:  # noqa: ARG002
-        self._loop.call_soon(self._run_in_process, run, tasks)
+    def _submit(self, instance: Instance, task: Task) -> None:  # noqa: ARG002
+        self._loop.call_soon(self._run_in_process, task)
 
     @staticmethod
-    def _run_in_process(run: Callable[[list[Task]], None], tasks: list[Task]) -> None:
-        """Switch to the current host's simulated process, and call `run(tasks)`.
-
-        The switch activates the modules and the working directory of that process.
-        """
+    def _run_in_process(task: Task) -> None:
+        """Call `task` with the modules and the working directory of the host's process."""
         host = current()
         host.world.loop.switch(host.process)
-        run(tasks)
+        task()
 
     def on_defect(self, message: str) -> None:
         current().world.loop.fail(AssertionError(message))

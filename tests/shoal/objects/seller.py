@@ -1,4 +1,4 @@
-"""A node that sells until its standard input closes, on this release or on 0.3.3.
+"""A node that sells until its standard input closes, on this release or on the last.
 
 Arguments: name, directory ("" for a client), price, addresses to join. After its address, the
 program prints each acknowledged order with its price.

@@ -274,13 +274,13 @@ class Defective:
         self.values.append("text")
 
 
-def test_a_state_that_could_not_be_read_back_never_replaces_the_log(tmp_path, caplog):
+def test_a_state_that_could_not_be_read_back_never_replaces_its_commands(tmp_path, caplog):
     async def story():
         async with server("n1", tmp_path, Defective) as one:
             await eventually(one.replicated("shop", Defective).call, Defective.violate_annotation)
             await until(lambda: "Defective.values does not match its annotation" in caplog.text)
-            await one.put("key", b"")
-            assert not has_objects(one)
+            await until(lambda: has_objects(one))
+            assert b"violate_annotation" in snapshot_of(one).data
 
     play(story)
 
@@ -355,7 +355,7 @@ def test_a_stop_does_not_wait_forever_for_a_command(tmp_path, caplog):
             one._core._client.timeout = 0.1
         Shop.gate.set()
         await asyncio.gather(slow, return_exceptions=True)
-        assert "a replicated method is still running" in caplog.text
-        assert not list(tmp_path.rglob("clean-stop"))
+        assert "Shop.block is still running" in caplog.text
+        assert [path.read_text() for path in tmp_path.rglob("clean-stop")] == ["[]"]
 
     play(story)

@@ -295,11 +295,11 @@ def test_an_invalid_call_is_rejected_before_it_is_sent(method, args, kwargs, mes
 
 
 def test_an_argument_that_a_voter_does_not_know_is_an_obstacle():
-    manifest = {"shop": {"add": ServerDefinition(Shop).methods["add"].signature}}
+    published = ServerDefinition(Shop).published
 
     def obstacle(*parameters):
         return find_obstacle(
-            manifest, "n1.a", messages.Body("shop", "add", parameters), writes=True
+            published, "n1.a", messages.Body("shop", "add", parameters), writes=True
         )
 
     assert obstacle("item") == obstacle("item", "count") == ""
@@ -326,8 +326,7 @@ def test_results_are_kept_across_a_snapshot_and_are_bounded(monkeypatch):
         )
     assert b"result expired" in first.response((9, 1))
 
-    header, pieces = first.save({(9, 3)})
-    second.restore(header, memoryview(b"".join(pieces)), 9)
+    second.restore(*first.save({(9, 3)}), 9)
 
     assert (second.response((9, 2)), second.response((9, 3))) == (b"", messages.RETURNED + b"\x03")
 
@@ -350,11 +349,11 @@ def test_a_failing_constructor_is_named_with_its_line(has_snapshot):
     for each in (first, second):
         each.define(ServerDefinition(Quota))
     first.load()
-    header, pieces = first.save(set())
+    saved = first.save(set())
     settings.clear()
 
     if has_snapshot:
-        second.restore(header, memoryview(b"".join(pieces)), 9)
+        second.restore(*saved, 9)
     else:
         second.load()
 
@@ -379,8 +378,7 @@ def test_a_blocked_leaders_snapshot_does_not_replace_a_copy_that_is_ahead():
         leader.apply(Entry(serial, (9, serial), messages.stamp(body, 0.0, 0)), body)
     assert leader.blocked_at == 1
 
-    header, pieces = leader.save(set())
-    follower.restore(header, memoryview(b"".join(pieces)), 2)
+    follower.restore(*leader.save(set()), 2)
 
     assert follower.response((9, 2)) == messages.RETURNED + b"\x02"
     assert follower.saved < follower.executed

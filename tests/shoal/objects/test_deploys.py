@@ -10,7 +10,7 @@ from uuid import uuid4
 import pytest
 
 import shoal
-from shoal.node.objects import catch_up, definition
+from shoal.node.objects import catch_up
 from shoal.testing.runner.decorator import Failed, play
 from shoal.testing.sim.fault_plan import Fault
 from tests.support.objects.editions import Edited, Old
@@ -228,9 +228,7 @@ def test_a_class_without_the_active_version_pauses_the_object_until_all_servers_
     simulate(test)
 
 
-def test_raising_a_version_that_the_class_never_tests_does_not_hide_an_edit(monkeypatch):
-    monkeypatch.setattr(definition, "_may_test_version", lambda _: False)  # `Declared` is here too
-
+def test_raising_a_version_that_the_class_never_tests_does_not_hide_an_edit():
     async def test(cluster):
         await cluster.run(release(Old, is_clean=False), virtual_minutes=0.1)
         await cluster.deploy(release(Numbered), virtual_minutes=0.8)

@@ -58,7 +58,7 @@ def load(path, source):
 
 
 def fingerprint(cls):
-    return Definition(cls).methods["sell"].signature.fingerprint
+    return ServerDefinition(cls).published.methods["sell"].fingerprint
 
 
 @pytest.mark.parametrize("has_file", [True, False])
@@ -123,17 +123,34 @@ def test_a_version_that_would_be_ignored_is_rejected():
         Definition(type("Shop", (Counting,), {"version": 2, "min_version": 3}))
 
 
-def test_a_new_version_excuses_an_edit_only_if_the_class_tests_it(tmp_path):
-    def signature(name, version, source):
+GUARD = "shoal.command_version()"
+HELPER = f"\ndef limit(): return 30 if {GUARD} >= 4 else 3\n"
+CALLING = SOURCE.replace("> 3", "> limit()")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_equivalent"),
+    [
+        (SOURCE, SOURCE, False),
+        (SOURCE, SOURCE.replace("> 3", "> 30"), False),
+        (SOURCE, SOURCE.replace("> 3", "> 30") + HELPER, False),
+        (SOURCE, SOURCE.replace("> 3", f"> (30 if {GUARD} >= 4 else 3)"), True),
+        (SOURCE, SOURCE.replace("> 3", f"> (3 if {GUARD} <= 3 else 30)"), True),
+        (SOURCE, SOURCE.replace("> 3", f"> (3 if 4 > {GUARD} else 30)"), True),
+        (SOURCE, SOURCE.replace("> 3", f"> {GUARD}"), True),
+        (SOURCE, SOURCE.replace("> 3", f"> (30 if {GUARD} >= 3 else 3)"), False),
+        (CALLING + "\ndef limit(): return 3", CALLING + HELPER, True),
+        (SOURCE, CALLING + HELPER, False),
+    ],
+)
+def test_a_new_version_keeps_the_old_behaviour_only_where_it_is_tested(
+    tmp_path, old, new, is_equivalent
+):
+    def contract(name, version, source):
         cls = type("Shop", (load(tmp_path / name, source),), {"version": version})
-        return Definition(cls).methods["sell"].signature
+        return ServerDefinition(cls).contract
 
-    old = signature("old.py", 3, SOURCE)
-    edited = signature("edited.py", 4, SOURCE.replace("> 3", "> 30"))
-    both = signature("both.py", 4, SOURCE.replace("> 3", "> shoal.command_version()"))
+    first, second = contract("old.py", 3, old), contract("new.py", 4, new)
 
-    assert edited.conflicts(old.fingerprints)
-    assert old.conflicts(edited.fingerprints)
-    assert not both.conflicts(old.fingerprints)
-    assert not old.conflicts(both.fingerprints)
-    assert edited.conflicts(both.fingerprints)
+    assert (not first.call_difference(second, "sell", (), 3)) == is_equivalent
+    assert (not second.call_difference(first, "sell", (), 3)) == is_equivalent

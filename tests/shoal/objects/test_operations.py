@@ -26,17 +26,38 @@ class Untyped:
     def set(self, price: Decimal) -> None:
         self.price = price
 
+    @shoal.reads
+    def get(self) -> Decimal:
+        return self.price
 
-def test_an_object_that_cannot_be_saved_is_named_by_every_command(tmp_path, capsys):
+
+@dataclass
+class Typed(Untyped):
+    price: Decimal | None = None
+
+
+def test_an_object_that_cannot_be_saved_is_named_and_backed_up_as_its_commands(tmp_path, capsys):
+    backup, restored = str(tmp_path / "backup"), tmp_path / "restored"
+
     async def story():
         async with server("n1", tmp_path, Untyped) as one:
             await eventually(one.replicated("shop", Untyped).call, Untyped.set, Decimal(1))
-            commands = [("snapshot",), ("backup", str(tmp_path / "backup")), ("status", "--json")]
-            for words, code in zip(commands, (1, 1, 0), strict=True):
-                assert await store(one, *words) == code
-                text = "".join(capsys.readouterr())
-                assert "cannot save the object 'shop': Untyped.price would change" in text
-            assert "shoal_objects_blocked 1" in one.metrics()
+            await until(lambda: "shoal_objects_blocked 1" in one.metrics())
+            assert await store(one, "snapshot") == 0
+            assert await store(one, "backup", backup) == 0
+            assert await store(one, "status", "--json") == 0
+            assert "cannot save the object 'shop': Untyped.price would" in capsys.readouterr().out
+        words = ["store", "restore", backup, str(restored / "n1"), "--name", "n1"]
+        assert await asyncio.to_thread(main, words) == 0
+        async with server("n1", restored, Untyped) as one:
+            assert await one.replicated("shop", Untyped).call(Untyped.get) == Decimal(1)
+        async with server("n1", restored, Typed) as one:
+            shop = one.replicated("shop", Typed)
+            with pytest.raises(shoal.NotDeployed, match="finish the deploy and call `accept_rep"):
+                await shop.call(Typed.get)
+            await shop.accept_replay()
+            assert await shop.call(Typed.get) == Decimal(1)
+            await until(lambda: "shoal_objects_blocked 0" in one.metrics())
 
     play(story)
 

@@ -1,4 +1,4 @@
-"""A rolling upgrade from 0.3.3 under load, followed by a deploy of an edited command."""
+"""A rolling upgrade from the last release under load, followed by a deploy of an edited command."""
 
 import os
 import subprocess
