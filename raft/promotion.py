@@ -7,7 +7,8 @@ Progress is therefore measured in rounds. A round ends when the learner has all 
 leader had at the start of the round. Rounds get shorter if the learner replicates entries faster
 than the leader appends them. The learner is ready once a round is shorter than the election
 timeout. Any delay to commits that the promotion then causes is no worse than the delay after a
-leader failure.
+leader failure. In an overloaded cluster no round is that short, so the learner is also ready if it
+ends a round with every committed entry while later entries wait for the voters.
 
 `CatchUp` tracks one learner. Pass the leader's `Status` to `observe` regularly, for example after
 each `AppendEntriesResponse` or on a timer.
@@ -118,11 +119,15 @@ class CatchUp:
         if peer.silent_for >= self._timeout:
             return Readiness.SILENT
         while peer.match >= self._target and self.rounds < self._rounds_max:
-            if now - self._began < self._timeout:
+            if now - self._began < self._timeout or self._keeps_up(peer.match, status):
                 return Readiness.READY
             self.rounds += 1
             self._begin(status, now)
         return Readiness.TOO_SLOW if self.rounds == self._rounds_max else Readiness.CATCHING_UP
+
+    def _keeps_up(self, match: int, status: Status) -> bool:
+        """Return whether the round was as slow for the voters, which still lack later entries."""
+        return self._target <= status.commit_index <= match and match < status.last_index
 
     def _begin(self, status: Status, now: float) -> None:
         """Begin a catch-up round, which ends when the learner reaches `status.last_index`."""
