@@ -3,6 +3,7 @@
 Replicas read no clock, and use the timestamps in log entries instead. A new leader first proposes a
 `Rebase` entry, which aligns the store's clock with the leader's clock. The leader then proposes a
 `Tick` entry when a key or session is due to expire, but at most once every `TICK_INTERVAL` seconds.
+A `Tick` expires a limited number of keys, so one that leaves keys behind is followed at once.
 
 Raft can drop the `Rebase` proposal, for example if the new leader's backlog is full. The leader
 then retries, and appends no other timestamped entry in the meantime. Such an entry would make the
@@ -20,9 +21,11 @@ from raft.statemachine import ReplicatedStateMachine
 from raft.statemachine.state import milliseconds
 from shoal.node.state.replica import Replica
 
-#: Minimum seconds between two `Tick` entries. A `Tick` expires the sessions and keys whose deadline
-#: has passed.
+#: Minimum seconds between two `Tick` entries, unless the first has left expired keys behind.
 TICK_INTERVAL: Final = 0.5
+
+#: The pause in seconds before a `Tick` that continues the previous one.
+_CONTINUE_AFTER: Final = 0.001
 
 
 class ExpiryProposer:
@@ -51,6 +54,8 @@ class ExpiryProposer:
         self.due: float | None = None
         # The earliest time for the next `Tick`, which leaves time to apply the previous one.
         self._from = now
+        # The term, index and timestamp of the last `Tick`.
+        self._last = 0, 0, 0
 
     def tick(self, now: float) -> bool:
         """Propose a `Tick` entry and return True; return False instead if no `Tick` is due yet.
@@ -60,7 +65,9 @@ class ExpiryProposer:
         if self.due is None or self.due > now:
             return False
         self._from = now + TICK_INTERVAL
-        self.propose(Tick(), now)
+        self._last = 0, 0, 0
+        if self.propose(Tick(), now):
+            self._last = self._raft.term, self._raft.last_index, milliseconds(now)
         return True
 
     def reschedule(self, now: float) -> None:
@@ -78,8 +85,12 @@ class ExpiryProposer:
         store = self._replica.store
         if (deadline := store.next_deadline) is None:
             self.due = None
-        else:
-            self.due = max((deadline - store.clock_offset) / 1000, self._from, now)
+            return
+        deadline -= store.clock_offset
+        term, index, time = self._last
+        if deadline <= time and term == self._raft.term and index <= self._machine.applied_index:
+            self._from = min(self._from, now + _CONTINUE_AFTER)
+        self.due = max(deadline / 1000, self._from, now)
 
     def rebase(self, now: float) -> None:
         """Propose a `Rebase` entry, which switches the store's logical time to this server's clock.
