@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from itertools import compress
 from typing import Final, TypeVar, cast
 
@@ -152,7 +152,7 @@ class FrontendNode(EmbeddedNode):
         while self.leads:  # noqa: ASYNC110 - the wait ends within milliseconds
             await asyncio.sleep(TRANSFER_PAUSE)
 
-    def begin_write(self, request: bytes, read: Decode[T]) -> Pending[T]:
+    def begin_write(self, request: bytes, read: Decode[T], source: Hashable = None) -> Pending[T]:
         """Start a write, which is replicated and applied at most once.
 
         Args:
@@ -161,8 +161,9 @@ class FrontendNode(EmbeddedNode):
                 encoded response, or the exception if the write fails after it has started (see
                 `StoreClient.write`). The function's return value becomes the result of the returned
                 `Pending`, a future-like object.
+            source: Whose share of the write capacity the write uses; None for the server's own.
         """
-        return self.local_client.write(request, read)
+        return self.local_client.write(request, read, None, source)
 
     def begin_read(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
         """Start a linearizable read.

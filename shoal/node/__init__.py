@@ -6,6 +6,7 @@
 | `core` | `NodeCore`, which runs on that thread and owns the sockets and files |
 | `embedded` | the hooks and services for a server that embeds a node |
 | `client` | requests (sans-I/O), their retries, and connections to the servers |
+| `admission` | the fair sharing of write capacity, in clients and servers (sans-I/O) |
 | `server` | the listener, peer connections and the log writer |
 | `cluster` | bootstrap, autopilot and detection of copied data directories (sans-I/O) |
 | `state` | Raft and the store, snapshots, and the expiry of keys and sessions (sans-I/O) |

@@ -109,7 +109,7 @@ class Backend:
         self.connections.discard(served)
         self.limiter.left(served)
 
-    def submit(self, kind: int, data: bytes, reply: Reply) -> int:
+    def submit(self, kind: int, data: bytes, reply: Reply, source: object = None) -> int:
         if kind in {RequestKind.WAIT, RequestKind.WATCH}:
             self._loop.call_soon(self._news.answer)
             begin = self._news.wait if kind == RequestKind.WAIT else self._news.watch

@@ -122,7 +122,8 @@ class StateClient:
                 await self._by_quorum.join()
                 if (refused := acl_precheck.refusal(replica, call)) is not None:
                     return cast("T", refused)
-            answer = await self._node.requests.write(CALL + encode_call(call))
+            # An HTTP/1.1 connection has one request at a time, so each write is its own source.
+            answer = await self._node.requests.write(CALL + encode_call(call), source=object())
         except (NoAnswer, OutcomeUnknown):
             self._telemetry.count("consul.client.rpc.failed")
             raise ConsulError(500, NO_LEADER) from None

@@ -179,10 +179,11 @@ class Backend:
         request = encode_request(method, self.user(caller), message)
         is_near = 0 < self.quota < self._known_size + QUOTA_MARGIN
         if is_near and method in _GROWING and self.quota < self.size + len(message):
-            return self._change_beyond(request)
-        return self.node.begin_write(request, self._answer)
+            return self._change_beyond(request, caller)
+        source = caller.connection, method == "LeaseKeepAlive"  # renewals overtake other writes
+        return self.node.begin_write(request, self._answer, source)
 
-    async def _change_beyond(self, request: bytes) -> bytes:
+    async def _change_beyond(self, request: bytes, caller: Caller) -> bytes:
         """Handle a request that exceeds the storage quota.
 
         First activate the cluster-wide NOSPACE alarm, and then replicate the request as usual.
@@ -190,7 +191,7 @@ class Backend:
         lease.
         """
         await self._raise_nospace()
-        return await self.node.begin_write(request, self._answer)
+        return await self.node.begin_write(request, self._answer, (caller.connection, False))
 
     async def monitor_quota(self) -> None:
         """Check the database size periodically, until cancelled.

@@ -15,7 +15,7 @@ from collections import Counter, deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Any, Final, Protocol, TypeAlias
 
-from attrs import frozen
+from attrs import field, frozen
 
 from kvstore.dialects.etcd.messages import Code, EtcdError
 from shoal.errors import ShoalError
@@ -42,11 +42,13 @@ class Caller:
         metadata: The headers of the call, by lower-case name.
         certificate_name: The common name in the client's certificate; "" without one.
         is_server: Whether the caller is the server itself, which has all permissions.
+        connection: Identifies the connection, whose calls have one share of the write capacity.
     """
 
     metadata: Mapping[bytes, bytes]
     certificate_name: str = ""
     is_server: bool = False
+    connection: object = field(factory=object, eq=False)
 
 
 class Exchange(Protocol):
@@ -317,7 +319,7 @@ class Calls:
         if headers is not self._last:
             metadata = dict(headers)
             self._path = metadata.get(b":path", b"")
-            self._caller = Caller(metadata, self._certificate_name)
+            self._caller = Caller(metadata, self._certificate_name, False, self._caller.connection)
             self._last = headers
         path = self._path
         method = self._methods.get(path)

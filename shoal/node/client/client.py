@@ -9,18 +9,21 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from contextlib import suppress
 from functools import partial
 from math import inf
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kvstore.codec.codec import encode_command
+from kvstore.commands import SessionRenew
 from raft.sessions import Close, encode_request
 from shoal.coordination.errors import NoAnswer, StoreRefused
 from shoal.engine.deadlines import DeadlineClock
 from shoal.errors import describe_os_error
 from shoal.net.addresses import format_address
+from shoal.node.admission import Admission
 from shoal.node.client.call import Call
 from shoal.node.client.connection import Channel, ConnectionPool, Dial, resolve
 from shoal.node.client.leader import LeaderTracker
@@ -62,6 +65,9 @@ SESSIONS_MAX: Final = 16
 CLOSE_TIMEOUT: Final = 0.5
 
 _BOOTSTRAPPING: Final = (Stage.NEW, Stage.PROMISED)
+
+#: How a renewal begins: the array's header, the format and the kind of the command.
+_RENEWAL: Final = encode_command(SessionRenew(()))[:3]
 
 LOGGER = logging.getLogger("shoal.node")
 
@@ -135,6 +141,7 @@ class StoreClient:
         self._waiting: OrderedDict[Call[Any], None] = OrderedDict()
         self._attempts: dict[asyncio.Future[Answer], None] = {}
         self._is_admitting = False
+        self._admission: Admission[Call[Any]] = Admission(self._start, self.clock.time)
         self._told_at = -inf  # when a waiting request was last logged
         # The error message for all requests once the client is closed; "" until then.
         self._over = ""
@@ -164,11 +171,17 @@ class StoreClient:
     # --- requests
 
     def begin_write(
-        self, request: bytes, decode: Decode[T], timeout: float | None = None
+        self,
+        request: bytes,
+        decode: Decode[T],
+        timeout: float | None = None,
+        source: Hashable = None,
     ) -> PendingRequest[T]:
         """Start a write, which is applied at most once. A cancelled write may still be applied.
 
         `decode` receives the response, or one of the errors of `write`, and returns the result.
+        The writes of one `source` start in order, and sources share the capacity fairly. By
+        default, renewals are one source and all other writes are another.
 
         Raises:
             StoreRefused: The request is too large.
@@ -176,7 +189,11 @@ class StoreClient:
         self.check_size(request)
         now = self.clock.time()
         deadline = now + (self.timeout if timeout is None else timeout)
-        return self._begin(Write(self._sessions, request, deadline), decode, now)
+        call = Call(self, Write(self._sessions, request, deadline), decode, now)
+        self._calls[call] = None
+        source = request.startswith(_RENEWAL) if source is None else source
+        self._admission.submit(call, len(request), source)
+        return call
 
     def begin_read(
         self,
@@ -189,9 +206,14 @@ class StoreClient:
         self.check_size(request)
         now = self.clock.time()
         deadline = now + (self.timeout if timeout is None else timeout)
-        return self._begin(Request(kind, request, deadline), decode, now)
+        call = Call(self, Request(kind, request, deadline), decode, now)
+        self._calls[call] = None
+        self._start(call)
+        return call
 
-    async def write(self, request: bytes, *, timeout: float | None = None) -> bytes:
+    async def write(
+        self, request: bytes, *, timeout: float | None = None, source: Hashable = None
+    ) -> bytes:
         """Send a write, and return the response. Retries never apply the write a second time.
 
         Raises:
@@ -200,7 +222,7 @@ class StoreClient:
             StoreRefused: The request was rejected. The subclass `OversizedResponse` means instead
                 that the request was applied, but its response was too large.
         """
-        return await self.begin_write(request, plain, timeout)
+        return await self.begin_write(request, plain, timeout, source)
 
     async def read(
         self,
@@ -286,14 +308,11 @@ class StoreClient:
             resolve(future, ConnectionError(why))
         self._connections.close()
 
-    def _begin(self, request: Request, decode: Decode[T], now: float) -> Call[T]:
-        call = Call(self, request, decode, now)
-        self._calls[call] = None
+    def _start(self, call: Call[Any]) -> None:
         if self._over:
             call.fail(self._over)
         else:
             call.attempt()
-        return call
 
     async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
         """Send a request once; raise `ConnectionError`, or its subclass `Unsent`, on failure."""
@@ -338,6 +357,7 @@ class StoreClient:
             elif not self._sessions.open and self._registration is not None:
                 registration, self._registration = self._registration, None
                 registration.cancel()
+        self._admission.release(call)
 
     def retry_delay(self, call: Call[Any], response: Answer | ConnectionError | None) -> float:
         """Record why an attempt failed, and return the seconds until the next one.
@@ -367,6 +387,10 @@ class StoreClient:
 
     def explain(self, call: Call[Any]) -> str:
         """Return why a call has no outcome yet, with a likely cause if gossip suggests one."""
+        if self._admission.is_waiting(call):  # the oldest call shows why
+            call = next(it for it in self._calls if isinstance(it.request, Write))
+            if not call.problem and self._sessions.open:
+                return "too many commands are in flight"
         if call in self._waiting:
             if self._sessions.open or self._registration is None:
                 return "too many commands are in flight"

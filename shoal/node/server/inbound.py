@@ -8,9 +8,10 @@ enforces the limits that apply across connections.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from typing import Final, Protocol
 
+from shoal.node.admission import WINDOW_MAX
 from shoal.node.server.limiter import ConnectionLimiter
 from shoal.node.server.log_messages import RateLimitedLog
 from shoal.node.server.tls_policy import TlsPolicy
@@ -30,6 +31,10 @@ from shoal.node.wire.results import for_level
 
 #: Maximum number of requests in flight on one client connection.
 REQUESTS_MAX: Final = 4096
+
+#: Bytes of unanswered writes above which a connection is not read. A client that limits its writes
+#: in flight stays below this, so its pings and renewals are always read.
+WRITE_BYTES_MAX: Final = 3 * WINDOW_MAX
 
 #: Maximum size of a handshake frame, in bytes.
 GREETING_BYTES_MAX: Final = 1024
@@ -78,7 +83,9 @@ class Host(Protocol):
         only signals that the result may have changed.
         """
 
-    def submit(self, kind: int, data: bytes, reply: Callable[[Answer], None]) -> int:
+    def submit(
+        self, kind: int, data: bytes, reply: Callable[[Answer], None], source: Hashable
+    ) -> int:
         """Start processing a request, and return a number that identifies the request.
 
         `reply` is called once with the response, unless the caller first abandons the request by
@@ -106,6 +113,9 @@ class InboundConnection(FramedConnection):
         self._epoch = 0  # see `TlsPolicy`
         # The requests in flight: maps the client's request numbers to the server's.
         self._requests: dict[int, int] = {}
+        self._write_sizes: dict[int, int] = {}  # by the client's request number
+        self._write_bytes = 0
+        self._is_congested = False
         # Closes the connection if the handshake, or a frame, is not complete in time.
         self._deadline: asyncio.TimerHandle | None = None
         self._gathered = 0  # the value of `FrameParser.gathered` when the incomplete frame began
@@ -212,6 +222,7 @@ class InboundConnection(FramedConnection):
         if kind == RequestKind.CANCEL:
             if number in requests:
                 self._server.forget(requests.pop(number))
+                self._finished(number)
         elif kind == RequestKind.PING and number == STATEMENT and data:
             self.client = decode_capabilities(data)
             self.state_capabilities()
@@ -226,8 +237,29 @@ class InboundConnection(FramedConnection):
         else:
             requests[number] = 0
             requests[number] = self._server.submit(
-                kind, data, lambda answer: self._reply(number, self._server.cover(kind, answer))
+                kind, data, lambda it: self._reply(number, self._server.cover(kind, it)), self
             )
+            if kind == RequestKind.WRITE:
+                self._write_sizes[number] = len(data)
+                self._write_bytes += len(data)
+                if self._write_bytes > WRITE_BYTES_MAX and self.transport is not None:
+                    self.transport.pause_reading()
+
+    def _finished(self, number: int) -> None:
+        was_paused = self._write_bytes > WRITE_BYTES_MAX
+        self._write_bytes -= self._write_sizes.pop(number, 0)
+        if was_paused and not self._is_congested:
+            self.resume_writing()
+
+    def pause_writing(self) -> None:
+        self._is_congested = True
+        super().pause_writing()
+
+    def resume_writing(self) -> None:
+        """Read again, unless too many writes are unanswered."""
+        self._is_congested = False
+        if self._write_bytes <= WRITE_BYTES_MAX:
+            super().resume_writing()
 
     def state_capabilities(self) -> None:
         """Send the server's capabilities, if the client has stated its own."""
@@ -238,6 +270,7 @@ class InboundConnection(FramedConnection):
         if self._is_outdated():
             self.close()
         elif self._requests.pop(number, None) is not None:
+            self._finished(number)
             if self.unread > BACKLOG_MAX:
                 answer = Retry("the client has not read earlier responses on this connection")
             elif self.client.feature_level < OWN.feature_level and type(answer) is Done:

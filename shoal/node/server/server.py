@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Hashable
 from itertools import count
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -31,6 +31,7 @@ from shoal.node.server.metrics import Timings
 from shoal.node.server.peers import PeerConnections
 from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.server.watches import PendingWatches, Reply
+from shoal.node.server.writes import PendingWrites
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.capabilities import OWN, Capabilities
 from shoal.node.wire.connection import BACKLOG
@@ -43,7 +44,7 @@ from shoal.storage.log_directory import LogDirectory
 if TYPE_CHECKING:
     from shoal.node.objects.service import ObjectService
 
-#: The first request number for requests that run as tasks; above all other request numbers.
+#: The first request number for writes and for tasks; above the request numbers of the store.
 _RELAYED: Final = 1 << 62
 
 #: The number of connections to accept per event-loop iteration. Evicting a connection takes up to
@@ -134,6 +135,7 @@ class StoreServer:
         self._waiting: dict[int, Reply] = {}
         self._relayed: dict[int, asyncio.Task[None]] = {}
         self._relay_numbers = count(_RELAYED)
+        self._writes = PendingWrites(self._store.raft, self._execute)
         self._watches = PendingWatches(
             self._store.watches,
             self.schedule_flush,
@@ -212,13 +214,13 @@ class StoreServer:
             for connection in self._connections:
                 connection.state_capabilities()
 
-    def submit(self, kind: int, data: bytes, reply: Reply) -> int:
+    def submit(self, kind: int, data: bytes, reply: Reply, source: Hashable = None) -> int:
         """Start a request, and return its request number.
 
         `reply` is called once with the response, after this method has returned. If the response is
         no longer needed, pass the request number to `forget`; `reply` may then never be called.
+        `source` is the request's connection, or None for this process.
         """
-        now = self._loop.time()
         store = self._store
         if not self._machine.takes_part or (store.machine.problem and _needs_state(kind, data)):
             self._loop.call_soon(reply, store.refusal or self._absence())
@@ -227,10 +229,10 @@ class StoreServer:
         if self.objects is not None:
             data, reply = self.objects.intercept(kind, data, reply)
         if kind == RequestKind.WRITE:
-            number = store.execute(data, now)
-            self.timings.requested(number, now)
-        elif kind == RequestKind.READ:
-            number = store.query(data, now)
+            self._writes.submit(number := next(self._relay_numbers), data, reply, source)
+            return number
+        if kind == RequestKind.READ:
+            number = store.query(data, self._loop.time())
         elif kind == RequestKind.WAIT:
             return -self._watches.wait(data, reply)
         elif kind == RequestKind.WATCH:
@@ -243,6 +245,12 @@ class StoreServer:
             return 0
         self._waiting[number] = reply
         return number
+
+    def _execute(self, data: bytes, reply: Reply) -> None:
+        now = self._loop.time()
+        number = self._store.execute(data, now)
+        self.timings.requested(number, now)
+        self.track(number, reply)
 
     def track(self, number: int, reply: Reply) -> None:
         """Call `reply` with the response to a request that was made directly to the store."""
@@ -307,6 +315,8 @@ class StoreServer:
             self._relayed[number].cancel()
         elif number in self._waiting:
             self._waiting[number] = lambda _: None
+        else:
+            self._writes.forget(number)
 
     # --- the state machine
 
@@ -425,6 +435,7 @@ class StoreServer:
         elif type(output) is not EntriesCommitted:  # the store has applied the entries
             if isinstance(output, LeaderChanged):
                 self._watches.is_idle = False
+                self._writes.leader_changed()
                 self.timings.leader_changed(output, self._loop.time())
             if text := narrate(output):
                 self._logger.log(level_of(output), "%s: %s", self._machine.name, text)

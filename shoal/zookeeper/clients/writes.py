@@ -1,6 +1,6 @@
 """Replicates the write requests of one server's clients.
 
-Writes that are submitted in the same event-loop iteration are batched into one log entry, even if
+Writes that are admitted in the same event-loop iteration are batched into one log entry, even if
 they come from different connections. The writes then share the cost of forwarding and replication.
 This batching is enabled only after the replicated state has been upgraded to format version 3.
 `BATCH_MAX` and `BATCH_SIZE_MAX` limit the size of an entry. A new entry is proposed without waiting
@@ -22,6 +22,7 @@ from attrs import define
 
 from shoal.coordination.errors import OutcomeUnknown
 from shoal.errors import Refused, ShoalError
+from shoal.node.admission import OVERHEAD, Admission
 from shoal.node.client.local import Pending
 from shoal.node.client.pending import plain
 from shoal.zookeeper.ensemble import ZookeeperNode
@@ -96,6 +97,7 @@ class Writes:
         self._options = (Option.ENFORCE_QUOTAS.value if settings.enforces_quotas else 0) | (
             0 if settings.allows_ttl else Option.NO_TTL_NODES.value
         )
+        self._admission = Admission(self._queue, self._loop.time)
         self._queued: dict[Write, None] = {}
         self._proposals: set[Pending[bytes]] = set()  # the event loop does not keep tasks alive
         # The zxid, writes and results of each committed entry that is not yet applied locally.
@@ -103,6 +105,9 @@ class Writes:
 
     def submit(self, write: Write) -> None:
         """Queue a write for replication; `write.on_done` is never called from within this call."""
+        self._admission.submit(write, write.size + OVERHEAD * (len(write.packets) - 1), write)
+
+    def _queue(self, write: Write) -> None:
         if not self._queued:
             self._loop.call_soon(self._propose_queued)
         self._queued[write] = None
@@ -115,6 +120,7 @@ class Writes:
         session's move to a new connection is committed before the entry.
         """
         self._queued.pop(write, None)
+        self._admission.release(write)
         if write.proposal is not None:
             write.proposal.cancel()
 
@@ -129,8 +135,9 @@ class Writes:
         queued, self._queued = list(self._queued), {}
         for writes in self._batches(queued):
             try:
-                proposal = self._node.begin_write(self._encode(writes), plain)
+                proposal = self._node.begin_write(self._encode(writes), plain, writes[0])
             except ShoalError as error:
+                self._release(writes)
                 _fail(writes, error)
                 continue
             if len(writes) == 1:
@@ -174,7 +181,12 @@ class Writes:
         quotas = [True] if self._enforces_quotas else []
         return encode_request(CHANGE, wall_time(), session, identities, write.packets, *quotas)
 
+    def _release(self, writes: list[Write]) -> None:
+        for write in writes:
+            self._admission.release(write)
+
     def _proposal_done(self, writes: list[Write], proposal: Pending[bytes]) -> None:
+        self._release(writes)
         self._proposals.discard(proposal)
         writes[0].proposal = None  # avoids a reference cycle
         if proposal.cancelled():

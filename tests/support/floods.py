@@ -1,0 +1,144 @@
+"""Floods a cluster with writes through its usual client, while a bystander holds a lock."""
+
+import os
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager, suppress
+from itertools import count
+from pathlib import Path
+
+import consul
+import grpc
+from kazoo.client import KazooClient
+
+import shoal
+import shoal.sync
+from shoal.etcd.messages import pb
+from shoal.frontend.testing import run_server
+
+ROOT = Path(__file__).resolve().parents[2]
+TTL = 4
+
+
+def etcd_method(channel, name, kind="unary_unary"):
+    path = f"/etcdserverpb.{name}"
+    return getattr(channel, kind)(path, request_serializer=lambda it: it.SerializeToString())
+
+
+@contextmanager
+def shoal_client(address, *, holds):
+    with shoal.sync.connect(f"shoal://{address}", timeout=60) as store, ExitStack() as stack:
+        if holds:
+            stack.enter_context(store.lock("lock", ttl=TTL))  # raises if it is lost
+        yield store.put
+
+
+@contextmanager
+def etcd_client(address, *, holds):
+    with grpc.insecure_channel(address) as channel, ThreadPoolExecutor(1) as pool:
+        put, done = etcd_method(channel, "KV/Put"), threading.Event()
+
+        def renewals():
+            while not done.wait(TTL / 3):
+                yield pb.LeaseKeepAliveRequest(ID=7)
+
+        if holds:
+            etcd_method(channel, "Lease/LeaseGrant")(pb.LeaseGrantRequest(ID=7, TTL=TTL))
+            keep_alive = etcd_method(channel, "Lease/LeaseKeepAlive", "stream_stream")
+            responses = pool.submit(list, keep_alive(renewals()))
+        try:  # a put fails if its lease has expired
+            yield lambda key, value: put(
+                pb.PutRequest(key=key.encode(), value=value, lease=7 * holds)
+            )
+        finally:
+            done.set()
+        assert not holds or responses.result()
+
+
+@contextmanager
+def zookeeper_client(address, *, holds):
+    with closing(client := KazooClient(address, timeout=TTL if holds else 40)):
+        client.start()
+        states = []
+        client.add_listener(states.append)
+        client.ensure_path("/flood")
+        client.create("/small", ephemeral=True) if holds else None
+        try:
+            yield lambda key, value: client.set("/small" if holds else "/flood", value)
+            assert not (holds and states)
+        finally:
+            client.stop()
+
+
+@contextmanager
+def consul_client(address, *, holds):
+    host, port = address.split(":")
+    local = threading.local()
+    with consul.Consul(host=host, port=int(port)) as client:
+        session = client.session.create(ttl=10) if holds else None
+
+    def put(key, value):
+        if not hasattr(local, "client"):
+            local.client = consul.Consul(host=host, port=int(port))
+        if holds:
+            local.client.session.renew(session)
+        assert local.client.kv.put(key, value, acquire=session)
+
+    yield put
+
+
+CLIENTS = {
+    "shoal": shoal_client,
+    "etcd": etcd_client,
+    "zookeeper": zookeeper_client,
+    "consul": consul_client,
+}
+
+
+def flood(kind, address, callers, size):
+    """Write from many threads, and print each write's latency, until the process is killed."""
+    value, numbers = os.urandom(size), count()
+    with CLIENTS[kind](address, holds=False) as put:
+
+        def write():
+            while True:
+                began = time.monotonic()
+                with suppress(Exception):  # a flooding client may time out
+                    put(f"flood/{next(numbers) % 8}", b"%f" % began + value)
+                    os.write(1, b"%f\n" % (time.monotonic() - began))
+
+        for _ in range(callers):
+            threading.Thread(target=write, daemon=True).start()
+        threading.Event().wait()
+
+
+def measure(kind, seconds, callers=96, size=500_000):
+    """Return the latencies of the bystander's writes, and of the writes of two flooding clients."""
+    with run_server(kind, 3, {}) as cluster, ExitStack() as stack:
+        first, second, _ = (each.address for each in cluster.servers)
+        put = stack.enter_context(CLIENTS[kind](first, holds=True))
+        command = [sys.executable, "-m", __spec__.name, kind, str(callers), str(size)]
+        floods = [
+            subprocess.Popen([*command, address], cwd=ROOT, stdout=subprocess.PIPE)
+            for address in (first, second)
+        ]
+        for process in floods:
+            stack.enter_context(process)
+            stack.callback(process.kill)
+        for process in floods:
+            assert process.stdout.readline()
+        small, end = [], time.monotonic() + seconds
+        while (began := time.monotonic()) < end:
+            put("small", b"%f" % began)
+            small.append(time.monotonic() - began)
+            time.sleep(0.05)
+        for process in floods:
+            process.kill()
+        return small, [[*map(float, process.stdout)] for process in floods]
+
+
+if __name__ == "__main__":
+    flood(sys.argv[1], sys.argv[4], int(sys.argv[2]), int(sys.argv[3]))
