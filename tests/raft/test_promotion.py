@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import pytest
+from attrs import evolve
 
 from raft import AddLearner, Configuration, ProgressState, PromoteLearner, Role
 from raft.promotion import CatchUp, Readiness
@@ -51,6 +52,21 @@ def test_a_round_ends_when_the_learner_reaches_the_last_index_of_the_rounds_star
     assert catch_up.observe(status(0, 100), 0.0) is Readiness.CATCHING_UP
     assert catch_up.observe(status(99, 150), 0.5) is Readiness.CATCHING_UP
     assert catch_up.observe(status(100, 151), 0.9) is Readiness.READY
+
+
+@pytest.mark.parametrize(
+    ("match", "committed", "readiness"),
+    [
+        (120, 120, Readiness.READY),
+        (110, 120, Readiness.CATCHING_UP),  # slower than the voters
+        (120, 90, Readiness.CATCHING_UP),  # the voters have not ended the round
+    ],
+)
+def test_a_long_round_suffices_if_the_voters_were_as_slow(match, committed, readiness) -> None:
+    catch_up = CatchUp("n2", TIMEOUT)
+    catch_up.observe(evolve(status(80, 100), commit_index=80), 0.0)
+
+    assert catch_up.observe(evolve(status(match, 150), commit_index=committed), 3.0) is readiness
 
 
 def test_a_round_that_lasts_too_long_is_followed_by_another() -> None:

@@ -1,4 +1,4 @@
-"""A new leader aligns the store's clock even if its first `Rebase` proposal is dropped."""
+"""The leader proposes the entries that align the store's clock and expire keys."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from kvstore.codec.codec import encode_command
-from kvstore.commands import Put
+from kvstore.commands import Put, Txn
 from raft import Config, Configuration, Persist, Role, SendMessage
 from raft.sessions import Register, encode_request
 from shoal.node.state.replicated_store import ReplicatedStore
@@ -88,3 +88,26 @@ def test_no_timestamped_entry_precedes_the_rebase(is_request: bool) -> None:
     assert pair.new.replica.store.clock < 10_000
     assert pair.new.replica.store.get("key") is not None
     assert not is_request or isinstance(pair.responses[0].answer, Retry)
+
+
+def test_a_tick_that_leaves_expired_keys_is_followed_at_once() -> None:
+    store = ReplicatedStore("n1", Config(), rng=Random(1), now=0.0)
+    store.bootstrap(Configuration(voters=("n1",)), 0.0)
+
+    def run_until(end: float) -> None:
+        now = store.machine.now
+        while now < end:
+            store.handle_timeout(now)
+            while (output := store.poll()) is not None:
+                if isinstance(output, Persist):
+                    store.persisted(output.seq, now)
+            now += 0.01
+
+    run_until(3.0)
+    for start in range(0, 4000, 100):
+        puts = tuple(Put(f"key/{number}", b"", ttl=1000) for number in range(start, start + 100))
+        store.propose(Txn(then=puts), 3.0)
+    run_until(3.9)
+    assert store.replica.store.count("") == 4000
+    run_until(4.3)
+    assert store.replica.store.count("") == 0
