@@ -230,9 +230,8 @@ class StoreServer:
             data, reply = self.objects.intercept(kind, data, reply)
         if kind == RequestKind.WRITE:
             self._writes.submit(number := next(self._relay_numbers), data, reply, source)
-            return number
-        if kind == RequestKind.READ:
-            number = store.query(data, self._loop.time())
+        elif kind == RequestKind.READ:
+            self._waiting[number := store.query(data, self._loop.time())] = reply
         elif kind == RequestKind.WAIT:
             return -self._watches.wait(data, reply)
         elif kind == RequestKind.WATCH:
@@ -243,7 +242,6 @@ class StoreServer:
             answer = self._read_stale(data) if kind == RequestKind.STALE else Done(b"")
             self._loop.call_soon(reply, answer)
             return 0
-        self._waiting[number] = reply
         return number
 
     def _execute(self, data: bytes, reply: Reply) -> None:

@@ -38,6 +38,7 @@ EVENT = -1
 def test_simultaneous_writes_share_a_log_entry_if_all_servers_support_batches(
     tmp_path, monkeypatch, version, size, expected
 ):
+    monkeypatch.setattr("shoal.node.admission.WINDOW_MIN", 4 << 20)  # admit all at once
     monkeypatch.setattr(sessions, "FORMAT", version)
 
     async def main():

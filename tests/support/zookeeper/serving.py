@@ -69,10 +69,10 @@ async def serving(directory, count, settings=None):
             await client.segment()
         proposed, begin_write = [], server.node.begin_write
 
-        def record(request, decode):
+        def record(request, *arguments):
             if (kind := msgpack.unpackb(request[1:])[0]) in {kinds.WRITE, kinds.BATCH}:
                 proposed.append(kind)
-            return begin_write(request, decode)
+            return begin_write(request, *arguments)
 
         server.node.begin_write = record
         yield server, clients, proposed
