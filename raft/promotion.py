@@ -127,7 +127,7 @@ class CatchUp:
 
     def _keeps_up(self, match: int, status: Status) -> bool:
         """Return whether the round was as slow for the voters, which still lack later entries."""
-        return self._target <= status.commit_index <= match and match < status.last_index
+        return self._target <= status.commit_index <= match < status.last_index
 
     def _begin(self, status: Status, now: float) -> None:
         """Begin a catch-up round, which ends when the learner reaches `status.last_index`."""
