@@ -13,6 +13,7 @@ import math
 from collections.abc import Callable, Sequence
 from enum import Enum
 from functools import partial
+from typing import NamedTuple
 
 from attrs import define
 
@@ -83,9 +84,26 @@ class _Purpose(Enum):
     USER = "user"
     PING = "ping"
     STATE = "state"
+    FETCH = "fetch"
 
 
-SERVE, PUSH_PULL, USER, PING, STATE = _Purpose
+SERVE, PUSH_PULL, USER, PING, STATE, FETCH = _Purpose
+
+
+class Fetched(NamedTuple):
+    """The response to `fetch_state`, the seconds to connect, and the seconds after that."""
+
+    data: bytes
+    handshake: float
+    delay: float
+
+
+@define
+class _Fetch:
+    ended: Callable[[Fetched | None], None]
+    silence: float
+    began_at: float
+    opened_at: float = 0.0
 
 
 @define(eq=False)
@@ -135,6 +153,7 @@ class _Stream:
         name: The name of the recipient, if the stream carries a reliable user message.
         payload: The reliable user message to send, if any.
         probe: The failure detector's probe, if the stream carries a ping.
+        fetch: The request for a piece of member state, if the stream carries one.
         within_limits: False if the frame that was sent exceeds this member's own size limits.
     """
 
@@ -150,6 +169,7 @@ class _Stream:
     name: str = ""
     payload: bytes = b""
     probe: Probe | None = None
+    fetch: _Fetch | None = None
     within_limits: bool = True
 
 
@@ -235,6 +255,7 @@ class Exchanges:
             PING: self._ping_answered,
             USER: self._user_answered,
             STATE: self._user_answered,
+            FETCH: self._fetch_answered,
         }
 
     # --- life --------------------------------------------------------------------------------
@@ -334,6 +355,19 @@ class Exchanges:
             stream.payload = payload
             self._connect(stream)
 
+    def fetch_state(
+        self, node: Node, payload: bytes, silence: float, ended: Callable[[Fetched | None], None]
+    ) -> None:
+        """Request member state. `ended` gets None after an error or `silence` idle seconds."""
+        timeout = min(silence, self._timeout)
+        stream = self._open(node.address, FETCH, timeout)
+        stream.payload, stream.fetch = payload, _Fetch(ended, silence, self._core.now)
+        self._connect(stream, timeout)
+
+    def _extend(self, stream: _Stream, fetch: _Fetch) -> None:
+        at = min(self._core.now + fetch.silence, fetch.began_at + self._timeout)
+        stream.timer = self._core.timers.move(stream.timer, at, self._timed_out, stream)
+
     def stream_ping(self, probe: Probe) -> None:
         """Ping the probed member on a stream, which times out at the probe's deadline."""
         timeout = max(probe.deadline - self._core.now, 0.001)
@@ -384,7 +418,9 @@ class Exchanges:
         self._streams[number] = stream
         return stream
 
-    def _send(self, stream: _Stream, message: bytes, *, eof: bool = False) -> None:
+    def _send(
+        self, stream: _Stream, message: bytes, *, eof: bool = False, is_state: bool = False
+    ) -> None:
         config = self._core.config
         encrypted = self._keyring and config.verify_outgoing
         # A frame that exceeds the limits is still sent, because the peer's limits may be higher.
@@ -392,7 +428,7 @@ class Exchanges:
             message,
             self._limits,
             # LZW on megabytes of state would stall the member.
-            compression=config.compression and stream.purpose is not STATE,
+            compression=config.compression and not is_state,
             encryption_version=config.encryption_version if encrypted else None,
         )
         data = seal_stream(
@@ -432,6 +468,8 @@ class Exchanges:
             self._stream_ping_ended(stream.probe, False)
         elif stream.purpose is USER:
             self._core.emit(MessageFailed(stream.number, stream.name, reason))
+        elif stream.fetch is not None:
+            stream.fetch.ended(None)
         elif stream.purpose is not STATE:
             self._core.stats.reject(reason)
             self._core.emit(StreamRejected(stream.number, stream.peer, reason, detail))
@@ -473,7 +511,12 @@ class Exchanges:
         if stream.purpose is PUSH_PULL:
             self._send(stream, self._local_state(join=stream.join is not None))
         elif stream.purpose in (USER, STATE):
-            self._send(stream, encode_user_message(stream.payload), eof=True)
+            message = encode_user_message(stream.payload)
+            self._send(stream, message, eof=True, is_state=stream.purpose is STATE)
+        elif stream.fetch is not None:
+            stream.fetch.opened_at = self._core.now
+            self._extend(stream, stream.fetch)
+            self._send(stream, encode_user_message(stream.payload), is_state=True)
         else:
             assert stream.probe is not None
             ping = encode_ping(
@@ -499,6 +542,8 @@ class Exchanges:
         if message is None:
             stream.heard_at = self._core.now
             self._streams[number] = self._streams.pop(number)
+            if stream.fetch is not None:
+                self._extend(stream, stream.fetch)
         else:
             refused = stream.decoder.refused
             if refused:
@@ -549,16 +594,20 @@ class Exchanges:
                 self._membership.merge(message, stream.peer)
             case Ping():
                 if message.node in ("", self._core.name):
-                    self._send(stream, encode_ack(message.sequence, b""))
+                    state = self._core.state
+                    payload = b"" if state is None else state.summary()
+                    self._send(stream, encode_ack(message.sequence, payload))
                     self._close(stream)
                 else:
                     self._fail(stream, "wrong-node", message.node)
-            case UserMessage():
+            case UserMessage(payload) if self._core.state and payload.startswith(STATE_PREFIX):
+                if response := self._core.state.receive(payload, stream.peer, is_stream=True):
+                    self._send(stream, encode_user_message(response), is_state=True)
                 self._close(stream)
-                if self._core.state is not None and message.payload.startswith(STATE_PREFIX):
-                    self._core.state.receive(message.payload, stream.peer)
-                else:
-                    self._core.emit(MessageReceived(stream.peer, message.payload, reliable=True))
+            case UserMessage(payload):
+                self._close(stream)
+                if not payload.startswith(STATE_PREFIX):
+                    self._core.emit(MessageReceived(stream.peer, payload, reliable=True))
             case _:
                 self._fail(stream, "unexpected-message", type(message).__name__)
 
@@ -581,8 +630,18 @@ class Exchanges:
     def _ping_answered(self, stream: _Stream, message: StreamMessage) -> None:
         assert stream.probe is not None
         self._close(stream)
-        answered = isinstance(message, Ack) and message.sequence == stream.probe.sequence
+        ack = message if isinstance(message, Ack) else None
+        answered = ack is not None and ack.sequence == stream.probe.sequence
         self._stream_ping_ended(stream.probe, answered)
+        if ack and answered and self._core.state and ack.payload.startswith(STATE_PREFIX):
+            self._core.state.receive(ack.payload, stream.peer, is_stream=True)
+
+    def _fetch_answered(self, stream: _Stream, message: StreamMessage) -> None:
+        fetch = stream.fetch
+        assert fetch is not None
+        self._close(stream)
+        times = fetch.opened_at - fetch.began_at, self._core.now - fetch.opened_at
+        fetch.ended(Fetched(message.payload, *times) if isinstance(message, UserMessage) else None)
 
     def _user_answered(self, stream: _Stream, message: StreamMessage) -> None:
         reason = message.text if isinstance(message, ErrorReply) else "unexpected-message"
@@ -657,7 +716,6 @@ class Exchanges:
     # --- periodic push/pull ------------------------------------------------------------------
 
     def _push_pull_tick(self, _: object) -> None:
-        self._table.settle()  # Done here rather than during a join, to keep joins fast.
         self._arm_push_pull(push_pull_scale(self._core.config.push_pull_interval, len(self._table)))
         self.push_pull_next()
 

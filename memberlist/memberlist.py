@@ -803,13 +803,15 @@ class Memberlist:
     def _finish(self, *, told: bool) -> None:
         """Complete the leave: stop all protocol activity, and emit `MemberlistLeft`."""
         self._over = True
+        if self._core.state is not None:
+            self._core.state.stop()
         self._exchanges.stop()
         self._detector.stop()
         self._news.stop()
         self._membership.stop()
         self._healer.stop()
         if self._core.state is not None:
-            self._core.state.stop()
+            self._core.state.prune()
         self._core.timers.clear()
         self._core.emit(MemberlistLeft(told))
 

@@ -19,13 +19,10 @@ from random import Random
 from typing import Final
 
 from memberlist.node import ALIVE, DEAD, LEFT, SUSPECT, Node
-from memberlist.rosters import OwnNames, Records, Roster, SharedNames, common_directory
+from memberlist.rosters import OwnNames, Records, Roster, SharedNames
 
-#: The minimum cluster size at which the member tables in one process share identical records, to
-#: save memory.
+#: The size from which a table keeps the names of its roster as indexes, to save memory.
 _SHARED_FROM: Final = 1024
-#: Returns the name of a record; used as a sort key.
-_name: Final = attrgetter("name")
 _kind: Final = attrgetter("versions", "state")
 
 
@@ -46,7 +43,6 @@ class MemberTable:
         "_records",
         "_rng",
         "_rotation",
-        "_settled",
         "_since",
         "_size",
         "get",
@@ -57,8 +53,6 @@ class MemberTable:
         self.own_name = own.name
         self._directory = directory = roster.directory
         self._records: Records = directory.records()
-        # Whether `settle` has chosen the directory. If so, the directory is sorted by name.
-        self._settled = False
         #: Look a member up by name; None if unknown. O(1).
         self.get: Callable[[str], Node | None] = self._records.__getitem__
         self._rng = rng
@@ -82,31 +76,7 @@ class MemberTable:
 
     def __iter__(self) -> Iterator[Node]:
         # Merging the dicts is faster than looking up each member.
-        shared = self._directory.by_name
-        members = {**shared, **self._records}
-        nodes = filter(None, members.values())
-        if self._settled and len(members) > len(shared):
-            return iter(sorted(nodes, key=_name))
-        return nodes
-
-    def settle(self) -> None:
-        """Save memory by sharing member records with other member tables in this process.
-
-        The call does nothing if the table has fewer than `_SHARED_FROM` members, or already shares
-        nearly all of its records. Once this method has shared the records, iteration yields the
-        members in name order. This fixed order ensures that the contents of other tables cannot
-        affect a member's behaviour.
-        """
-        records = self._records
-        if self._size < _SHARED_FROM or 16 * len(records) <= self._size:
-            return
-        self._directory, differing = common_directory({node.name: node for node in self})
-        self._settled = True
-        # Keep the same dict object, because `get` is bound to it.
-        records.clear()
-        records.__class__ = self._directory.records
-        records.update(differing)
-        self._rotation = SharedNames(self._directory, list(self._rotation))
+        return filter(None, {**self._directory.by_name, **self._records}.values())
 
     def __contains__(self, name: str) -> bool:
         return self.get(name) is not None

@@ -1,9 +1,6 @@
-"""Saves memory by sharing member records and names among the member tables in one process.
+"""Saves memory by sharing the records and names of an initial member list among member tables.
 
-This module decides which records are shared. The module also stores each table's member names in
-order. A large table can store each name as a two-byte or four-byte index into a shared list of
-names. The module contains no failure detection and reads no clock. Sharing affects only memory use:
-the contents of one table never change the behaviour of another table.
+A large table stores each name as a two-byte or four-byte index into the shared list of names.
 """
 
 from __future__ import annotations
@@ -11,9 +8,7 @@ from __future__ import annotations
 from array import array
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from itertools import count
 from typing import ClassVar, Final, Self, TypeAlias
-from weakref import WeakValueDictionary
 
 from memberlist.arguments import check_known
 from memberlist.node import ALIVE, Node
@@ -37,7 +32,7 @@ class Directory:
             one instance, which stores only the records that differ from `by_name`.
     """
 
-    __slots__ = ("__weakref__", "by_name", "names", "numbers", "order", "records")
+    __slots__ = ("by_name", "names", "numbers", "order", "records")
 
     def __init__(self, by_name: dict[str, Node]) -> None:
         self.by_name = by_name
@@ -68,37 +63,6 @@ def _records_over(directory: dict[str, Node]) -> type[Records]:
         __missing__ = directory.get
 
     return DifferingRecords
-
-
-#: Weak references to the last `_NEWEST_MAX` directories that were created. `_count` selects the
-#: reference that the next directory replaces.
-_newest: Final[WeakValueDictionary[int, Directory]] = WeakValueDictionary()
-_count: Final = count()
-_NEWEST_MAX: Final = 8
-
-
-def common_directory(members: dict[str, Node]) -> tuple[Directory, Records]:
-    """Split `members` into a shareable `Directory` and the records that differ from it.
-
-    A `Directory` is a read-only set of member records that several member tables share to save
-    memory. The returned directory is sorted by name. A directory from a recent call is reused if it
-    differs from `members` in at most `len(members) / 16` records. The differing records are
-    returned as a dict by member name. In that dict, None marks a name that is in the directory but
-    not in `members`.
-    """
-    # Do not iterate over the values, because another thread may add a value concurrently.
-    for place in range(_NEWEST_MAX):
-        directory = _newest.get(place)
-        if directory is None or 16 * abs(len(directory.names) - len(members)) > len(members):
-            continue
-        get = directory.by_name.get
-        differing: Records = {name: node for name, node in members.items() if get(name) is not node}
-        differing.update((name, None) for name in directory.names if name not in members)
-        if 16 * len(differing) <= len(members):
-            return directory, differing
-    directory = Directory(dict(sorted(members.items())))
-    _newest[next(_count) % _NEWEST_MAX] = directory
-    return directory, {}
 
 
 class Roster(tuple[Node, ...]):  # noqa: SLOT001 - a tuple can have none beside its items
@@ -170,28 +134,19 @@ class SharedNames:
     `Directory` are stored in a private list, and get higher indexes.
 
     >>> directory = Directory(dict.fromkeys("abc"))
-    >>> names = SharedNames(directory, "abcd")
+    >>> names = SharedNames(directory)
+    >>> names.append("d")
     >>> names.exchange(0, 2), names.drop(1), list(names)
     ('c', None, ['c', 'd', 'a'])
     """
 
     __slots__ = ("_directory", "_numbers", "_others")
 
-    def __init__(self, directory: Directory, names: list[str] | None = None) -> None:
-        """Create a list of `names`, stored as indexes into the shared `directory.names`.
-
-        If `names` is None, the list contains all member names in `directory`.
-        """
+    def __init__(self, directory: Directory) -> None:
         self._directory = directory
         self._others: list[str] = []
         # Each name's index in the directory; higher indexes refer to `_others`.
-        if names is None:
-            self._numbers = directory.order[:]
-            return
-        numbers = directory.numbers.copy()
-        self._others += (name for name in names if name not in numbers)
-        numbers.update(zip(self._others, count(len(numbers)), strict=False))
-        self._numbers = _array(len(numbers), map(numbers.__getitem__, names))
+        self._numbers = directory.order[:]
 
     def __len__(self) -> int:
         return len(self._numbers)

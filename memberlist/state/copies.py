@@ -17,7 +17,7 @@ from zlib import crc32
 
 from memberlist.core import Core
 from memberlist.outputs import KeyChanged, MemberRestarted
-from memberlist.state.messages import BUCKETS, Delta, Entry, Stamp, encode_delta, encode_stamp
+from memberlist.state.messages import BUCKETS, Delta, Entry, Stamp, Want, encode_delta, encode_stamp
 
 #: Bytes that each key counts beyond its name and value, so that the limits also bound small keys.
 KEY_OVERHEAD: Final = 64
@@ -126,6 +126,15 @@ class Copies:
         """Return the stamp of the copy, or of the copy that was dropped."""
         copy = self._copies.get(owner)
         return self._forgotten.get(owner) if copy is None else copy.stamp
+
+    def size_of(self, owner: str) -> int:
+        copy = self._copies.get(owner)
+        return 0 if copy is None else copy.stamp.size
+
+    def want(self, owner: str) -> Want:
+        """Return the request for whatever is newer than the copy."""
+        last = self.last_stamp(owner) or Stamp(owner, 0, 0, 0, 0)
+        return Want(owner, last.generation, last.version if owner in self._copies else 0)
 
     @property
     def hashes(self) -> list[int]:

@@ -11,8 +11,11 @@ of one owner reports both to that owner. Any generation but the running one must
 owner adds it to the `replaced` list of its state. A copy moves to another generation only on that
 proof, and so never goes back.
 
+**Without UDP.** The ack of a TCP ping carries the hash, and the responses to a stream use streams.
+
 **Other implementations.** A packet is a nack for sequence number 0 with trailing bytes, which
-HashiCorp's memberlist ignores without logging. Only responses use streams.
+HashiCorp's memberlist ignores without logging. Only responses use streams. A peer of 0.4 cannot
+send pieces, so it gets a `Request`, and answers with one message.
 
 Source: Demers et al., "Epidemic Algorithms for Replicated Database Maintenance"; van Renesse et
 al., "Efficient Reconciliation and Flow Control for Anti-Entropy Protocols".
@@ -21,8 +24,9 @@ al., "Efficient Reconciliation and Flow Control for Anti-Entropy Protocols".
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import islice
+from math import inf
 from typing import Final
 
 from attrs import define
@@ -33,17 +37,21 @@ from memberlist.dissemination import Dissemination
 from memberlist.errors import DecodeError, StateTooLarge
 from memberlist.exchange import Exchanges
 from memberlist.members import MemberTable
-from memberlist.node import SUSPECT, Address
+from memberlist.node import SUSPECT, Address, Node
 from memberlist.outputs import StateRefused
+from memberlist.state.absence import Absence
 from memberlist.state.copies import Copies, Copy, hash64
 from memberlist.state.messages import (
     BUCKETS,
+    PIECES,
     REPLACED_MAX,
     VERSION_MAX,
     Delta,
     Deltas,
     Digest,
     Entry,
+    Fetch,
+    Message,
     Request,
     Stamp,
     Summary,
@@ -52,10 +60,12 @@ from memberlist.state.messages import (
     encode_delta,
     encode_deltas,
     encode_digest,
+    encode_piece,
     encode_request,
     encode_stamp,
     encode_summary,
 )
+from memberlist.state.transfers import BACKOFF_MAX, BUSY, Downloads, Uploads
 from memberlist.timers import Timer
 
 #: A response takes no further delta beyond this many bytes.
@@ -64,6 +74,8 @@ BATCH_SIZE: Final = 2 << 20
 STAMPS_MAX: Final = 2048
 #: The number of members that greet a new member, on average.
 GREETERS: Final = 3
+#: While states are being fetched, anti-entropy runs only once in this many intervals.
+BUSY_SYNC_EVERY: Final = 10
 #: An upper bound on a message's headers: names, stamps, encryption and the label.
 _HEADERS: Final = 2048
 
@@ -79,7 +91,12 @@ class StateGossip:
     """Dormant, without timers or traffic, until a local change or a peer's message."""
 
     def __init__(
-        self, core: Core, table: MemberTable, news: Dissemination, exchanges: Exchanges
+        self,
+        core: Core,
+        table: MemberTable,
+        news: Dissemination,
+        exchanges: Exchanges,
+        ask: Callable[[str, Address, Callable[[], None]], None],
     ) -> None:
         self._core, self._table, self._news, self._exchanges = core, table, news, exchanges
         config = core.config
@@ -97,10 +114,17 @@ class StateGossip:
         self._rumours: OrderedDict[str, _Rumour] = OrderedDict()
         # Members that may take part, but of which no state is known.
         self._ungreeted: dict[str, None] = {}
-        # For each requested state: when to request it again, and whether to forward it.
-        self._requested: dict[str, tuple[float, bool]] = {}
+        # For each state in a `Request`: when to repeat it, that pause, and whether to forward it.
+        self._requested: dict[str, tuple[float, float, bool]] = {}
         self._refused: dict[str, None] = {}
         self._round_timer: Timer | None = None
+        self._received_max = max(2 * self._size_max, BATCH_SIZE) + _HEADERS
+        room = max(min(self._received_max, self._message_max - _HEADERS), 256)
+        self._uploads = Uploads(core, room, self._encode_wanted)
+        self._downloads = Downloads(core, exchanges, self.copies, room, self._apply)
+        self._absence = Absence(core, self.copies, self._live_peer, self._send, ask, self._replace)
+        self._offered_at = -inf  # when anti-entropy last found missing states
+        self._stream_peer = ""  # the sender of the stream message that is being handled
 
     # --- this member's state
 
@@ -150,8 +174,7 @@ class StateGossip:
         """Return the setting that a state of this size would exceed, the size and the limit."""
         if size > self._size_max:
             return self._size_setting, size, self._size_max
-        copy = self.copies.get(owner)
-        total = self.copies.size + size - (0 if copy is None else copy.stamp.size)
+        total = self.copies.size + size - self.copies.size_of(owner)
         limit = self._core.config.states_size_max
         return ("states_size_max", total, limit) if total > limit else None
 
@@ -168,6 +191,9 @@ class StateGossip:
             self._core.timers.arm(self._core.now + delay, self._sync)
 
     def stop(self) -> None:
+        self._downloads.stop()
+
+    def prune(self) -> None:
         self._round_timer = None
         for owner in tuple(self.copies.owners):
             if self._table.get(owner) is None:
@@ -182,41 +208,72 @@ class StateGossip:
         self.copies.drop(name)
         for table in (self._rumours, self._ungreeted, self._requested, self._refused):
             table.pop(name, None)
+        self._downloads.forgotten(name)
+        self._absence.forgotten(name)
 
-    def receive(self, data: bytes, source: Address) -> None:
+    def summary(self) -> bytes:
+        return encode_summary(self._core.name, [self.copies.hash]) if self.copies.owners else b""
+
+    def receive(self, data: bytes, source: Address, *, is_stream: bool = False) -> bytes:
+        """Handle a message; return the response that belongs on the same stream, or b""."""
+        name = self._core.name
         try:
-            if len(data) > max(2 * self._size_max, BATCH_SIZE) + _HEADERS:
+            if len(data) > self._received_max:
                 raise DecodeError("too-large", f"member state of {len(data)} bytes")  # noqa: TRY301
-            sender, message = decode(data)
+            sender, message, capabilities = decode(data)
         except DecodeError as error:
             self._core.reject(source, error.reason, str(error))
-            return
-        if not self._is_live_peer(sender):
-            return
-        self._own()
+            return b""
+        peer = self._live_peer(sender)
+        if isinstance(message, Request) and self._absence.is_check(message) and not is_stream:
+            self._news.send_plain(source, encode_summary(name, [self.copies.hash]))
+        elif isinstance(message, Fetch) and is_stream:
+            return encode_piece(name, self._uploads.serve(sender, message) if peer else BUSY)
+        elif peer is not None:
+            self._own()
+            self._absence.heard(sender)
+            has_pieces = bool(capabilities & PIECES)
+            self._stream_peer = sender if is_stream and has_pieces else ""
+            self._handle(peer, message, has_pieces=has_pieces)
+            self._stream_peer = ""
+        return b""
+
+    def _handle(self, peer: Node, message: Message | None, *, has_pieces: bool) -> None:
+        sender = peer.name
         match message:
             case Summary(hashes):
                 self._on_summary(sender, hashes)
-            case Digest():
-                self._on_digest(sender, message)
+                return
             case Request(wants):
                 self._on_request(sender, wants)
+                return
+            case Digest(is_rumour):
+                lacking = self._on_digest(sender, message)
             case Deltas(is_rumour, deltas):
-                gaps = [d.stamp for d in deltas if not self._apply(sender, d, is_rumour=is_rumour)]
-                self._request(sender, gaps, is_rumour=is_rumour)
+                lacking = [
+                    d.stamp for d in deltas if not self._apply(sender, d, is_rumour=is_rumour)
+                ]
+            case _:
+                return
+        if lacking and not is_rumour:
+            self._offered_at = self._core.now
+        if has_pieces:
+            self._downloads.offer(peer, lacking, is_rumour=is_rumour)
+        else:
+            self._request(sender, lacking, is_rumour=is_rumour)
 
     # --- sending
 
-    def _is_live_peer(self, name: str) -> bool:
+    def _live_peer(self, name: str) -> Node | None:
         node = self._table.get(name)
-        return node is not None and node.state <= SUSPECT and name != self._core.name
+        return node if node and node.state <= SUSPECT and name != self._core.name else None
 
     def _send(self, to: str, message: bytes, *, is_response: bool = False) -> None:
         node = self._table.get(to)
         assert node is not None
-        if len(message) <= self._news.room:
+        if len(message) <= self._news.room and to != self._stream_peer:
             self._news.send_plain(node.address, message, node)
-        elif is_response:
+        elif is_response or to == self._stream_peer:
             self._exchanges.send_state(node, message)
 
     def _report(self, *stamps: Stamp) -> None:
@@ -224,8 +281,9 @@ class StateGossip:
         for stamp in stamps:
             if stamp.owner == self._core.name:
                 self._heard_of_self(stamp)
-            elif self._is_live_peer(stamp.owner):
+            elif self._live_peer(stamp.owner):
                 self._send(stamp.owner, encode_digest(self._core.name, [stamp]))
+                self._absence.reported(stamp)
 
     def _report_reuse(self, stamp: Stamp) -> None:
         """Make the owner leave a generation that two of its processes have used."""
@@ -236,7 +294,11 @@ class StateGossip:
         owners = self.copies.owners
         names = self._core.rng.sample(owners, min(2 * count + 2, len(owners)))
         others = (n.name for n in self._table.sample(count) if self.copies.get(n.name) is None)
-        return [*islice(filter(self._is_live_peer, names), count), *others]
+        return [*islice(filter(self._live_peer, names), count), *others]
+
+    def _replace(self, delta: Delta) -> None:
+        self.copies.apply(delta)
+        self._spread(delta.stamp.owner, 0)
 
     # --- rumours
 
@@ -304,7 +366,7 @@ class StateGossip:
         greeted = 0
         while self._ungreeted and greeted < self._core.config.gossip_nodes:
             name, _ = self._ungreeted.popitem()
-            is_new = self.copies.get(name) is None and self._is_live_peer(name)
+            is_new = self.copies.get(name) is None and self._live_peer(name)
             if is_new and self._core.rng.random() * len(self.copies.owners) < GREETERS:
                 self._send_summary(name)
                 greeted += 1
@@ -315,13 +377,22 @@ class StateGossip:
         core = self._core
         core.timers.arm(core.now + core.config.state_sync_interval, self._sync)
         self.copies.discard_tombstones()
-        for name in self._peers(1):
+        self._uploads.expire()
+        self._absence.tick()
+        for name in () if self._is_busy() else self._peers(1):
             self._send_summary(name)
 
+    def _is_busy(self) -> bool:
+        """Return whether digests would only repeat what is queued, and compete for the link."""
+        pause = BUSY_SYNC_EVERY * self._core.config.state_sync_interval
+        return bool(self._downloads.offers) and self._core.now < self._offered_at + pause
+
     def _send_summary(self, to: str) -> None:
-        self._send(to, encode_summary(self._core.name, [self.copies.hash]))
+        self._send(to, self.summary())
 
     def _on_summary(self, sender: str, hashes: tuple[int, ...]) -> None:
+        if self._is_busy():
+            return
         name, ours = self._core.name, self.copies.hashes
         if len(hashes) == 1:
             if hashes[0] != self.copies.hash:
@@ -343,15 +414,16 @@ class StateGossip:
             stamps += self.copies.stamps(bucket)
         return mask, stamps
 
-    def _on_digest(self, sender: str, digest: Digest) -> None:
+    def _on_digest(self, sender: str, digest: Digest) -> list[Stamp]:
+        """Answer with the stamps that differ, and return the stamps that are worth fetching."""
         lacking = [stamp for stamp in digest.stamps if self._lacks(sender, stamp)]
-        self._request(sender, lacking, is_rumour=digest.is_rumour)
         _, ours = self._stamps_in(
             bucket for bucket in range(BUCKETS) if digest.buckets >> bucket & 1
         )
         theirs = set(digest.stamps)
         if others := [stamp for stamp in ours if stamp not in theirs]:
             self._send(sender, encode_digest(self._core.name, others), is_response=True)
+        return lacking
 
     def _lacks(self, sender: str, stamp: Stamp) -> bool:
         """Return whether `stamp` may be newer than the local copy, and fits the limits."""
@@ -386,29 +458,30 @@ class StateGossip:
         return stamp.version > last.version
 
     def _request(self, sender: str, stamps: Iterable[Stamp], *, is_rumour: bool) -> None:
-        core, wants = self._core, []
+        core, interval, wants = self._core, self._core.config.state_sync_interval, []
         for stamp in stamps:
-            owner = stamp.owner
-            if owner in self._requested and core.now < self._requested[owner][0]:
-                continue
-            self._requested[owner] = core.now + 2 * core.config.state_sync_interval, is_rumour
-            last = self.copies.last_stamp(owner) or Stamp(owner, 0, 0, 0, 0)
-            since = 0 if self.copies.get(owner) is None else last.version
-            wants.append(Want(owner, last.generation, since))
+            until, pause, _ = self._requested.get(stamp.owner, (-inf, interval, False))
+            if until <= core.now and stamp.owner not in self._downloads.offers:
+                pause = min(2 * pause, BACKOFF_MAX * interval)
+                self._requested[stamp.owner] = core.now + pause, pause, is_rumour
+                wants.append(self.copies.want(stamp.owner))
         if wants:
             self._send(sender, encode_request(core.name, wants), is_response=True)
+
+    def _encode_wanted(self, want: Want) -> bytes | None:
+        owner, generation, since = want
+        if (copy := self.copies.get(owner)) is None:
+            return None
+        if generation not in (0, copy.stamp.generation, *copy.replaced):
+            self._report(copy.stamp, Stamp(owner, generation, 0, 0, 0))
+            return None
+        known = min(since, copy.stamp.version) if generation == copy.stamp.generation else 0
+        return encode_delta(copy.delta(known))
 
     def _on_request(self, sender: str, wants: tuple[Want, ...]) -> None:
         parts: list[bytes] = []
         room = min(BATCH_SIZE, self._message_max - _HEADERS)
-        for owner, generation, since in {want.owner: want for want in wants}.values():
-            if (copy := self.copies.get(owner)) is None:
-                continue
-            if generation not in (0, copy.stamp.generation, *copy.replaced):
-                self._report(copy.stamp, Stamp(owner, generation, 0, 0, 0))
-                continue
-            known = min(since, copy.stamp.version) if generation == copy.stamp.generation else 0
-            part = encode_delta(copy.delta(known))
+        for part in filter(None, map(self._encode_wanted, {it.owner: it for it in wants}.values())):
             room -= len(part)
             if parts and room < 0:
                 break
@@ -437,13 +510,14 @@ class StateGossip:
             return True
         self.copies.apply(delta)
         self._refused.pop(stamp.owner, None)
-        _, was_rumour = self._requested.pop(stamp.owner, (0.0, False))
+        *_, was_rumour = self._requested.pop(stamp.owner, (0.0, 0.0, False))
         if is_rumour or was_rumour:
             self._spread(stamp.owner, known)
         return True
 
     def check_invariants(self) -> None:
         self.copies.check_invariants()
+        self._downloads.check_invariants()
         assert self._rumours.keys() <= set(self.copies.owners)
         for names in (self.copies.owners, self._ungreeted, self._requested, self._refused):
             assert all(self._table.get(name) is not None for name in names)

@@ -1,7 +1,8 @@
 """The messages of member state, and their encoding.
 
 A message is `STATE_PREFIX`, a kind byte, the sender's name and the body. Integers are big-endian,
-a string has a 16-bit length, and a list has a 32-bit count.
+a string has a 16-bit length, and a list has a 32-bit count. A receiver ignores unknown kinds and
+trailing bytes. Since 0.5, a summary, a digest and deltas end with a byte of capability flags.
 """
 
 from __future__ import annotations
@@ -21,11 +22,16 @@ REPLACED_MAX: Final = 8
 #: A version that no state reaches. An owner that hears of it starts a new generation.
 VERSION_MAX: Final = 2**64 - 1
 
-_SUMMARY, _DIGEST, _REQUEST, _DELTAS = range(4)
+#: The capability to answer a `Fetch`.
+PIECES: Final = 1
+
+_SUMMARY, _DIGEST, _REQUEST, _DELTAS, _FETCH, _PIECE = range(6)
+_CAPABILITIES: Final = bytes([PIECES])
 _DELETED: Final = 2**32 - 1  # in place of a value's length
 
 _U8, _U16, _U32, _U64 = Struct(">B"), Struct(">H"), Struct(">I"), Struct(">Q")
 _STAMP, _PAIR, _ENTRY = Struct(">QQQI"), Struct(">QQ"), Struct(">QI")
+_FETCH_HEAD, _PIECE_HEAD = Struct(">IQI"), Struct(">IQIII")
 
 
 class Stamp(NamedTuple):
@@ -85,7 +91,26 @@ class Deltas(NamedTuple):
     deltas: tuple[Delta, ...]
 
 
-Message: TypeAlias = Summary | Digest | Request | Deltas
+class Fetch(NamedTuple):
+    """Requests `limit` bytes at `offset` of the response with this `hash`, or of a new response."""
+
+    wants: tuple[Want, ...]
+    limit: int
+    hash: int
+    offset: int
+
+
+class Piece(NamedTuple):
+    """Part of a list of deltas, which has `size` bytes and answers the first `answered` wants."""
+
+    answered: int
+    hash: int
+    size: int
+    offset: int
+    data: bytes
+
+
+Message: TypeAlias = Summary | Digest | Request | Deltas | Fetch | Piece
 
 
 def _text(text: str) -> bytes:
@@ -124,32 +149,47 @@ def encode_delta(delta: Delta) -> bytes:
 
 
 def encode_summary(sender: str, hashes: Iterable[int]) -> bytes:
-    return _head(_SUMMARY, sender) + _list(map(_U64.pack, hashes))
+    return _head(_SUMMARY, sender) + _list(map(_U64.pack, hashes)) + _CAPABILITIES
 
 
 def encode_digest(
     sender: str, stamps: Iterable[Stamp], *, buckets: int = 0, is_rumour: bool = False
 ) -> bytes:
     flags = _U8.pack(is_rumour) + _U64.pack(buckets)
-    return _head(_DIGEST, sender) + flags + _list(map(encode_stamp, stamps))
+    return _head(_DIGEST, sender) + flags + _list(map(encode_stamp, stamps)) + _CAPABILITIES
+
+
+def _wants(wants: Iterable[Want]) -> bytes:
+    return _list(_text(want.owner) + _PAIR.pack(want.generation, want.since) for want in wants)
 
 
 def encode_request(sender: str, wants: Iterable[Want]) -> bytes:
-    parts = (_text(want.owner) + _PAIR.pack(want.generation, want.since) for want in wants)
-    return _head(_REQUEST, sender) + _list(parts)
+    return _head(_REQUEST, sender) + _wants(wants)
 
 
 def encode_deltas(sender: str, deltas: Iterable[bytes], *, is_rumour: bool) -> bytes:
     """Join results of `encode_delta` into a message."""
-    return _head(_DELTAS, sender) + _U8.pack(is_rumour) + _list(deltas)
+    return _head(_DELTAS, sender) + _U8.pack(is_rumour) + _list(deltas) + _CAPABILITIES
+
+
+def join_deltas(deltas: Iterable[bytes]) -> bytes:
+    """Join results of `encode_delta` into the data of pieces."""
+    return _list(deltas)
+
+
+def encode_fetch(sender: str, fetch: Fetch) -> bytes:
+    return _head(_FETCH, sender) + _wants(fetch.wants) + _FETCH_HEAD.pack(*fetch[1:])
+
+
+def encode_piece(sender: str, piece: Piece) -> bytes:
+    return _head(_PIECE, sender) + _PIECE_HEAD.pack(*piece[:-1], len(piece.data)) + piece.data
 
 
 class _Reader:
     """Every list item consumes bytes, so a false count fails when the data ends."""
 
-    def __init__(self, data: bytes) -> None:
-        self._data = data
-        self._at = len(STATE_PREFIX)
+    def __init__(self, data: bytes, at: int) -> None:
+        self._data, self._at = data, at
 
     def numbers(self, form: Struct) -> tuple[Any, ...]:
         values = form.unpack_from(self._data, self._at)
@@ -195,7 +235,16 @@ class _Reader:
             raise ValueError("a delta does not match its stamp")
         return Delta(stamp, since, floor, replaced, tuple(entries.values()))
 
-    def body(self, kind: int) -> Message | None:
+    def deltas(self) -> tuple[Delta, ...]:
+        return tuple(self.delta() for _ in self.items())
+
+    def wants(self) -> tuple[Want, ...]:
+        return tuple(Want(self.text(), *self.numbers(_PAIR)) for _ in self.items())
+
+    def capabilities(self) -> int:
+        return self.number(_U8) if self._at < len(self._data) else 0
+
+    def body(self, kind: int) -> Message | None:  # noqa: PLR0911 - one for each kind
         if kind == _SUMMARY:
             hashes = tuple(self.number(_U64) for _ in self.items())
             if len(hashes) not in (1, BUCKETS):
@@ -205,21 +254,34 @@ class _Reader:
             is_rumour, buckets = bool(self.number(_U8)), self.number(_U64)
             return Digest(is_rumour, buckets, tuple(self.stamp() for _ in self.items()))
         if kind == _REQUEST:
-            return Request(tuple(Want(self.text(), *self.numbers(_PAIR)) for _ in self.items()))
+            return Request(self.wants())
         if kind == _DELTAS:
-            return Deltas(bool(self.number(_U8)), tuple(self.delta() for _ in self.items()))
+            return Deltas(bool(self.number(_U8)), self.deltas())
+        if kind == _FETCH:
+            return Fetch(self.wants(), *self.numbers(_FETCH_HEAD))
+        if kind == _PIECE:
+            answered, hash_, size, offset, length = self.numbers(_PIECE_HEAD)
+            return Piece(answered, hash_, size, offset, self.raw(length))
         return None
 
 
-def decode(data: bytes) -> tuple[str, Message | None]:
-    """Return the sender's name and the message, which is None if its kind is unknown.
+def decode(data: bytes) -> tuple[str, Message | None, int]:
+    """Return the sender's name, the message (None if its kind is unknown) and the capabilities.
 
     Raises:
         DecodeError: The reason is `bad-member-state`.
     """
-    reader = _Reader(data)
+    reader = _Reader(data, len(STATE_PREFIX))
     try:
         kind = reader.number(_U8)
-        return reader.text(), reader.body(kind)
+        return reader.text(), reader.body(kind), reader.capabilities()
+    except (StructError, ValueError) as error:
+        raise DecodeError("bad-member-state", str(error)) from None
+
+
+def decode_deltas(data: bytes) -> tuple[Delta, ...]:
+    """Decode the result of `join_deltas`; raises like `decode`."""
+    try:
+        return _Reader(data, 0).deltas()
     except (StructError, ValueError) as error:
         raise DecodeError("bad-member-state", str(error)) from None

@@ -209,7 +209,7 @@ class Connections:
         assert end.number is not None
         if end.peer is None or not end.peer.receiving:  # The other side does not read either.
             end.sending = False
-            del self._ends[name, end.number]
+            self._ends.pop((name, end.number), None)  # A member that has left numbers all -1.
         self._network.give(name, "stream_closed", (end.number,))
 
     def _can_notify(self, name: str, end: End, again: Callable[..., object], what: Any) -> bool:

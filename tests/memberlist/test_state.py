@@ -179,7 +179,6 @@ def test_rumours_end_soon_after_a_burst():
 
 
 def test_anti_entropy_alone_converges_in_batches(monkeypatch):
-    monkeypatch.setattr(gossip, "BATCH_SIZE", 15_000)
     monkeypatch.setattr(gossip, "STAMPS_MAX", 2)
     pool = started(5, gossip_nodes=0)
     for name in pool.states:
@@ -479,6 +478,7 @@ SAMPLES = [
         len(STATE_PREFIX) :
     ],
     messages.encode_request("n2", [Want("n1", 0, 0), Want("n2", 1, 9)])[len(STATE_PREFIX) :],
+    messages.encode_fetch("n2", messages.Fetch((Want("n1", 0, 0),), 9, 1, 2))[len(STATE_PREFIX) :],
     rumour(Delta(Stamp("n2", 1, 3, *copies.Copy("", 1).totals_after([A])), 0, 0, (), (A, B)))[
         len(STATE_PREFIX) :
     ],
@@ -492,6 +492,7 @@ def test_bytes_from_peers_never_raise_or_exceed_the_limits(bodies):
 
     for body in bodies:
         deliver(pool, "n1", STATE_PREFIX + body)
+        pool.states["n1"]._gossip.receive(STATE_PREFIX + body, ("10.0.0.2", 1), is_stream=True)
         pool.run(0.1)
         pool.cluster.machine("n1").check_invariants()
 

@@ -1,0 +1,31 @@
+"""The last release's pure packages, imported beside the current ones."""
+
+import importlib
+import sys
+from functools import cache
+from tempfile import TemporaryDirectory
+
+from tests.support.releases import unpack
+
+
+@cache
+def released(package, *submodules):
+    """Return the last release's `package`, which stays out of `sys.modules`."""
+
+    def take():
+        names = [name for name in sys.modules if name.partition(".")[0] == package]
+        return {name: sys.modules.pop(name) for name in names}
+
+    with TemporaryDirectory() as folder:
+        sys.path.insert(0, unpack(folder))
+        current = take()
+        try:
+            for name in submodules:
+                importlib.import_module(f"{package}.{name}")
+            module = importlib.import_module(package)
+            assert module.__file__.startswith(folder)
+            return module
+        finally:
+            sys.path.remove(folder)
+            take()
+            sys.modules.update(current)
