@@ -184,8 +184,7 @@ class Node(Member, Coordinator):
             name: The server's name, or its ID if several servers have that name.
 
         Raises:
-            Refused: There is no such server, no majority of the remaining voters responds, or the
-                leader's release lacks the command.
+            Refused: There is no such server, or no majority of the remaining voters responds.
             OutcomeUnknown: No leader confirmed the removal in time. It may still take effect.
         """
         await self._backend.administer(lambda admin: admin.remove_server(name))
@@ -196,8 +195,7 @@ class Node(Member, Coordinator):
         By default, the most up-to-date follower takes over.
 
         Raises:
-            Refused: `to` is not a voter or does not respond, or the leader's release lacks the
-                command.
+            Refused: `to` is not a voter or does not respond.
             OutcomeUnknown: No leader confirmed the transfer in time.
         """
         return await self._backend.administer(lambda admin: admin.transfer_leadership(to))

@@ -23,8 +23,7 @@ from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.server_tag import ServerInfo, Stage, known_servers
 from shoal.node.revisions import above_lost_numbers
 from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.responses import Done
-from shoal.node.wire.skip import SKIP, SKIP_EVERYWHERE, encode_skip
+from shoal.node.wire.skip import encode_skip
 from shoal.node.wire.tls import TlsStream
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.gateways import Gateways
@@ -120,29 +119,13 @@ class ShoalServers(ShoalBackend, RemoteStore):
         """
         return await self.run(super().send_write(request))
 
-    async def skip_lost_revisions(self) -> list[str]:
+    async def skip_lost_revisions(self) -> None:
         """Advance the store's revision past the revisions that a previous cluster may have issued.
 
         Call this method when restoring a backup into a new cluster, so that the new cluster does
         not reuse the revisions and fencing tokens of the old cluster.
-
-        Returns:
-            The names of the servers that did not confirm support for this operation, because they
-            are unreachable or run an older Shoal version. Revisions are skipped only if the
-            list is empty.
         """
-        client = self._running_client()
-        servers = {}
-        if await client.read(SKIP_EVERYWHERE) != SKIP_EVERYWHERE:  # also waits for a leader
-            await self._discover()  # servers may have joined during the wait
-            servers = {id_: it for id_, it in self._servers.items() if it.status is not Status.LEFT}
-        for id_ in tuple(servers):
-            with suppress(ConnectionError):
-                if await client.read_from(id_, SKIP) == Done(SKIP):
-                    del servers[id_]
-        if not servers:
-            await client.write(encode_skip(above_lost_numbers(0)))
-        return sorted(each.name for each in servers.values())
+        await self._running_client().write(encode_skip(above_lost_numbers(0)))
 
     async def _discover(self, members: Sequence[Address] = ()) -> list[Exception]:
         """Update the server list from `members`, or else from the addresses in the URL.

@@ -153,7 +153,6 @@ def _put(row: Mapping[str, object]) -> Put:
 
 async def import_(store: Client, options: argparse.Namespace) -> int:
     """Write the keys of an export file. Keys that the file does not contain are not changed."""
-    blocking: list[str] = []
     if _is_etcd(store):
         _warn(
             "etcd has no flags, so these keys are imported without their flags",
@@ -163,14 +162,7 @@ async def import_(store: Client, options: argparse.Namespace) -> int:
     else:
         _check_keys(options.puts)
         with report_if_slow("waiting for the store"):
-            blocking = await _backend(store).run(_backend(store).skip_lost_revisions())
-    if blocking:
-        print(
-            f"warning: {', '.join(blocking)} cannot be reached or must be upgraded, so revisions"
-            " and fencing tokens may be lower than in the exported cluster. To advance them, import"
-            " again once all servers are available",
-            file=sys.stderr,
-        )
+            await _backend(store).run(_backend(store).skip_lost_revisions())
     puts, count, progress = iter(options.puts), 0, Progress("importing")
     while some := list(islice(puts, AT_ONCE)):
         for put, result in zip(some, await asyncio.gather(*map(store.execute, some)), strict=True):

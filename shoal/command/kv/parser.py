@@ -312,7 +312,7 @@ COMMANDS = {
         lambda _: None,
     ),
     "export": Command(
-        "print keys as JSON, as a backup",
+        "print keys as JSON",
         "Print the keys as JSON, in a format that `consul kv import` also reads. All keys are read "
         "at the same revision. Keys that a session owns are omitted.",
         add_export,

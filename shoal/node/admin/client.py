@@ -14,7 +14,7 @@ import msgspec
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.errors import Refused, ShoalError
 from shoal.node.admin.backup_file import BackupWriter, Header
-from shoal.node.admin.errors import TryAgain, Unsupported
+from shoal.node.admin.errors import TryAgain
 from shoal.node.admin.messages import (
     ANY,
     LEADER,
@@ -32,6 +32,7 @@ from shoal.node.admin.messages import (
     encode_request,
 )
 from shoal.node.client.client import data_of
+from shoal.node.client.pending import plain
 from shoal.node.cluster.server_tag import name_in
 from shoal.node.wire.framing import WireError
 from shoal.node.wire.messages import RequestKind
@@ -60,31 +61,21 @@ class AdminClient:
         """Run a command on `target` (a server ID, `LEADER` or `ANY`), retrying until the timeout.
 
         Raises:
-            Refused: The command was rejected, or the servers are too old for it.
+            Refused: The command was rejected.
             NoAnswer: No response arrived in time.
         """
         request = encode_request(target, command)
-        response = await self._client.read(request, kind=RequestKind.STALE)
-        if response.startswith(PREFIX):
-            return _decode(response, result)
-        # During an upgrade, another server may know the command.
-        for server in [id_ for id_, known in self._client.servers.items() if known.is_alive]:
-            with suppress(TryAgain, Unsupported):
-                return await self._send_once(server, request, result)
-        raise Unsupported("the server")
+        return _decode(await self._client.read(request, kind=RequestKind.STALE), result)
 
     async def ask(self, server: str, command: Command, result: type[_T]) -> _T:
         """Run a command on the server with this ID, directly and without retrying.
 
         Raises:
             TryAgain: The server is unreachable, or cannot run the command at the moment.
-            Refused: The command was rejected; `Unsupported` if the server is too old for it.
+            Refused: The command was rejected.
         """
-        return await self._send_once(server, encode_request(ANY, command), result)
-
-    async def _send_once(self, server: str, request: bytes, result: type[_T]) -> _T:
         try:
-            answer = await self._client.read_from(server, request)
+            answer = await self._client.read_from(server, encode_request(ANY, command))
         except ConnectionError as error:
             raise TryAgain(f"{name_in(server)} does not respond") from error
         if isinstance(answer, Retry):
@@ -93,8 +84,6 @@ class AdminClient:
             response = data_of(answer)
         except WireError as error:
             raise Refused(f"{name_in(server)} sent an invalid response") from error
-        if not response.startswith(PREFIX):
-            raise Unsupported(name_in(server))
         return _decode(response, result)
 
     async def status(self) -> Overview:
@@ -161,12 +150,15 @@ class AdminClient:
         raise NoAnswer(reason, sent=True)
 
     async def _change(self, command: Command) -> str:
+        call = self._client.begin_read(encode_request(LEADER, command), plain, RequestKind.STALE)
         try:
-            return await self.call(LEADER, command, str)
-        except NoAnswer as error:
-            if error.sent:
-                raise OutcomeUnknown(f"{error}; the command may have taken effect") from error
+            response = await call
+        except (NoAnswer, Refused) as error:
+            # The refusal of a retry says nothing about an earlier attempt.
+            if call.request.may_have_run:
+                raise OutcomeUnknown(f"{error}; the command may still take effect") from error
             raise
+        return _decode(response, str)
 
 
 def _checked(name: str) -> str:
@@ -176,6 +168,8 @@ def _checked(name: str) -> str:
 
 
 def _decode(response: bytes, result: type[_T]) -> _T:
+    if not response.startswith(PREFIX):
+        raise Refused("the server does not support operator commands: upgrade it")
     try:
         return msgspec.msgpack.decode(response[len(PREFIX) :], type=result)
     except (ValueError, msgspec.DecodeError, RecursionError) as error:

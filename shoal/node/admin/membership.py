@@ -130,14 +130,15 @@ class LeaderCommands:
     async def _check_quorum(self, server: str) -> None:
         def voters() -> set[str]:  # without those whose removal is under way
             current = self._raft.configuration.voters
-            return {id_ for id_ in current if id_ == server or not self._is_recorded(id_)}
+            return {id_ for id_ in current if not self._is_recorded(id_)}
 
+        # A recorded removal takes effect, so it cannot be refused.
         if server not in voters():
             return
         if voters() == {server}:
             raise Refused(f"{self.name(server)} is the only voter")
         reachable = await self._probe(lambda found: keeps_quorum(voters(), found, without=server))
-        if not keeps_quorum(voters(), reachable, without=server):
+        if server in voters() and not keeps_quorum(voters(), reachable, without=server):
             remaining = voters() - {server}
             silent = ", ".join(sorted(map(self.name, remaining - reachable)))
             raise Refused(

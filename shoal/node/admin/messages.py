@@ -3,9 +3,9 @@
     request    `PREFIX`, then the MessagePack array [target, command]
     response   `PREFIX`, then the result as MessagePack
 
-A request is sent as a stale read, which a 0.3.3 server answers without `PREFIX`; that server would
-close the connection after an unknown `RequestKind`. Any server accepts a request and relays it to
-its target, so a client needs to reach only one server. Clients retry, so commands are idempotent.
+A request is sent as a stale read, as Shoal 0.4 expects. Any server accepts a request and relays it
+to its target, so a client needs to reach only one server. Clients retry, so commands are
+idempotent.
 """
 
 from __future__ import annotations
@@ -19,9 +19,6 @@ PREFIX: Final = b"\xc1shoal admin"
 
 #: The targets other than a server ID, which always contains a dot.
 ANY, LEADER = "", "leader"
-
-#: The release of a server that does not know these commands.
-OLD_RELEASE: Final = "0.3.3 or earlier"
 
 
 class Command(Struct, frozen=True, tag=True):

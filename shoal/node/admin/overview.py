@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from raft import Status
 from shoal.net.addresses import format_address
-from shoal.node.admin.messages import OLD_RELEASE, Follower, Overview, Report, ServerStatus
+from shoal.node.admin.messages import Follower, Overview, Report, ServerStatus
 from shoal.node.cluster.server_tag import ServerInfo, name_in
 
 
@@ -31,12 +31,12 @@ def combine(
     Args:
         cluster: The cluster ID.
         own: The report of this server, whose view applies if no leader has reported.
-        reports: By server ID, its report, `OLD_RELEASE`, or why it sent no report.
+        reports: By server ID, its report, or why it sent no report.
         known: The servers that gossip lists.
     """
     leaders = [it for id_, it in reports.items() if isinstance(it, Report) and it.leader == id_]
     view = max(leaders, key=lambda report: report.term, default=own)
-    leader = view.leader if leaders or reports.get(view.leader or "") == OLD_RELEASE else None
+    leader = view.leader if leaders else None
     servers = [
         _server(id_, reports.get(id_, "does not respond"), view, leader, known.get(id_))
         for id_ in sorted({*view.voters, *view.learners, *reports})
@@ -68,8 +68,6 @@ def _server(
     if isinstance(report, Report):
         release, problem = report.release, report.problem
         lag = max(0, view.commit_index - report.applied_index) if leader else None
-    elif report == OLD_RELEASE:
-        release, problem = report, ""
     else:
         problem = report
     if role == "none":

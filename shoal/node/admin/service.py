@@ -16,9 +16,9 @@ from shoal.node.admin import messages
 from shoal.node.admin.backup_file import Header
 from shoal.node.admin.backups import Backups
 from shoal.node.admin.client import AdminClient
-from shoal.node.admin.errors import TryAgain, Unsupported
+from shoal.node.admin.errors import TryAgain
 from shoal.node.admin.membership import LeaderCommands
-from shoal.node.admin.messages import ANY, LEADER, OLD_RELEASE, AnyCommand, Overview, Report
+from shoal.node.admin.messages import ANY, LEADER, AnyCommand, Overview, Report
 from shoal.node.admin.overview import combine, followers
 from shoal.node.cluster.server_tag import Stage, name_in
 from shoal.node.wire import responses
@@ -246,8 +246,6 @@ class AdminService:
         try:
             async with asyncio.timeout(REPORT_TIMEOUT):
                 return await self._peers.ask(server, messages.GetReport(), Report)
-        except Unsupported:
-            return OLD_RELEASE
         except TimeoutError:
             return "does not respond"
         except (TryAgain, Refused) as error:

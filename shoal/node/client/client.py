@@ -201,7 +201,7 @@ class StoreClient:
         decode: Decode[T],
         kind: RequestKind = RequestKind.READ,
         timeout: float | None = None,
-    ) -> PendingRequest[T]:
+    ) -> Call[T]:
         """Start a read, which is linearizable by default; see `begin_write` and `read`."""
         self.check_size(request)
         now = self.clock.time()

@@ -1,8 +1,7 @@
 """The request that makes a running store skip revisions, for example after an import.
 
-A skip request contains a revision, and can be sent as a write or as a read. The write form makes
-all later revisions greater than that revision. Shoal 0.1 would ignore the write, so a client first
-sends the read form: to any server as `SKIP_EVERYWHERE`, or else to each server as `SKIP`.
+The write makes all later revisions greater than the revision that it contains. A client of Shoal
+0.4 first checks for support with a read: `SKIP_EVERYWHERE` to any server, or else `SKIP` to each.
 """
 
 from __future__ import annotations

@@ -199,10 +199,9 @@ class PostgresqlBackend(RemoteStore):
         op = {"op": "renew", "id": session.encode().hex()}
         return bool(await self._leases.call(op, is_write=True))
 
-    async def skip_lost_revisions(self) -> list[str]:
+    async def skip_lost_revisions(self) -> None:
         """Advance the revision to the Unix time in microseconds, for `shoal kv import`."""
         await self._call({"op": "skip"}, is_write=True)
-        return []
 
     async def mark_restored(self) -> int:
         """Do what a change of timeline does, and return the new revision."""

@@ -24,7 +24,7 @@ class Local:
         return await work
 
     async def skip_lost_revisions(self):
-        return []
+        pass
 
     async def execute(self, command):
         return self.store.apply(command).result

@@ -12,9 +12,10 @@ import pytest
 
 import shoal
 from shoal.command import serve
-from shoal.node.admin import messages
+from shoal.node.admin import membership, messages
+from shoal.node.admin.errors import TryAgain
 from shoal.node.admin.service import REMOVED
-from shoal.node.server import server
+from shoal.node.cluster.removals import record_removal
 from shoal.node.wire.messages import RequestKind
 from tests.support.admin import (
     _no_signal_handlers,  # noqa: F401
@@ -30,6 +31,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 async def voters(each):
     return set((await each.status()).voters)
+
+
+async def record(leader, removed):
+    command = record_removal(leader.machine.cluster, removed.machine.store.raft.id)
+    leader.machine.store.propose(command, asyncio.get_running_loop().time())
+    await leader.put("key", b"")
 
 
 def test_status_lists_the_servers_and_the_failure_tolerance(tmp_path, capsys):
@@ -99,6 +106,53 @@ def test_remove_refuses_to_lose_the_quorum_right_after_a_failure(tmp_path):
             await first.remove_server(second.name)
             with pytest.raises(shoal.Refused, match="the only voter"):
                 await first.remove_server(first.name)
+
+    play(story)
+
+
+def test_remove_does_not_count_a_voter_whose_removal_is_under_way(tmp_path, monkeypatch):
+    monkeypatch.setattr("shoal.node.cluster.reconciler.is_removed", lambda *_: False)
+
+    async def story():
+        async with AsyncExitStack() as stack:
+            leader, other = await cluster(stack, tmp_path, 2)
+            await record(leader, other)
+
+            with pytest.raises(shoal.Refused, match="the only voter"):
+                await leader.remove_server(leader.name)
+
+    play(story)
+
+
+def test_a_recorded_removal_is_never_refused(tmp_path, monkeypatch):
+    monkeypatch.setattr(membership, "STEP_TIMEOUTS", 1)
+
+    async def story():
+        async with AsyncExitStack() as stack:
+            leader, second, third = await cluster(stack, tmp_path, 3)
+            await third.close()
+            monkeypatch.setattr("shoal.node.cluster.reconciler.is_removed", lambda *_: False)
+            await record(leader, second)
+
+            with pytest.raises(TryAgain, match="not committed yet"):
+                await membership.LeaderCommands(leader.machine, list).remove(second.name)
+
+    play(story)
+
+
+def test_a_refused_retry_of_a_removal_has_an_unknown_outcome(tmp_path, monkeypatch):
+    outcomes = [shoal.Refused("it would lose the quorum"), TryAgain("the leader has changed")]
+
+    async def remove(self, name):
+        raise outcomes.pop()
+
+    monkeypatch.setattr(membership.LeaderCommands, "remove", remove)
+
+    async def story():
+        async with node("n1", tmp_path) as one:
+            await one.put("key", b"")
+            with pytest.raises(shoal.OutcomeUnknown, match="lose the quorum; the command may"):
+                await one.remove_server("n2")
 
     play(story)
 
@@ -193,18 +247,6 @@ def test_a_restarted_server_is_ready_only_once_its_objects_have_caught_up(tmp_pa
                 finally:
                     OPEN.set()
                 await until(lambda: is_ready(again))
-
-    play(story)
-
-
-def test_a_server_without_the_commands_is_told_to_upgrade(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr(server, "ADMIN_PREFIX", b"\xc1unknown")  # as in 0.3.3
-
-    async def story():
-        async with node("n1", tmp_path) as one:
-            for words in (["status"], ["remove", "n1"], ["transfer"]):
-                assert await store(one, *words) == 1
-                assert "0.3.3 or earlier, which lacks this command" in capsys.readouterr().err
 
     play(story)
 

@@ -21,7 +21,6 @@ import shoal.zookeeper.testing
 from shoal.command.main import main
 from shoal.etcd.snapshots.restoring import prepare, read_prepared
 from shoal.node.revisions import MARGIN, above_lost_numbers
-from shoal.node.state.replica import Replica
 from tests.shoal.etcd.client import Client, pb
 from tests.support.damage import DAMAGE, damage
 from tests.support.etcd.snapshot import SNAPSHOT
@@ -105,23 +104,14 @@ def test_recovering_twice_from_the_same_copy_does_not_repeat_tokens(tmp_path):
     assert tokens == sorted(set(tokens))
 
 
-class EarlierRelease(Replica):
-    """Does not know the request that skips revisions."""
-
-    def query(self, data):
-        return super().query(data.replace(b"skip", b"what"))
-
-
 @pytest.mark.slow
-@pytest.mark.parametrize("replica", [Replica, EarlierRelease])
-def test_an_import_advances_fencing_tokens_or_warns(tmp_path, capsys, replica):
+def test_an_import_advances_fencing_tokens(tmp_path):
     backup = tmp_path / "backup.json"
     backup.write_text('[{"key": "a", "value": "MQ=="}]')
     tokens = []
 
     for imports in (True, False):
         server = node("n1", tmp_path)
-        server.core.replica = replica
         with asyncio.Runner() as runner:  # the command runs its own event loop
             runner.run(server.start())
             try:
@@ -133,9 +123,7 @@ def test_an_import_advances_fencing_tokens_or_warns(tmp_path, capsys, replica):
             finally:
                 runner.run(server.close())
 
-    has_warned = "n1 cannot be reached or must be upgraded" in capsys.readouterr().err
-    assert tokens[0] < tokens[1]
-    assert (tokens[0] > MARGIN, has_warned) == (replica is Replica, replica is not Replica)
+    assert MARGIN < tokens[0] < tokens[1]
 
 
 # --- the servers
