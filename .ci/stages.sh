@@ -16,6 +16,8 @@ stage_lint() {
 
 stage_types() { .venv/bin/mypy; }
 
+stage_api() { "$python" -m tests.api_changes; }
+
 stage_manual() { "$python" docs/site/build.py "$work/manual"; }
 
 # The list of durations shows tests that should be marked `slow`.
@@ -35,12 +37,9 @@ stage_clients() {
 }
 
 stage_released() {
-  if [[ -x ../shared/released/check ]]; then
-    debian "${main_peers[@]}"
-    ../shared/released/check . "$python"
-  else
-    echo "skipped: the earlier releases are not in ../shared/released"
-  fi
+  [[ -x ../shared/released/check ]] || skip "the earlier releases are not in ../shared/released"
+  debian "${main_peers[@]}"
+  ../shared/released/check . "$python"
 }
 
 stage_demo() {
@@ -123,7 +122,7 @@ stage_soak() { "$python" -m tests.soak; }
 # The tutorial and the servers on Windows CPython. Wine needs pipes as standard streams.
 stage_wine() {
   once install_wine
-  [[ -f "$work/windows/python.exe" && -x /usr/lib/wine/wine64 ]] || return 0 # reported by `missing`
+  [[ -f "$work/windows/python.exe" && -x /usr/lib/wine/wine64 ]] || skip "Wine is not installed"
   export WINEPREFIX="$work/wine" WINEDEBUG=-all WINEDLLOVERRIDES='mscoree,mshtml='
   export WINEPATH="Z:$work/windows/Library/bin"
   trap '/usr/lib/wine/wineserver64 --kill || true' EXIT # ends only this prefix's processes

@@ -18,10 +18,10 @@ RELEASES = {"0.3.3": "4f11e044", "0.4.0": "3acec254"}
 LAST = list(RELEASES)[-1]
 
 
-def unpack(folder, release=LAST):
+def unpack(folder, release=LAST, more=()):
     """Write a release's packages to `folder` and return it; skip the test without its commit."""
     packages = ["shoal", "kvstore", "memberlist", "raft", "serfevents", "vivaldi"]
-    command = ["git", "archive", RELEASES[release], *packages]
+    command = ["git", "archive", RELEASES[release], *packages, *more]
     archive = subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=False)
     if archive.returncode:
         pytest.skip(f"this checkout does not have release {release}, commit {RELEASES[release]}")

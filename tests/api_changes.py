@@ -1,0 +1,73 @@
+"""Compares the public API with the last release: `python -m tests.api_changes`.
+
+The public API is what the release's API reference lists. The exit code is 1 after a breaking
+change, and `SKIPPED` if the checkout lacks the release's commit.
+"""
+
+import runpy
+import sys
+import tempfile
+from pathlib import Path
+
+import griffe
+import pytest
+
+from tests.support.releases import LAST, unpack
+
+SKIPPED = 77
+ROOT = Path(__file__).parents[1]
+
+#: A constant's value is no part of the API, and the unions of commands and results are open.
+ALLOWED = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE}
+
+#: The beginnings of reports that are no break. Empty this after a release.
+ACCEPTED = (
+    "kvstore.commands.Increment",  # it is not an `Unknown`, as the upgrade guide says
+    *(  # the same value has a name
+        f"raft.groups.groups.Groups.{name}: Parameter default was changed timeout"
+        for name in ("add_replica", "create", "move", "remove_replica")
+    ),
+)
+
+
+def load(root, packages):
+    loader = griffe.GriffeLoader(search_paths=[root], allow_inspection=False)
+    for package in packages:
+        loader.load(package, try_relative_path=False)
+    loader.resolve_aliases(external=False)
+    return loader.modules_collection
+
+
+def breakages(old_root, new_root, modules):
+    """Return a line for each breaking change in `modules`, apart from their submodules."""
+    packages = sorted({name.partition(".")[0] for name in modules})
+    old, new = load(old_root, packages), load(new_root, packages)
+    found = set()
+    for name in modules:
+        for member in old[name].members.values():
+            if not member.is_alias and member.is_module:
+                member.public = False
+        changes = griffe.find_breaking_changes(old[name], new[name])
+        found |= {
+            f"{each.obj.path}: {each.kind.value} {getattr(each.old_value, 'name', '')}".strip()
+            for each in changes
+            if each.kind not in ALLOWED
+        }
+    return sorted(found)
+
+
+def main():
+    with tempfile.TemporaryDirectory() as folder:
+        try:
+            old = unpack(Path(folder), more=["docs/site/reference.py"])
+        except pytest.skip.Exception as reason:
+            print(reason)
+            return SKIPPED
+        modules = runpy.run_path(str(old / "docs/site/reference.py"))["MODULES"]
+        found = [it for it in breakages(old, ROOT, list(modules)) if not it.startswith(ACCEPTED)]
+    print(*found, f"{len(found)} breaking changes since {LAST}", sep="\n")
+    return int(bool(found))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
