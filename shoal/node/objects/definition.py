@@ -27,6 +27,8 @@ from shoal.node.objects.values import check_decoded, encode_argument, encode_wit
 
 _F = TypeVar("_F", bound=Callable[..., Any])
 
+PYTHON: Final = "{}.{}".format(*sys.version_info)
+
 _MARK: Final = "__shoal_method__"
 _NAME_MAX: Final = 200
 _NUMBERS: Final = (type(None), bool, int, float)
@@ -156,8 +158,10 @@ class Method:
         if not self.writes:
             return Signature(False, names, self._required, "", highest, lowest), None
         guards = find_guards(self.function, self._source, cls, versions)
-        code = Code(fingerprint(self.function, self._source), highest, *guards)
-        since = highest if min(guards) < highest else lowest
+        code = Code(
+            fingerprint(self.function, self._source), highest, guards.since, guards.edited_since
+        )
+        since = highest if guards.may_exist else lowest
         signature = Signature(True, names, self._required, code.fingerprint, highest, since)
         return signature, Command((code,), {it: describe(self._hints[it]) for it in names})
 
@@ -278,7 +282,7 @@ class ServerDefinition(Definition):
             state.version,
             state.schema,
             Code(state.migration, version, version, version),
-            ("{}.{}".format(*sys.version_info[:2]),),
+            (PYTHON,),
         )
         self.published = Published({name: it for name, (it, _) in described.items()}, self.contract)
 

@@ -10,7 +10,7 @@ import inspect
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from types import CodeType, FunctionType, ModuleType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from shoal.node.objects.context import command_version
 from shoal.node.objects.fingerprints import read_source, syntax_of
@@ -18,27 +18,40 @@ from shoal.node.objects.fingerprints import read_source, syntax_of
 #: Maximum number of functions that are searched for one command.
 _FUNCTIONS_MAX: Final = 200
 
+#: The operators whose result changes after the number, with the version on the left or the right.
+_EXCLUSIVE: Final = (ast.Gt, ast.LtE), (ast.Lt, ast.GtE)
+
+
+class Guards(NamedTuple):
+    """See `Code`. `may_exist` also counts uses of `command_version` that are not understood."""
+
+    since: int
+    edited_since: int
+    may_exist: bool
+
 
 def find_guards(
     command: Callable[..., Any], lines: list[str], cls: type, versions: tuple[int, int]
-) -> tuple[int, int]:
-    """Return `Code.since` and `Code.edited_since` for a command of `cls`."""
+) -> Guards:
     lowest, highest = versions
     function = inspect.unwrap(command)
     if lowest == highest or not isinstance(function, FunctionType):
-        return highest, highest
+        return Guards(highest, highest, may_exist=False)
 
     def since(guarded: set[int]) -> int:
         return next((it for it in range(highest, lowest, -1) if it not in guarded), lowest)
 
-    own = _guarded(function, lines)
-    helpers = (_guarded(each, None) or () for each in _reachable(function, cls))
-    return since(set(own or ()).union(*helpers)), lowest if own is None else since(own)
+    found = [_guarded(function, lines), *(_guarded(it, None) for it in _reachable(function, cls))]
+    everywhere = set[int]().union(*filter(None, found))
+    return Guards(
+        since(everywhere), since(found[0] or set()), highest in everywhere or None in found
+    )
 
 
 def _guarded(function: FunctionType, lines: list[str] | None) -> set[int] | None:
     """Return the versions at which the function's behaviour changes; None if that is unknown."""
-    names = {name for name, value in _scope(function).items() if value is command_version}
+    scope = _scope(function)
+    names = {name for name, value in scope.items() if value is command_version}
     if not names and "command_version" not in _names(function.__code__):
         return set()
     tree = syntax_of(function, read_source(function) if lines is None else lines)
@@ -57,15 +70,13 @@ def _guarded(function: FunctionType, lines: list[str] | None) -> set[int] | None
     }
     found = set()
     for node in ast.walk(tree):
-        match node:
-            case ast.Compare(left, [operator], [ast.Constant(int(number))]):
-                is_exclusive = isinstance(operator, (ast.Gt, ast.LtE))
-            case ast.Compare(ast.Constant(int(number)), [operator], [left]):
-                is_exclusive = isinstance(operator, (ast.Lt, ast.GtE))
-            case _:
-                continue
-        if is_call(left) or getattr(left, "id", "") in variables:
-            found.add(max(2, number + is_exclusive))
+        if isinstance(node, ast.Compare):
+            pair = node.left, node.comparators[0]
+            for (version, other), exclusive in zip((pair, pair[::-1]), _EXCLUSIVE, strict=True):
+                number = getattr(other, "value", scope.get(getattr(other, "id", "")))
+                is_version = is_call(version) or getattr(version, "id", "") in variables
+                if is_version and isinstance(number, int):
+                    found.add(max(2, number + isinstance(node.ops[0], exclusive)))
     return found or None
 
 

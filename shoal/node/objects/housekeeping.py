@@ -95,7 +95,7 @@ class Housekeeping:
                 self._catch_up.start(instance.name)
             replica.wants_snapshot |= instance.is_reformatted
             instance.is_reformatted = False
-        scheduler.deliver()  # the responses that precede a slow method
+        scheduler.respond_early()
         if replica.has_grown and not scheduler.is_stopping:
             scheduler.take_snapshot()
         self._trim_results()

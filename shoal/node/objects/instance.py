@@ -556,6 +556,10 @@ class Instance:
 
     # --- requests
 
+    def result(self, command: CommandId) -> bytes | None:
+        """Return the response to a command, if this copy has one. Any thread may call this."""
+        return None if self._is_lost or self._is_overruled else self._results.get(command)
+
     def response(self, command: CommandId) -> bytes | None:
         """Return the encoded response to a command.
 

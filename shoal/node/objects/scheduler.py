@@ -12,10 +12,11 @@ from typing import Any, TypeVar
 
 from raft import ProposalDropped
 from shoal.node.cluster.machine import NodeMachine
-from shoal.node.objects.instance import Instance
+from shoal.node.objects.instance import CommandId, Instance
 from shoal.node.objects.interfaces import Client, Server
 from shoal.node.objects.replica import ObjectReplica, Task
-from shoal.node.wire.responses import Answer
+from shoal.node.server.watches import Reply
+from shoal.node.wire.responses import Answer, Done
 
 _T = TypeVar("_T")
 
@@ -49,6 +50,7 @@ class Scheduler:
         self.on_blocked: Callable[[str], None] = lambda _: None
         self.replica.on_replaced = self._end_watches
         self._callbacks: deque[Task] = deque()
+        self._awaited: dict[object, tuple[Instance, CommandId, Reply]] = {}
         self._tasks: set[asyncio.Task[None]] = set()
         self._waiters: dict[asyncio.Future[None], Callable[[], object]] = {}
 
@@ -117,6 +119,27 @@ class Scheduler:
         """Call `compute` on the copy's thread after the queued entries, then `then` here."""
         self.schedule(instance, lambda: self.post(partial(then, compute())))
 
+    def respond(
+        self, instance: Instance, command: CommandId, outcome: Callable[[], Answer], reply: Reply
+    ) -> None:
+        """Like `ask`, but `respond_early` may reply first."""
+
+        def finish(answer: Answer) -> None:
+            if self._awaited.pop(outcome, None):
+                reply(answer)
+
+        self._awaited[outcome] = instance, command, reply
+        self.ask(instance, outcome, finish)
+
+    def respond_early(self) -> None:
+        """Send the responses that wait only for a later, slow method."""
+        for key, (instance, command, reply) in list(self._awaited.items()):
+            run = instance.running
+            if run is not None and run.is_slow and (response := instance.result(command)):
+                del self._awaited[key]
+                reply(Done(response))
+        self.deliver()
+
     def on_thread(self, instance: Instance, compute: Callable[[], _T]) -> asyncio.Future[_T]:
         future: asyncio.Future[_T] = self.loop.create_future()
         self.ask(instance, compute, partial(_resolve, future))
@@ -153,7 +176,7 @@ class Scheduler:
         self.server.schedule_flush()
         return True
 
-    def take_snapshot(self, reply: Callable[[Answer], None] = lambda _: None) -> None:
+    def take_snapshot(self, reply: Reply = lambda _: None) -> None:
         self.server.track(self.store.take_snapshot(self.loop.time()), reply)
 
     def hand_over(self) -> None:

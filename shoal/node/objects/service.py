@@ -221,7 +221,8 @@ class ObjectService:
             reply(Retry(f"server {self._machine.name} does not serve the object: {divergence}"))
             self._loop.call_soon(self._scheduler.hand_over)
         else:
-            self._scheduler.ask(instance, partial(_outcome, instance, command, otherwise), reply)
+            outcome = partial(_outcome, instance, command, otherwise)
+            self._scheduler.respond(instance, command, outcome, reply)
 
     # --- reads
 
