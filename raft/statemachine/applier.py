@@ -6,14 +6,16 @@ Each such unit of work is a `Task`: an `Apply`, `Query`, `TakeSnapshot` or `Rest
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from hashlib import blake2b
+from inspect import signature
 from itertools import chain
 from typing import Any, Protocol, cast
 
 from raft.entries import NO_ENTRIES, Entries
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
 from raft.statemachine.checkpoints import Checkpoints
-from raft.statemachine.control import CHECK, CONTROL, check_range, unpack
+from raft.statemachine.control import CHECK, CONTROL, Control, check_range, unpack
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
 from raft.statemachine.state import (
     CONTROL_APPLIED,
@@ -55,6 +57,9 @@ class Application(Protocol):
     - The attribute `supported_versions = (lowest, highest)` declares the behaviours that this code
       implements. `apply` then takes a third argument: the version in force at its entry. A cluster
       starts at version 1, and activates a higher one once every member supports it.
+    - With `supported_versions`, the methods that take or restore a snapshot may have a parameter
+      `version`. It receives the version in force at the snapshot, whose format the data must have,
+      because servers that support no later version restore it.
     - `upgrade(version: int) -> None` migrates the state when `version` is activated. It is called
       once for each version, in order, and only if `supported_versions` is declared.
     - `state_digest() -> bytes` returns a value that is equal on servers with equal states, in every
@@ -257,10 +262,10 @@ class Applier(SessionState):
     def _chunks(self) -> Iterator[bytes]:
         yield self.header()
         if self._is_chunked:
-            for chunk in self.application.snapshot_chunks():
+            for chunk in self._copy("snapshot_chunks", self.control):
                 yield _check_bytes(chunk, "snapshot_chunks")
         else:
-            yield _check_bytes(self.application.snapshot(), "snapshot")
+            yield _check_bytes(self._copy("snapshot", self.control), "snapshot")
 
     def _take_snapshot(self) -> bytes | SnapshotFile:
         return self.snapshot() if self._snapshots is None else self._snapshots.write(self._chunks())
@@ -272,15 +277,23 @@ class Applier(SessionState):
         """
         index, sessions, offset = read_header(data)
         self.check_supported(control := read_control(data))
-        self._restore_application(iter([bytes(data[offset:])]))
+        self._restore_application(iter([bytes(data[offset:])]), control)
         self.index, self.sessions = index, sessions
         self.adopt(control)
 
-    def _restore_application(self, chunks: Iterator[bytes]) -> None:
+    def _restore_application(self, chunks: Iterator[bytes], control: Control) -> None:
         if self._is_chunked:
-            self.application.restore_chunks(chunks)
+            self._copy("restore_chunks", control, chunks)
         else:
-            self.application.restore(b"".join(chunks))
+            self._copy("restore", control, b"".join(chunks))
+
+    def _copy(self, name: str, control: Control, *arguments: object) -> Any:
+        """Call a snapshot method, with the version in force if it has that parameter."""
+        method, options = getattr(self.application, name), {}
+        with suppress(ValueError):  # a built-in method may have no signature
+            if self.supported and "version" in signature(method).parameters:
+                options["version"] = control.version(self.name)
+        return method(*arguments, **options)
 
     def _restore_file(self, snapshot: Snapshot) -> None:
         if self._snapshots is None:
@@ -289,7 +302,7 @@ class Applier(SessionState):
         header, rest = split_header(chunks)
         index, sessions, _ = read_header(header)
         self.check_supported(control := read_control(header))
-        self._restore_application(chain([rest] if rest else [], chunks))
+        self._restore_application(chain([rest] if rest else [], chunks), control)
         for _ in chunks:  # Verify the checksum even if the application stopped reading early.
             pass
         self.index, self.sessions = index, sessions
