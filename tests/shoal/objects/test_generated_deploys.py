@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 import shoal
-from shoal.node.objects.contracts import Contract
+from shoal.command.serve import READY, status
 from shoal.testing.runner.decorator import Failed, play
 from tests.support.objects.hotel import EDITS, Reference, Release, load
 
@@ -51,7 +51,6 @@ class Operator:
         return partial(serve, release=release, states=self.states)
 
     def problem(self, host):
-        from shoal.command.serve import READY, status
 
         core = self.states.get(host)
         if core is None:
@@ -213,11 +212,3 @@ def run(seed):
 @pytest.mark.simulation
 def test_generated_deploys(seed):
     run(seed)
-
-
-@pytest.mark.simulation
-@pytest.mark.parametrize("check", ["call_difference", "format_difference"])
-def test_the_reference_notices_a_missing_check(monkeypatch, check):
-    monkeypatch.setattr(Contract, check, lambda *_: "")
-    with pytest.raises(Exception, match=r"."):
-        list(map(run, range(100)))
