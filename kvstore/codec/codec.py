@@ -27,16 +27,19 @@ from __future__ import annotations
 from typing import Any, Final, TypeAlias
 
 from kvstore.applying.mistakes import check_actor, check_types, time_error
+from kvstore.codec import wire
 from kvstore.codec.command_forms import COMMAND_FORMS, COMMANDS
 from kvstore.codec.packing import number_or_type, pack, unpack, unpack_head
 from kvstore.codec.result_forms import RESULT_FORMS, RESULTS
-from kvstore.codec.wire import UNREADABLE, Form
+from kvstore.codec.wire import Form
 from kvstore.commands import Command, Unknown
 from kvstore.config import TIME_MAX
 from kvstore.errors import DecodeError
 from kvstore.results import Result
 
 VERSION: Final = 1
+
+UNREADABLE: Final = wire.UNREADABLE
 #: Largest message that is decoded by default, in bytes.
 MESSAGE_SIZE_MAX: Final = 1 << 26
 
