@@ -23,7 +23,7 @@ from shoal.engine.mailbox import own_loop
 from shoal.engine.public import PublicObject, add_aliases
 from shoal.errors import NotRunning
 from shoal.member.core import EVENTS_MAX, MemberCore
-from shoal.member.options import Profile, check_tags
+from shoal.member.options import Profile, check_tags, warn_of_unused_key
 from shoal.member.ring import Ring
 from shoal.member.seeds import Seeds
 from shoal.member.states import States
@@ -98,6 +98,7 @@ class Member(PublicObject):
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,
     ) -> None:
+        warn_of_unused_key(name, key)
         self._core = backend.core(MemberCore)(
             name,
             bind=bind,

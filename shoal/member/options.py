@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import logging
+import os
 from collections.abc import Iterable, Mapping
 from ipaddress import ip_address
 from os import PathLike
@@ -155,3 +157,13 @@ def limits_config(
     if limits is None:
         limits = serfevents.Config(leave_propagate_delay=LEAVE_ROUNDS * gossip.gossip_interval)
     return limits.changed(gossip_interval=gossip.gossip_interval or 0.2, snapshot=remembers)
+
+
+def warn_of_unused_key(name: str, key: object) -> None:
+    """Warn if a member has no key although the commands' variable provides one."""
+    if key is None and os.environ.get("SHOAL_KEY"):
+        logging.getLogger("shoal.member").warning(
+            "%s: gossip is not encrypted, because only the shoal command reads SHOAL_KEY:"
+            ' pass key=os.environ["SHOAL_KEY"]',
+            name,
+        )

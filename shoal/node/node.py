@@ -23,7 +23,7 @@ from shoal.engine.mailbox import Mailbox, own_mailbox
 from shoal.engine.public import add_aliases, renamed_argument
 from shoal.errors import NotRunning, ShoalError
 from shoal.member.member import Member
-from shoal.member.options import Profile, check_request_timeout
+from shoal.member.options import Profile, check_request_timeout, warn_of_unused_key
 from shoal.member.seeds import Seeds
 from shoal.node.client.client import StoreClient
 from shoal.node.client.pending import plain
@@ -126,6 +126,7 @@ class Node(Member, Coordinator):
         quota: int | None = None,
         history_size: int | None = None,
     ) -> None:
+        warn_of_unused_key(name, key)
         self._core = core = backend.core(NodeCore)(
             name,
             directory=directory,

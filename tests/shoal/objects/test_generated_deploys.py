@@ -91,7 +91,7 @@ class Operator:
     async def wait_ready(self, hosts):
         """Return why the servers are not ready in time, or ""."""
         deadline = self.cluster.now + READY_TIMEOUT
-        while (text := " ".join(filter(None, map(self.problem, hosts)))) and (
+        while (text := " ".join(filter(None, map(self.problem, hosts)))) and (  # noqa: ASYNC110
             self.cluster.now < deadline
         ):
             await asyncio.sleep(0.1)
