@@ -1,4 +1,4 @@
-"""The etcd, ZooKeeper and Consul servers are upgraded from 0.3.3 while clients write."""
+"""The etcd, ZooKeeper and Consul servers are upgraded from the last release while clients write."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPException
 from itertools import count
 from urllib.request import Request, urlopen
@@ -144,7 +144,6 @@ def wait_until(condition):
 def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
     old, servers = unpack(tmp_path / "release"), kind()
     processes, acknowledged, is_over = {}, [[], [], []], threading.Event()
-    requests = [threading.Lock() for _ in range(3)]
 
     def start(number, code):
         arguments = servers.arguments(tmp_path / str(number), number)
@@ -160,10 +159,8 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
         stack.callback(process.kill)
 
     def upgrade(number):
-        # 0.3.3 logs a traceback for a JSON request that reaches an etcd server while it stops.
-        with requests[number] if kind is Etcd and number != 1 else nullcontext():
-            processes[number].kill() if number == 1 else processes[number].terminate()
-            processes[number].wait(120)
+        processes[number].kill() if number == 1 else processes[number].terminate()
+        processes[number].wait(120)
         start(number, ROOT)
 
     def keep_writing(number):
@@ -171,8 +168,7 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
         while not is_over.wait(0.05):
             with suppress(*UNAVAILABLE), servers.writer(number) as write:
                 while not is_over.wait(0.01):
-                    with requests[number]:
-                        write(name := next(names))
+                    write(name := next(names))
                     acknowledged[number].append(name)
 
     def wait_for_writes():
@@ -195,9 +191,9 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
         writers = [pool.submit(keep_writing, number) for number in range(3)]
         for number in range(3):
             wait_for_writes()
-            assert not any("version 2 is active" in text for text in logs())
+            assert not any("version 3 is active" in text for text in logs())
             upgrade(number)
-        wait_until(lambda: all("store version 2 is active" in text for text in logs()))
+        wait_until(lambda: all("store version 3 is active" in text for text in logs()))
         if kind is Etcd:  # This release stops while its own client writes.
             wait_for_writes()
             processes[2].terminate()

@@ -1,4 +1,4 @@
-"""A rolling upgrade from the last release under load, followed by a deploy of an edited command."""
+"""A rolling upgrade from the last release under load, then a deploy of an edited command."""
 
 import os
 import subprocess
