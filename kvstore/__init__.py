@@ -61,7 +61,6 @@ if TYPE_CHECKING:
     from kvstore.commands import (
         KEEP,
         Check,
-        ClaimFirst,
         Command,
         Compact,
         Configure,
@@ -180,7 +179,6 @@ __all__ = [
     "Check",
     "CheckFailed",
     "CheckOk",
-    "ClaimFirst",
     "CloseOk",
     "Command",
     "Compact",
@@ -322,7 +320,6 @@ _HOMES = {
     "commands": (
         "KEEP",
         "Check",
-        "ClaimFirst",
         "Command",
         "Compact",
         "Configure",

@@ -96,8 +96,6 @@ COMMANDS: list[Command] = [
     c.Noop(),
     c.Increment("a"),
     c.Increment("a", -5),
-    c.ClaimFirst("a/", "b/", "s"),
-    c.ClaimFirst("a/", "b/", "s", b"ticket", "c/", 7),
 ]
 
 FAILURES = (

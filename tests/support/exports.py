@@ -283,7 +283,6 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "Check",
         "CheckFailed",
         "CheckOk",
-        "ClaimFirst",
         "CloseOk",
         "Command",
         "Compact",
