@@ -70,8 +70,10 @@ EXTRAS = {
 # - the table of imported modules, for the names that modules had in earlier releases;
 # - the one Unicode table that is the same in every version of Python, and so on every replica;
 # - a façade's streams of watches, which end when nobody has them any more;
-# - records that the tables of a process share, as long as one of them has them.
+# - records that the tables of a process share, as long as one of them has them;
+# - the parameters of an application's method.
 SINGLE_NAMES = {
+    "raft": frozenset({("inspect", "signature")}),
     "memberlist": frozenset(
         {("os", "urandom"), ("sys", "modules"), ("weakref", "WeakValueDictionary")}
     ),

@@ -1,4 +1,4 @@
-"""Locks that are compatible with version 0.1 clients.
+"""The lock algorithm: a wait queue, and a locked key that shows the holder.
 
 A contender enters the lock's wait queue. The contender also locks the key that has the lock's name,
 with the store's `Lock` command (like Consul's `acquire`). Locking that key prevents version 0.1

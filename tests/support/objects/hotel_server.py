@@ -7,12 +7,13 @@ then the state of its copy for each line of input.
 import sys
 
 import msgspec
-from hotel import Release, load
 
 import shoal.sync
 
 
 def main(name, directory, release, *join):
+    from hotel import Release, load  # noqa: PLC0415 - on the path only in a script
+
     cls = load(msgspec.json.decode(release, type=Release))
     options = {"directory": directory, "expect": 3, "replicated": {"hotel": cls}}
     with shoal.sync.Node(name, bind="127.0.0.1:0", join=join, **options) as node:
