@@ -197,7 +197,7 @@ class CatchUp:
         finally:
             self._blocked.discard(name)
             stuck.discard(name)
-            self.on_change()
+        self.on_change()
 
     async def attempt(self, name: str) -> bool:
         """Try once to unblock an object; return whether a snapshot was taken or calls discarded."""
