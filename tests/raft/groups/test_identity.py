@@ -2,6 +2,8 @@
 
 import pytest
 
+from raft import Configuration
+from raft.groups.identity import View, rank
 from tests.raft.groups.support import Hosts
 
 pytestmark = pytest.mark.slow
@@ -32,3 +34,11 @@ def test_dropping_a_generation_that_never_formed_keeps_the_earlier_one():
     hosts.run(60.0)
 
     assert hosts.do("a", "query", b"") == [b"first"]
+
+
+@pytest.mark.parametrize(("number", "is_excluded"), [(6, True), (7, True), (8, False)])
+def test_a_view_excludes_the_replicas_that_were_numbered_up_to_its_index(number, is_excluded):
+    view, server = View(0, 7, Configuration(voters=["a"], cluster_id="c")), f"b#g0r{number}"
+
+    assert rank(server) == (0, number)
+    assert view.excludes(server, "c") == is_excluded

@@ -140,11 +140,11 @@ def test_a_cancelled_write_does_not_follow_the_next_write_across_leader_changes(
 
             submit, delayed = first._service.submit, asyncio.Queue()
 
-            def delay(kind, data, reply):
+            def delay(kind, data, reply, source):
                 if kind == RequestKind.WRITE and CREATE in data:
                     delayed.put_nowait(data)
                     return 0
-                return submit(kind, data, reply)
+                return submit(kind, data, reply, source)
 
             first._service.submit = delay
             cancelled = second.local_client.write(CREATE, plain)
