@@ -209,7 +209,8 @@ BUGS = (
         (
             Edit(
                 _PROGRESS + "rejected",
-                "        if index <= self.match:\n            return False\n        self.probe()",
+                "        if index <= self.match:\n            return False\n"
+                "        self.window.lost()\n        self.probe()",
                 "        self.probe()\n        self.next = max(1, min(index, hint + 1))",
             ),
             Edit(

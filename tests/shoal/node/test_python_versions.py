@@ -77,7 +77,7 @@ def test_replicas_on_all_versions_of_python_agree() -> None:
 
     for python in pythons:
         run = subprocess.run(
-            [python, replica_trace.__file__],
+            [python, "-P", replica_trace.__file__],
             input="".join(f"{entry.hex()}\n" for entry in entries),
             env=os.environ | {"PYTHONPATH": paths, "PYTHONDONTWRITEBYTECODE": "1"},
             capture_output=True,
