@@ -61,6 +61,7 @@ if TYPE_CHECKING:
     from kvstore.commands import (
         KEEP,
         Check,
+        ClaimFirst,
         Command,
         Compact,
         Configure,
@@ -179,6 +180,7 @@ __all__ = [
     "Check",
     "CheckFailed",
     "CheckOk",
+    "ClaimFirst",
     "CloseOk",
     "Command",
     "Compact",
@@ -320,6 +322,7 @@ _HOMES = {
     "commands": (
         "KEEP",
         "Check",
+        "ClaimFirst",
         "Command",
         "Compact",
         "Configure",

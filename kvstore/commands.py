@@ -688,6 +688,36 @@ class Increment(Plain):
     by: int = 1
 
 
+@attrs.define(eq=False, repr=False)
+class ClaimFirst(Plain):
+    """Claim the first free key of a directory for a session, as a worker takes a job.
+
+    The key `prefix + NAME` is free if the key `claims + NAME` is absent. `NAME` contains no slash,
+    so subdirectories are skipped. The command creates the claim, which the session owns, and
+    increments the claimed key's version. It needs feature level 4 and permission to write under
+    each prefix, and cannot be part of a transaction.
+
+    Attributes:
+        prefix: The directory of the keys. Each prefix must end with a slash.
+        claims: The directory of the claims.
+        session: The session that owns the claim.
+        value: The claim's value.
+        scheduled: The directory of further keys, named `TIME/NUMBER/NAME` with a `TIME` of 16
+            digits. If both directories have a free key, the one that was created first is claimed.
+        until: The latest `TIME` that may be claimed.
+
+    Result: `TxnOk` with a `PutOk` each for the claim and the key, or with a false `branch` if no
+    key is free. Refusals: `TxnFailed`, `Unsupported`, `Denied`, `Malformed`.
+    """
+
+    prefix: str
+    claims: str
+    session: str
+    value: bytes = b""
+    scheduled: str | None = None
+    until: int = 0
+
+
 Operation: TypeAlias = (
     Put
     | Create
@@ -708,6 +738,7 @@ Operation: TypeAlias = (
 Command: TypeAlias = (
     Operation
     | Increment
+    | ClaimFirst
     | SessionOpen
     | SessionRenew
     | SessionClose

@@ -13,7 +13,14 @@ import attrs
 
 from kvstore import commands
 from kvstore.acl.access import Acl
-from kvstore.applying import administration, counters, reading, session_commands, transactions
+from kvstore.applying import (
+    administration,
+    claims,
+    counters,
+    reading,
+    session_commands,
+    transactions,
+)
 from kvstore.applying.answers import within
 from kvstore.applying.draft import expiries
 from kvstore.applying.fields import selection
@@ -59,6 +66,7 @@ _HANDLERS: Final[dict[type, _Handler]] = {
     commands.Check: _check,
     commands.Txn: transact,
     commands.Increment: counters.increment,
+    commands.ClaimFirst: claims.claim_first,
     commands.SessionOpen: session_commands.open_session,
     commands.SessionRenew: session_commands.renew_sessions,
     commands.SessionClose: session_commands.close_session,

@@ -235,6 +235,16 @@ COMMAND_FORMS: Final[dict[int, Form[Any]]] = {
     47: Form(commands.Configure, [form_field("config", CONFIG_FORM, Config)]),
     48: Form(commands.Noop, []),
     49: Form(commands.Increment, [_KEY, Field("by", INTEGER, 1)], since=3),
+    50: Form(
+        commands.ClaimFirst,
+        [
+            *fields(TEXT, "prefix", "claims", "session"),
+            Field("value", BYTES, b""),
+            Field("scheduled", TEXT_OR_NONE, None),
+            Field("until", INTEGER, 0),
+        ],
+        since=4,
+    ),
 }
 
 #: The kind number and the field layout of each command class.

@@ -53,6 +53,11 @@ class OrderedKeys:
         found = self._keys.irange(low, high, (True, False), reverse)
         return list(found if limit is None else islice(found, min(limit, len(self._keys))))
 
+    def iterate(self, low: str, high: str | None) -> Iterator[str]:
+        """Iterate from `low` (inclusive) to `high` (exclusive), while the set is unchanged."""
+        keys: Iterator[str] = self._keys.irange(low, high, (True, False))
+        return keys
+
     def has(self, low: str, high: str | None) -> bool:
         """Return whether the range from `low` (inclusive) to `high` (exclusive) contains a key.
 

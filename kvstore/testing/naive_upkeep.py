@@ -6,15 +6,18 @@ each command that is not an operation on keys.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from typing import Any, Final
 
 import attrs
 
-from kvstore.acl.rules import Policy, Role, Token
+from kvstore.acl.rules import Level, Policy, Role, Token
 from kvstore.applying.counters import added
 from kvstore.change import Cause
 from kvstore.commands import (
+    KEEP,
+    ClaimFirst,
     Compact,
     Configure,
     DropPolicy,
@@ -34,8 +37,10 @@ from kvstore.commands import (
     SetRole,
     SetToken,
     Tick,
+    Txn,
     Unknown,
 )
+from kvstore.keys import prefix_end
 from kvstore.refusals import (
     BadTtl,
     Compacted,
@@ -56,10 +61,12 @@ from kvstore.results import (
     Result,
     SessionOk,
     TickOk,
+    TxnOk,
 )
 from kvstore.state.sessions import Session
 from kvstore.testing.naive_operations import put
 from kvstore.testing.naive_run import Refused, Run
+from kvstore.testing.naive_transactions import txn
 
 # --- sessions
 
@@ -270,6 +277,31 @@ def increment(run: Run, command: Increment) -> PutOk:
     return result
 
 
+def claim_first(run: Run, command: ClaimFirst) -> TxnOk:
+    forms = [(command.prefix, "()([^/]+)")]
+    if command.scheduled is not None:
+        forms.append((command.scheduled, "([0-9]{16})/[0-9]+/([^/]+)"))
+    for prefix in (*(prefix for prefix, _ in forms), command.claims):
+        run.allow_range("put", (prefix, prefix_end(prefix)), Level.WRITE)
+    entries, heads = run.state.entries, []
+    for prefix, form in forms:
+        heads += [
+            (key, command.claims + found[2])
+            for key in sorted(entries)
+            if (found := re.fullmatch(re.escape(prefix) + form, key))
+            and int(found[1] or 0) <= command.until
+            and command.claims + found[2] not in entries
+        ][:1]
+    if not heads:
+        return TxnOk(False, ())
+    key, claim = min(heads, key=lambda head: entries[head[0]].create_revision)
+    writes = (
+        Put(claim, command.value, owner=command.session),
+        Put(key, flags=KEEP, keep_value=True, force=True),
+    )
+    return txn(run, Txn(then=writes))
+
+
 def noop(run: Run, command: Noop) -> Ok:  # noqa: ARG001
     """Apply a `Noop` command: change nothing, and return `Ok`."""
     return Ok()
@@ -346,6 +378,7 @@ UPKEEP: Final[dict[type, Callable[[Run, Any], Result]]] = {
     Configure: configure,
     Noop: noop,
     Increment: increment,
+    ClaimFirst: claim_first,
     Unknown: unknown,
     SetPolicy: set_policy,
     SetRole: set_role,

@@ -28,6 +28,7 @@ import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection, Coroutine, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from math import inf
 from typing import Any, Final, NamedTuple, Protocol, TypeVar
 from uuid import uuid4
@@ -35,15 +36,16 @@ from uuid import uuid4
 from attrs import evolve
 
 from kvstore.change import Event
-from kvstore.commands import Command, Count, Get, Keys, Operation, Put, Range
+from kvstore.commands import ClaimFirst, Command, Count, Get, Keys, Operation, Put, Range, Txn
 from kvstore.entry import Entry
 from kvstore.keys import prefix_end
 from kvstore.refusals import CasMismatch, Refusal, TxnFailed, VersionMismatch
 from kvstore.refusals import QuotaExceeded as OverQuota
-from kvstore.results import GetOk, PutOk, RangeOk, Result
+from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
 from shoal.coordination.errors import Conflict, QuotaExceeded, StoreRefused, WatchLost
+from shoal.coordination.free_keys import FreeKeys
 from shoal.coordination.lease import LeasePool
-from shoal.coordination.metrics import RecipeMetrics
+from shoal.coordination.metrics import QUEUES_MAX, RecipeMetrics
 from shoal.errors import Refused
 
 #: Maximum total size in bytes of the keys and values in one page of a listing.
@@ -131,6 +133,7 @@ class Backend(ABC):
         self.sessions = LeasePool(self, name)
         self.metrics = RecipeMetrics()
         self._tasks: dict[asyncio.Task[Any], None] = {}
+        self._free_keys = lru_cache(QUEUES_MAX)(lambda _: FreeKeys(self))
 
     # --- methods that a backend must implement
 
@@ -240,13 +243,38 @@ class Backend(ABC):
         del prefix, create
         return None
 
-    async def append(self, prefix: str, value: bytes) -> None:
-        """Store `value` under a new, unique key that begins with `prefix`.
+    async def append(self, prefix: str, value: bytes) -> str:
+        """Store `value` under a new, unique key that begins with `prefix`, and return the key.
 
         The new key sorts after the key of any `append` to this prefix that completed before this
         call began. The entry records the time; see `appended_at`.
         """
-        expect(await self.write(Put(prefix + await self.next_id(), value)), PutOk)
+        key = prefix + await self.next_id()
+        expect(await self.write(Put(key, value)), PutOk)
+        return key
+
+    async def claim(self, command: ClaimFirst) -> Result:
+        """Apply `ClaimFirst` at most once, with the errors of `write`.
+
+        The default is a read and a transaction, so concurrent callers may pass over a free key.
+        """
+        return await self.free_keys(command).claim(command)
+
+    async def wait_for_free_keys(self, command: ClaimFirst, limit: int, timeout: float) -> int:
+        """Wait until `command` may succeed, and return for how many callers, up to `limit`.
+
+        Return 0 after at most about `timeout` seconds. `command.until` is the current time in
+        milliseconds, and advances during the wait.
+        """
+        return await self.free_keys(command).wait(command, limit, timeout)
+
+    async def select_many(
+        self, selections: Sequence[Range]
+    ) -> tuple[Sequence[Sequence[Entry]], int]:
+        """Read some small selections at one revision; return their entries and that revision."""
+        results = expect(await self.read(Txn(then=tuple(selections))), TxnOk).results
+        found = [expect(each, RangeOk) for each in results]
+        return [each.entries for each in found], found[0].revision
 
     async def wait(self, command: Get | Range | Count | Keys, index: int, timeout: float) -> Result:
         """Run a Consul-style blocking query; this default implementation raises `Refused`.
@@ -275,6 +303,10 @@ class Backend(ABC):
         task.add_done_callback(self._forget)
         return task
 
+    def free_keys(self, command: ClaimFirst) -> FreeKeys:
+        """Return this client's search for the keys that `command` may claim."""
+        return self._free_keys(command.prefix)
+
     def _forget(self, task: asyncio.Task[Any]) -> None:
         del self._tasks[task]
         if not task.cancelled() and isinstance(task.exception(), AssertionError | TypeError):
@@ -293,12 +325,13 @@ class Backend(ABC):
         """Return the store's current revision, by a linearizable read."""
         return expect(await self.read(Get("shoal")), GetOk).revision
 
-    async def next_id(self) -> str:
+    async def next_id(self, due: int = 0) -> str:
         """Return a unique name that sorts after the names of all completed calls of `append`.
 
-        The name consists of the current revision and a version 7 UUID, which contains the time.
+        The name consists of the current revision and a version 7 UUID, which contains the time:
+        `due`, or else the current time.
         """
-        return f"{await self.revision():020d}-{now_ms():012x}7{uuid4().hex[13:]}"
+        return f"{await self.revision():020d}-{due or now_ms():012x}7{uuid4().hex[13:]}"
 
     async def select(self, selection: Range, *, stale: bool = False) -> tuple[Sequence[Entry], int]:
         """Return the selected entries and the revision at which all of them were read."""
@@ -346,8 +379,13 @@ def appended_at(entry: Entry) -> int | None:
 
     The time is part of the name (see `Backend.next_id`), or else is stored in the flags.
     """
-    named = re.search(r"-([0-9a-f]{12})7[0-9a-f]{19}\Z", entry.key)
-    return int(named[1], 16) if named else entry.flags or None
+    return id_time(entry.key) or entry.flags or None
+
+
+def id_time(name: str) -> int | None:
+    """Return the time in a name that ends with a result of `Backend.next_id`."""
+    named = re.search(r"-([0-9a-f]{12})7[0-9a-f]{19}\Z", name)
+    return int(named[1], 16) if named else None
 
 
 def one_key(key: str) -> Range:

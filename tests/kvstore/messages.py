@@ -96,6 +96,8 @@ COMMANDS: list[Command] = [
     c.Noop(),
     c.Increment("a"),
     c.Increment("a", -5),
+    c.ClaimFirst("a/", "b/", "s"),
+    c.ClaimFirst("a/", "b/", "s", b"ticket", "c/", 7),
 ]
 
 FAILURES = (

@@ -283,6 +283,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "Check",
         "CheckFailed",
         "CheckOk",
+        "ClaimFirst",
         "CloseOk",
         "Command",
         "Compact",

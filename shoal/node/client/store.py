@@ -13,6 +13,7 @@ from uuid import uuid4
 from kvstore.change import Event
 from kvstore.codec.codec import encode_command
 from kvstore.commands import (
+    ClaimFirst,
     Command,
     Count,
     Create,
@@ -23,6 +24,7 @@ from kvstore.commands import (
     SessionOpen,
     SessionRenew,
 )
+from kvstore.refusals import Unsupported
 from kvstore.results import PutOk, RenewOk, Result, SessionOk
 from shoal.coordination.backend import Backend, Position, expect, now_ms
 from shoal.coordination.errors import ResponseTooLarge, WatchLost
@@ -206,9 +208,18 @@ class ShoalBackend(Backend):
 
         return await self.run(run())
 
-    async def append(self, prefix: str, value: bytes) -> None:
+    async def append(self, prefix: str, value: bytes) -> str:
         """Store `value` under a new key: `prefix` followed by the revision of this write."""
-        expect(await self.write(Create(prefix, value, now_ms(), sequence="revision")), PutOk)
+        created = await self.write(Create(prefix, value, now_ms(), sequence="revision"))
+        return expect(created, PutOk).entry.key
+
+    async def claim(self, command: ClaimFirst) -> Result:
+        """Claim a key with one write, if the store version allows it; see `Backend.claim`."""
+        if await self.has_store_version(3):
+            result = await self.write(command)
+            if not isinstance(result, Unsupported):
+                return result
+        return await super().claim(command)
 
 
 ShoalStore = ShoalBackend  # the name in 0.3

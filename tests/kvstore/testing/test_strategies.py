@@ -19,8 +19,8 @@ pytestmark = pytest.mark.slow
 FIND = settings(max_examples=5_000, database=None, phases=[Phase.generate])
 
 # What no well-formed log has, and what stands in transactions only. The models that users wrote
-# for earlier releases do not know `Increment`.
-NOT_DRAWN = {commands.Unknown, commands.Check, commands.Increment}
+# for earlier releases do not know `Increment` and `ClaimFirst`.
+NOT_DRAWN = {commands.Unknown, commands.Check, commands.Increment, commands.ClaimFirst}
 
 KINDS = sorted({*get_args(commands.Command)} - NOT_DRAWN, key=lambda kind: kind.__name__)
 
