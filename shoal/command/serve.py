@@ -315,8 +315,8 @@ def status(node: NodeCore, expect: int) -> str:
     voters = raft.configuration
     if raft.id not in voters.voters or (voters.is_joint and raft.id not in voters.voters_outgoing):
         return "catching up with the leader; not a voter yet"
-    if not node.is_caught_up:
-        return node.object_problem or "catching up with the leader"
+    if not (server := node.running_server()).is_caught_up:
+        return server.object_problem or "catching up with the leader"
     return f"{READY}, and {names.get(raft.leader, raft.leader)} leads"
 
 

@@ -60,7 +60,7 @@ class Client:
         """The number of retries that this client has made since it started."""
         if not self._is_started:
             return 0
-        return self._node._store_client().repeated  # noqa: SLF001 - not public API
+        return self._node.store_client().repeated
 
     async def execute(self, command: Command) -> Result:
         """Execute a command at most once, and return its result, which may be a `Refusal`.

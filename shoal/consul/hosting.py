@@ -101,7 +101,7 @@ class Hosted(HostedServer):
             "http_port": agent.http_address,
             "https_port": agent.https_address,
             "dns_port": agent.dns_address,
-            "serf_lan_port": agent.node.address,
+            "serf_lan_port": agent.node.core.address,
         }
         self._bound = {name: address for name, address in bound.items() if address[1]}
 

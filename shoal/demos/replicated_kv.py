@@ -91,8 +91,8 @@ async def serve(options: argparse.Namespace) -> None:
         profile="local",
         consensus=raft.Config(election_timeout=0.5, heartbeat_interval=0.05),
     )
-    server.compact_every = options.compact_every
-    await server.start()
+    server.core.compact_every = options.compact_every
+    await server.core.start()
     over = asyncio.Event()
     if options.with_parent:
         loop = asyncio.get_running_loop()
@@ -103,7 +103,7 @@ async def serve(options: argparse.Namespace) -> None:
             with suppress(TimeoutError):
                 await asyncio.wait_for(over.wait(), 0.1)
     finally:
-        await server.close()
+        await server.core.close()
 
 
 def _wait_for_parent(loop: asyncio.AbstractEventLoop, over: asyncio.Event) -> None:

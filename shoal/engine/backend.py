@@ -6,7 +6,6 @@ select another engine with the context variable `CHOSEN`.
 
 from __future__ import annotations
 
-import asyncio
 import os
 import threading
 from collections.abc import Callable, Coroutine
@@ -78,54 +77,11 @@ class ChosenEngine(Engine, ThreadsEngine, Protocol):
     """The interface of an object, such as a simulator, that replaces the background I/O thread."""
 
     def core(self, kind: type[_T]) -> type[_T]:
-        """Return the implementation that this engine uses for the class `kind`, such as `NodeCore`.
+        """Return the implementation that this engine uses for a class, such as `NodePlatform`.
 
         The result is either `kind` itself or a replacement, such as the simulator's version of the
         class.
         """
-
-
-class SameLoop:
-    """Runs members and nodes on the caller's event loop instead of the background I/O thread.
-
-    Only tests use this class.
-    """
-
-    is_forked = False
-    is_here = True
-
-    async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
-        """Await the coroutine `work` on the caller's event loop, and return its result."""
-        return await work
-
-    async def call(self, begin: Callable[..., Pending[_T]], *arguments: Any) -> _T:
-        """Start an operation, and await it."""
-        return await begin(*arguments)
-
-    async def peek(self, question: Callable[..., _T], *arguments: Any) -> _T | None:
-        """Let other tasks run, and then call `question`."""
-        await asyncio.sleep(0)
-        return question(*arguments)
-
-    def ask(self, question: Callable[[], _T]) -> _T:
-        """Call the function `question` directly on the current thread, and return its result."""
-        return question()
-
-    look = ask
-
-    def wait(self, work: Coroutine[Any, Any, _T], *, until: float | None = None) -> _T:
-        """Raise `RuntimeError`: blocking would stop the event loop that the coroutine needs."""
-        del until
-        work.close()
-        raise RuntimeError("shoal.sync can't run on the caller's event loop: use shoal.Node")
-
-    def core(self, kind: type[_T]) -> type[_T]:
-        """Return the class to instantiate for `kind`, which for `SameLoop` is always `kind`.
-
-        `kind` is a class such as `NodeCore`. Other engines, such as the simulator's, may return a
-        replacement class.
-        """
-        return kind
 
 
 #: The engine for members and nodes in this context; None for the process's I/O thread.
@@ -165,7 +121,7 @@ if hasattr(os, "register_at_fork"):  # the thread exists only in the parent
 
 
 def core(kind: type[_T]) -> type[_T]:
-    """Return the class to instantiate for `kind`, a class such as `MemberCore` or `NodeCore`.
+    """Return the class to instantiate for `kind`, such as `Platform` or `NodePlatform`.
 
     The result is normally `kind` itself. A simulation sets the context variable `CHOSEN` to an
     object that replaces the I/O thread. If `CHOSEN` is set, that object's `core` method chooses the

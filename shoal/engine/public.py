@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import ABCMeta
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from functools import wraps
 from inspect import Parameter, iscoroutinefunction, signature
 from typing import Any, TypeVar, cast
@@ -39,6 +39,11 @@ def add_aliases(cls: type[PublicObject], **aliases: object) -> None:
     """
     for name, member in {**aliases, "_aliases": tuple(aliases)}.items():
         setattr(cls, name, member)
+
+
+def arguments_of(variables: Mapping[str, Any]) -> dict[str, Any]:
+    """Return a method's arguments, given `locals()` in its first statement."""
+    return {name: value for name, value in variables.items() if name not in {"self", "__class__"}}
 
 
 def renamed_argument(old: str, new: str) -> Callable[[_Function], _Function]:

@@ -195,4 +195,4 @@ class KeyedNode(FrontendNode):
     def on_listening(self, driver: Driver[Any]) -> None:
         """Let the driver accept requests for the key."""
         assert isinstance(driver, KeyDriver)
-        driver.certificates = self.configured_certificates
+        driver.certificates = self.core.settings.tls

@@ -186,7 +186,7 @@ class Server(FrontendServer):
     async def _leave(self) -> None:
         """Leave the cluster, because an operator has removed this server."""
         LOGGER.warning("%s: this server was removed from the cluster; stopping", self.settings.name)
-        await self.node.leave()
+        await self.node.core.leave()
         self.over.set()
 
     async def _key(self) -> bytes | None:
@@ -224,7 +224,7 @@ class Server(FrontendServer):
                 payload_size_max=max(8 << 20, settings.max_request_bytes + 2 * GRPC_OVERHEAD),
             ),
         )
-        node.compact_every = settings.snapshot_count
+        node.core.compact_every = settings.snapshot_count
         return node
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
 from itertools import compress
-from typing import Final, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from memberlist import PingCompleted, PingFailed
 from raft import Raft, Role
@@ -17,12 +17,10 @@ from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.roster import keeps_quorum
 from shoal.node.embedded import EmbeddedNode
+from shoal.node.platform import NodePlatform
 from shoal.node.server.log_writer import InlineLogWriter
 from shoal.node.server.metrics import Timings
 from shoal.node.state.replicated_store import ReplicatedStore
-
-#: Seconds between checks of whether a leadership transfer has completed.
-TRANSFER_PAUSE: Final = 0.01
 
 #: Seconds to wait for all initial servers to appear. After this time, a majority of the initial
 #: servers may bootstrap a new cluster. The delay also lets servers with empty disks find a server
@@ -33,6 +31,10 @@ BOOTSTRAP_DELAY: Final = 5.0
 PROBES: Final = 3
 
 T = TypeVar("T")
+
+
+class _Platform(NodePlatform):
+    log_writer = InlineLogWriter
 
 
 class FrontendNode(EmbeddedNode):
@@ -46,13 +48,15 @@ class FrontendNode(EmbeddedNode):
     """
 
     replica = FrontendReplica
-    log_writer = InlineLogWriter
     majority_after: float | None = BOOTSTRAP_DELAY
     copy: FrontendReplica
 
     on_change: Callable[[], None] | None = None
     on_failure: Callable[[NotRunning], None] | None = None
     _store: ReplicatedStore  # kept for requests that arrive during shutdown
+
+    def __init__(self, name: str, **arguments: Any) -> None:
+        super().__init__(name, platform=_Platform(), **arguments)
 
     def on_created(self, machine: NodeMachine) -> None:
         """Start observing the replica."""
@@ -111,7 +115,7 @@ class FrontendNode(EmbeddedNode):
         """Mark the failed server `name` as `left` in gossip; do nothing if the server is alive."""
         known = [each for each in self.machine.servers.values() if each.name == name]
         if known and not known[0].is_alive:
-            self.call(self.machine.force_leave, name)
+            self.core.call(self.machine.force_leave, name)
 
     async def can_remove(self, raft_id: str) -> bool:
         """Return whether a quorum of voters would be reachable after the removal of `raft_id`.
@@ -130,7 +134,7 @@ class FrontendNode(EmbeddedNode):
     async def _responds(self, name: str) -> bool:
         for _ in range(PROBES):
             try:
-                number = self.call(self.machine.probe, name)
+                number = self.core.call(self.machine.probe, name)
             except Refused:  # gossip already considers the member dead
                 return False
             self._probes[number] = response = asyncio.get_running_loop().create_future()
@@ -149,8 +153,8 @@ class FrontendNode(EmbeddedNode):
     async def transfer(self, raft_id: str) -> None:
         """Start a leadership transfer to `raft_id`; wait until this server has stepped down."""
         self._store.transfer(raft_id, asyncio.get_running_loop().time())
-        while self.leads:  # noqa: ASYNC110 - the wait ends within milliseconds
-            await asyncio.sleep(TRANSFER_PAUSE)
+        self.core.running_server().service.schedule_flush()
+        await self.wait_until(lambda: not self.leads)
 
     def begin_write(self, request: bytes, read: Decode[T], source: Hashable = None) -> Pending[T]:
         """Start a write, which is replicated and applied at most once.
@@ -163,7 +167,7 @@ class FrontendNode(EmbeddedNode):
                 `Pending`, a future-like object.
             source: Whose share of the write capacity the write uses; None for the server's own.
         """
-        return self.local_client.write(request, read, None, source)
+        return self.core.running_server().local_client.write(request, read, None, source)
 
     def begin_read(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
         """Start a linearizable read.
@@ -171,7 +175,7 @@ class FrontendNode(EmbeddedNode):
         `read` is a decoder, which is called with the encoded response or with an error. The
         returned awaitable resolves to the decoder's return value.
         """
-        return self.local_client.read(request, read)
+        return self.core.running_server().local_client.read(request, read)
 
     async def send_write(self, request: bytes) -> bytes:
         """Apply a write at most once; raise the same exceptions as `StoreClient.write`."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from contextlib import AsyncExitStack
-from typing import Any, cast
+from typing import Any
 from weakref import WeakSet
 
 from memberlist import Address
@@ -59,12 +59,23 @@ class _Node(Node):
     loop: asyncio.AbstractEventLoop | None = None
 
     def inject(self, faults: Faults) -> None:
-        def serve(*arguments: Any) -> _Server:
-            server = _Server(*arguments)
-            server.faults, self.loop = faults, asyncio.get_running_loop()
-            return server
+        node = self
 
-        self._core.service = cast("type[StoreServer]", serve)
+        class Injected(_Server):
+            def __init__(self, *arguments: Any) -> None:
+                super().__init__(*arguments)
+                self.faults, node.loop = faults, asyncio.get_running_loop()
+
+        self._core.platform.store_server = Injected
+
+    async def wait_until_ready(self) -> None:
+        """Wait on the server's state, because `cut` would stall a request."""
+
+        async def wait() -> None:
+            core = self._core
+            await core.running_server().service.until(lambda: _is_ready(core.machine))
+
+        await self._run(wait())
 
 
 def _is_ready(machine: NodeMachine) -> bool:
@@ -97,13 +108,11 @@ class Hosted(HostedServer):
         stack.callback(setattr, self, "_node", None)
         await stack.enter_async_context(node)
         self.address = node.address
-        self._store = node.inspect(lambda core: core._listener.getsockname()[:2])  # noqa: SLF001
+        self._store = node.inspect(lambda core: core.server.resources.address)
 
     async def ready(self) -> None:
         assert self._node is not None
-        # Poll, because `cut` would stall a request.
-        while not self._node.inspect(lambda core: _is_ready(core.machine)):  # noqa: ASYNC110
-            await asyncio.sleep(0.002)
+        await self._node.wait_until_ready()
 
     def bound(self) -> list[Address]:
         return [self.address, self._store]

@@ -4,6 +4,7 @@
 |---|---|
 | member.py | `Member`, the class that applications use |
 | core.py | `MemberCore`, which runs on the background I/O thread |
+| platform.py, application.py | its sockets and files, and the hooks of a program that embeds it |
 | options.py | validation of the arguments of `Member` and its methods |
 | discovery.py, seeds.py | finding the cluster, and following changes of the host's address |
 | list_remote.py, remote_member.py | fetching a cluster's member list without joining the cluster |

@@ -37,6 +37,7 @@ from serfevents import (
 from serfevents.queries import NO_FILTER
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart, NameTaken, NotRunning, Refused, again, describe_os_error
+from shoal.member.application import Application
 from shoal.member.discovery import Discovery
 from shoal.member.log_messages import MemberLogger
 from shoal.member.metrics import member_metrics
@@ -55,7 +56,8 @@ from shoal.member.options import (
     read_directory,
     read_key,
 )
-from shoal.member.seeds import Seeds, parse_seeds, resolve
+from shoal.member.platform import Platform
+from shoal.member.seeds import Seeds, parse_seeds
 from shoal.member.states import StateFeed
 from shoal.member.streams import Events, QueryResponses, StateEvents, Stream
 from shoal.metrics import render
@@ -64,7 +66,6 @@ from shoal.net.local_address import reachable
 from shoal.serf.agent import SerfAgent
 from shoal.serf.files import FileError
 from shoal.serf.running import Running
-from shoal.serf.snapshots import SnapshotFile
 
 _T = TypeVar("_T")
 
@@ -81,7 +82,11 @@ _listening: WeakKeyDictionary[MemberCore, int] = WeakKeyDictionary()
 class MemberCore(Running):
     """A cluster member that must be called from the event loop on which it was started.
 
-    The arguments are the same as for `shoal.Member`, which forwards its calls to this class.
+    It takes the arguments of `shoal.Member`, which forwards its calls to this class, and two more.
+
+    Args:
+        platform: Provides the sockets and files; by default, the operating system.
+        application: The hooks of a program that embeds the member.
     """
 
     def __init__(
@@ -96,15 +101,19 @@ class MemberCore(Running):
         directory: str | PathLike[str] | None = None,
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,
+        platform: Platform | None = None,
+        application: Application | None = None,
     ) -> None:
         super().__init__()
+        self.platform = platform or Platform()
+        self.application = application or Application()
         self.name = check_name(name)
         self._bind = read_address("bind", bind)
         advertised, seeds = read_advertised(advertise), parse_seeds(join)
         self._tags = dict(check_tags(tags or {}))
         self._key = read_key(key)
         self._directory = read_directory(directory)
-        self._gossip = gossip_config(profile)
+        self._gossip = self.platform.gossip_config(gossip_config(profile))
         check_limits(limits)
         self._limits = limits_config(self._gossip, limits, remembers=directory is not None)
         self._log = MemberLogger(name, LOGGER)
@@ -121,8 +130,6 @@ class MemberCore(Running):
         self._state_readers: WeakSet[StateEvents] = WeakSet()
         self._answers: WeakValueDictionary[int, QueryResponses] = WeakValueDictionary()
         self.state_feed = StateFeed()
-        #: Called with the reason when the member stops unexpectedly.
-        self.when_ended: Callable[[NotRunning], object] = lambda _: None
 
     @property
     def leaves_at_end(self) -> bool:
@@ -210,21 +217,21 @@ class MemberCore(Running):
 
     # --- the state machine
 
-    async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
-        """Resolve the seeds' host names to IP addresses.
-
-        Return the resolved addresses, and a dict with an error message for each seed that could not
-        be resolved. Simulations override this method.
-        """
-        return await resolve(seeds)
-
     def _running(self) -> Driver[SerfAgent]:
         if self._ended is not None:
             raise again(self._ended)
         return super()._running()
 
+    def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
+        """Call a method of `machine` with the current time appended, and handle its outputs.
+
+        Raises:
+            Refused: The state machine rejected the call.
+            NotRunning: The member is not running.
+        """
+        return self._call(method, *args, **options)
+
     def _call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of the state machine, and convert gossip protocol errors to `Refused`."""
         try:
             return super()._call(method, *args, **options)
         except (MemberlistError, SerfEventsError) as error:
@@ -261,6 +268,7 @@ class MemberCore(Running):
         self._is_starting, self._is_start_aborted = True, False
         try:
             try:
+                self.application.on_starting(self._key)
                 await self._listen()
             finally:
                 self._is_starting = False
@@ -285,13 +293,13 @@ class MemberCore(Running):
     async def _listen(self) -> None:
         try:
             if self._directory is not None:
-                self._directory.mkdir(parents=True, exist_ok=True)
-                path = self._directory / "members.snapshot"
-                self._snapshot = SnapshotFile(path, rejoin_after_leave=True, journal=self._log)
+                self._snapshot = self.platform.open_snapshot(self._directory, self._log)
         except (OSError, FileError) as error:
             raise CannotStart(f"can't use directory={str(self._directory)!r}: {error}") from error
         try:
-            await self._drive(self._make, self._bind)
+            self._driver = await self.platform.start_driver(
+                self, self._make, self._on_output, self._bind
+            )
         except OSError as error:
             text = f"can't listen on {format_address(self._bind)}: {describe_os_error(error)}"
             if (other := self._neighbour()) is not None:
@@ -302,6 +310,7 @@ class MemberCore(Running):
         except (MemberlistError, SerfEventsError) as error:  # tags that are too large
             raise CannotStart(str(error)) from error
         _listening[self] = os.getpid()
+        self.application.on_listening(self._driver)
 
     def _neighbour(self) -> str | None:
         """Return the name of a member in this process that occupies this member's port, or None."""
@@ -311,15 +320,7 @@ class MemberCore(Running):
                 return other.name
         return None
 
-    def _encryption(self) -> dict[str, Any]:
-        """Return the keyword arguments for `SerfAgent` that configure gossip encryption."""
-        return {"keyring": None if self._key is None else memberlist.Keyring([self._key])}
-
     def _make(self, bound: Address, now: float) -> SerfAgent:
-        """Create the `SerfAgent` for the listening address `bound`.
-
-        Subclasses may override this method.
-        """
         return SerfAgent(
             self.name,
             reachable(bound, self._discovery.advertised),
@@ -328,7 +329,7 @@ class MemberCore(Running):
             rng=Random(SystemRandom().getrandbits(64)),
             now=now,
             tags=self._tags,
-            **self._encryption(),
+            **self.application.gossip_options(self._key),
             coordinates=vivaldi.Config.serf(),
             recovered=None if self._snapshot is None else self._snapshot.recovered,
         )
@@ -383,7 +384,7 @@ class MemberCore(Running):
             self._left.set()
             self._discovery.end_first_search()
             if not wanted:
-                self.when_ended(reason)
+                self.application.on_failed(reason)
 
     # --- actions -----------------------------------------------------------------------------
 
@@ -531,6 +532,8 @@ class MemberCore(Running):
 
     def _handle(self, output: object) -> None:
         """Log an output of `SerfAgent`, and deliver the output to waiting calls and streams."""
+        if self.application.on_output(output):
+            return
         self._log.narrate(output)
         match output:
             case MembersChanged() | UserEventReceived() | QueryReceived():

@@ -20,6 +20,7 @@ from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import OWN_ADDRESS, CannotJoin, Refused
 from shoal.member.log_messages import MemberLogger
 from shoal.member.options import read_advertised
+from shoal.member.platform import Platform
 from shoal.member.seeds import due
 from shoal.net.addresses import format_address
 from shoal.net.local_address import moved_to, reachable
@@ -40,6 +41,7 @@ class _Member(Protocol):
     """The methods of `MemberCore` that discovery uses."""
 
     name: str
+    platform: Platform
 
     @property
     def has_ended(self) -> bool: ...
@@ -52,7 +54,6 @@ class _Member(Protocol):
     def _running(self) -> Driver[SerfAgent]: ...
     def _call(self, method: Callable[..., Any], *args: Any) -> Any: ...
     async def _join(self, seeds: Sequence[Address], **options: bool) -> JoinFinished: ...
-    async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]: ...
 
 
 class Discovery:
@@ -190,7 +191,7 @@ class Discovery:
             each failed address to an error message.
         """
         member = self._member
-        addresses, reasons = await member._resolve(seeds)
+        addresses, reasons = await member.platform.resolve(seeds)
         self._face(addresses)
         ours = {member.address, self._bound}
         live = {each.address for each in member.members} - ours

@@ -24,6 +24,7 @@ from shoal.engine.public import PublicObject, add_aliases
 from shoal.errors import NotRunning
 from shoal.member.core import EVENTS_MAX, MemberCore
 from shoal.member.options import Profile, check_tags, warn_of_unused_key
+from shoal.member.platform import Platform
 from shoal.member.ring import Ring
 from shoal.member.seeds import Seeds
 from shoal.member.states import States
@@ -99,7 +100,7 @@ class Member(PublicObject):
         limits: serfevents.Config | None = None,
     ) -> None:
         warn_of_unused_key(name, key)
-        self._core = backend.core(MemberCore)(
+        self._core = MemberCore(
             name,
             bind=bind,
             advertise=advertise,
@@ -109,6 +110,7 @@ class Member(PublicObject):
             directory=directory,
             profile=profile,
             limits=limits,
+            platform=backend.core(Platform)(),
         )
 
     @property

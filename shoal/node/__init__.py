@@ -3,8 +3,10 @@
 | module | purpose |
 |---|---|
 | `node` | `Node`, the public class, which passes calls to the background thread |
-| `core` | `NodeCore`, which runs on that thread and owns the sockets and files |
-| `embedded` | the hooks and services for a server that embeds a node |
+| `core` | `NodeCore`, which runs on that thread |
+| `settings`, `platform`, `application` | what a core is given: arguments, I/O and hooks |
+| `parts` | `Server`, the parts of a core that has a directory |
+| `embedded` | the base class of a server that embeds a node |
 | `client` | requests (sans-I/O), their retries, and connections to the servers |
 | `admission` | the fair sharing of write capacity, in clients and servers (sans-I/O) |
 | `server` | the listener, peer connections and the log writer |

@@ -1,139 +1,59 @@
-"""The interface between a node and a server that embeds it, such as `shoal etcd`.
-
-A server subclasses `EmbeddedNode`, or `EmbeddedMember` for gossip alone, and overrides the hooks.
-It uses no private name of the node. Everything runs on the event loop that started the node.
-"""
+"""`EmbeddedNode`: the base class of a server that embeds a node, such as `shoal etcd`."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
-from contextlib import suppress
-from typing import Any, Final, TypeVar
+from collections.abc import Callable
+from typing import Any, Final, Self
 
-from memberlist import Address, Keyring
 from raft import Role
 from shoal.drivers.asyncio_driver import Driver
-from shoal.errors import NotRunning
-from shoal.member.core import MemberCore
+from shoal.node.application import NodeApplication
 from shoal.node.client.client import StoreClient
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
 from shoal.node.server.metrics import Timings
 from shoal.node.server.server import Answering
-from shoal.node.wire.certificates import Certificates
 from shoal.node.wire.responses import Answer, Done
 
-__all__ = ["EmbeddedMember", "EmbeddedNode"]
-
-_T = TypeVar("_T")
+__all__ = ["EmbeddedNode"]
 
 ACTIVATION_TIMEOUT: Final = 5.0
 
 
-class EmbeddedMember(MemberCore):
-    """A gossip member with hooks for the server that embeds it.
+class EmbeddedNode(NodeApplication):
+    """An application that owns its node. Everything runs on the event loop that starts it.
+
+    Args:
+        name: The node's name.
+        arguments: The other arguments of `NodeCore`.
 
     Attributes:
-        driver_class: The class that performs the gossip I/O.
+        core: The node.
     """
 
-    driver_class: type[Driver[Any]] = Driver
+    driver_class: type[Driver[Any]] = Driver  # no tunnels to the store
 
-    # --- hooks
+    def __init__(self, name: str, **arguments: Any) -> None:
+        self.name = name
+        self.core = NodeCore(name, application=self, **arguments)
 
-    def on_starting(self) -> None:
-        """Prepare a start, before any socket is opened; raise `CannotStart` to abort it."""
+    async def __aenter__(self) -> Self:
+        await self.core.start()
+        return self
 
-    def gossip_options(self) -> dict[str, Any]:
-        """Return the `SerfAgent` arguments for encryption and admission, such as `keyring`."""
-        return super()._encryption()
-
-    def on_listening(self, driver: Driver[Any]) -> None:
-        """Configure the instance of `driver_class`, once it has bound the gossip port."""
-
-    def on_output(self, output: object) -> bool:  # noqa: ARG002 - for subclasses
-        """Observe an output of the gossip state machine; return True to consume it."""
-        return False
-
-    def on_failed(self, reason: NotRunning) -> None:
-        """React to an unexpected stop, for example after a disk error or a name conflict."""
-
-    # --- services
+    async def __aexit__(self, *_: object) -> None:
+        await (self.core.leave() if self.core.leaves_at_end else self.core.close())
 
     @property
-    def configured_key(self) -> bytes | None:
-        """The decoded `key` argument."""
-        return self._key
-
-    def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
-        """Call a method of `machine` with the current time appended, and handle its outputs.
-
-        Raises:
-            Refused: The state machine rejected the call.
-            NotRunning: The member is not running.
-        """
-        return self._call(method, *args, **options)
-
-    # --- the calls of the hooks
-
-    async def _listen(self) -> None:
-        self.on_starting()
-        await super()._listen()
-
-    def _encryption(self) -> dict[str, Any]:
-        return self.gossip_options()
-
-    async def _drive(self, make: Callable[[Address, float], Any], at: Address) -> None:
-        await super()._drive(make, at)
-        assert self._driver is not None
-        self.on_listening(self._driver)
-
-    def _handle(self, output: object) -> None:
-        if not self.on_output(output):
-            super()._handle(output)
-
-    def _end(self, reason: NotRunning, *, wanted: bool = False) -> None:
-        super()._end(reason, wanted=wanted)
-        if not wanted:
-            self.on_failed(reason)
-
-
-class EmbeddedNode(EmbeddedMember, NodeCore):
-    """A node with hooks for the server that embeds it.
-
-    A subclass may also set the public attributes of `NodeCore`, such as `replica`. It reads and
-    writes through `local_client` on a server, or through `requests` on any node.
-    """
-
-    # --- hooks
-
-    def server_tags(self, port: int) -> Mapping[str, str]:  # noqa: ARG002 - for subclasses
-        """Return extra gossip tags for a server whose store listens on `port`."""
-        return {}
-
-    def make_certificates(self, keyring: Keyring | None) -> Certificates | None:
-        """Return the certificates for connections to the store; None for plaintext."""
-        return super()._certify(keyring)
-
-    def on_created(self, machine: NodeMachine) -> None:
-        """Set up the state machine of a new start, before any of its outputs is handled."""
-
-    async def on_relay(self, data: bytes) -> Answer:
-        """Respond to a `RequestKind.RELAY` request, without raising. The default refuses it."""
-        return await super()._relay(data)
-
-    # --- services
-
-    @property
-    def configured_certificates(self) -> Certificates | None:
-        """The certificates of the `tls` argument."""
-        return self._certificates
+    def machine(self) -> NodeMachine:
+        """The node's state machine; raises `NotRunning` unless the node is running."""
+        return self.core.machine
 
     @property
     def requests(self) -> StoreClient:
         """The client that sends this node's requests to the servers."""
-        return self._store_client()
+        return self.core.store_client()
 
     @property
     def leads(self) -> bool:
@@ -144,7 +64,7 @@ class EmbeddedNode(EmbeddedMember, NodeCore):
     @property
     def timings(self) -> Timings | None:
         """The latencies of disk syncs, writes and elections; None unless a server is running."""
-        return None if self._service is None else self._service.timings
+        return None if self.core.server is None else self.core.server.service.timings
 
     @property
     def problem(self) -> str:
@@ -163,21 +83,21 @@ class EmbeddedNode(EmbeddedMember, NodeCore):
             for id_ in store.raft.configuration.members
         )
 
+    async def wait_until(self, condition: Callable[[], bool], timeout: float | None = None) -> bool:
+        """Wait for a condition on this server's Raft state or replica; see `StoreServer.until`."""
+        return await self.core.running_server().service.until(condition, timeout)
+
     async def wait_for_activation(self) -> None:
         """Wait while `is_activating`, for `ACTIVATION_TIMEOUT` seconds at most."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(ACTIVATION_TIMEOUT):
-                while self.is_activating:  # noqa: ASYNC110 - the wait ends within milliseconds
-                    await asyncio.sleep(0.005)
+        if self.is_activating:
+            await self.wait_until(lambda: not self.is_activating, ACTIVATION_TIMEOUT)
 
     async def take_snapshot(self) -> bool:
         """Take a snapshot of the local replica; return whether it has become durable."""
-        store, loop = self.machine.store, asyncio.get_running_loop()
-        if store is None or self._service is None:
-            return False
+        server, loop = self.core.running_server(), asyncio.get_running_loop()
         done: asyncio.Future[Answer] = loop.create_future()
-        self._service.track(
-            store.take_snapshot(loop.time()),
+        server.service.track(
+            server.store.take_snapshot(loop.time()),
             lambda it: None if done.done() else done.set_result(it),
         )
         return isinstance(await done, Done)
@@ -187,29 +107,14 @@ class EmbeddedNode(EmbeddedMember, NodeCore):
 
         Return False, and schedule nothing, unless a server is running.
         """
-        if self._service is None:
+        if (server := self.core.server) is None:
             return False
-        self._service.defer(callback)
+        server.service.defer(callback)
         return True
 
     def answer_soon(self, client: Answering) -> None:
         """Call `client.write_frames` at the next flush, before messages go to other servers."""
-        if self._service is None or self._service.is_over:
+        if (server := self.core.server) is None or server.service.is_over:
             asyncio.get_running_loop().call_soon(client.write_frames)
         else:
-            self._service.answered(client)
-
-    # --- the calls of the hooks
-
-    def _make(self, bound: Address, now: float) -> NodeMachine:
-        if self._listener is not None:
-            self._tags.update(self.server_tags(self._listener.getsockname()[1]))
-        machine = super()._make(bound, now)
-        self.on_created(machine)
-        return machine
-
-    def _certify(self, keyring: Keyring | None) -> Certificates | None:
-        return self.make_certificates(keyring)
-
-    async def _relay(self, data: bytes) -> Answer:
-        return await self.on_relay(data)
+            server.service.answered(client)

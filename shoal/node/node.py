@@ -20,19 +20,22 @@ from shoal.coordination.key_lock import sweep_lock_keys
 from shoal.engine import backend
 from shoal.engine.calls import Pending
 from shoal.engine.mailbox import Mailbox, own_mailbox
-from shoal.engine.public import add_aliases, renamed_argument
+from shoal.engine.public import add_aliases, arguments_of, renamed_argument
 from shoal.errors import NotRunning, ShoalError
 from shoal.member.member import Member
 from shoal.member.options import Profile, check_request_timeout, warn_of_unused_key
 from shoal.member.seeds import Seeds
+from shoal.node.application import NodeApplication
 from shoal.node.client.client import StoreClient
 from shoal.node.client.pending import plain
 from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.machine import NodeMachine
-from shoal.node.core import REQUEST_TIMEOUT, NodeCore
+from shoal.node.core import NodeCore
 from shoal.node.objects.handle import Caller, Replicated
 from shoal.node.objects.messages import PREFIX as OBJECT_PREFIX
 from shoal.node.objects.replica import ObjectReplica
+from shoal.node.platform import NodePlatform
+from shoal.node.settings import REQUEST_TIMEOUT
 from shoal.node.state.replica import Replica
 from shoal.node.wire.certificates import Files
 from shoal.node.wire.messages import RequestKind
@@ -126,30 +129,11 @@ class Node(Member, Coordinator):
         quota: int | None = None,
         history_size: int | None = None,
     ) -> None:
+        arguments = arguments_of(locals())
         warn_of_unused_key(name, key)
-        self._core = core = backend.core(NodeCore)(
-            name,
-            directory=directory,
-            expect=expect,
-            store_port=store_port,
-            timeout=timeout,
-            consensus=consensus,
-            bind=bind,
-            advertise=advertise,
-            join=join,
-            tags=tags,
-            key=key,
-            profile=profile,
-            limits=limits,
-            tls=tls,
-            advertise_store_port=advertise_store_port,
-            replicated=replicated,
-            quota=quota,
-            history_size=history_size,
-        )
-        core.replica = self.replica
+        platform = backend.core(NodePlatform)()
+        self._core = core = NodeCore(platform=platform, application=_Application(self), **arguments)
         core._backend = self._backend = _NodeStore(self)
-        core.when_ended = self._backend.end_own_client
 
     @property
     def machine(self) -> NodeMachine:
@@ -229,8 +213,8 @@ class Node(Member, Coordinator):
         """
         await super().start()
         assert self._engine is not None
-        if not self._core.keeps_store and not self._engine.is_here:
-            self._backend.own_client = own_mailbox(), self._core.make_client()
+        if not self._core.settings.is_server and not self._engine.is_here:
+            self._backend.own_client = own_mailbox(), self._core.make_client(self._core.machine)
 
     async def _live(self, work: Coroutine[Any, Any, None], *, begins: bool = False) -> None:
         try:
@@ -238,6 +222,15 @@ class Node(Member, Coordinator):
         finally:
             if self._core.has_ended:
                 await self._backend.close_own_client()
+
+
+class _Application(NodeApplication):
+    def __init__(self, node: Node) -> None:
+        self._node = node
+        self.replica = node.replica
+
+    def on_failed(self, reason: NotRunning) -> None:
+        self._node._backend.end_own_client(reason)
 
 
 class _NodeStore(ShoalBackend):
@@ -252,7 +245,7 @@ class _NodeStore(ShoalBackend):
     """
 
     def __init__(self, node: Node) -> None:
-        super().__init__(node.name, node._core._store_client)
+        super().__init__(node.name, node._core.store_client)
         self.own_client: tuple[Mailbox, StoreClient] | None = None
         self._node = node
         self._core = node._core
@@ -268,8 +261,8 @@ class _NodeStore(ShoalBackend):
         engine = self._engine()
         if engine is None or kind is RequestKind.WATCH:
             return await self._node._run(super().send_read(request, kind, wait))
-        if self._core.keeps_store and not request.startswith(OBJECT_PREFIX):
-            local = self._core.local_client
+        if self._core.settings.is_server and not request.startswith(OBJECT_PREFIX):
+            local = self._core.running_server().local_client
             if local.can_read_now(kind):
                 found = await engine.peek(local.read_now, request, kind)
                 if found is not None:

@@ -30,8 +30,6 @@ class Running:
     A subclass extends `_handle` to process more of the agent's outputs.
     """
 
-    driver_class: type[Driver[Any]] = Driver
-
     def __init__(self) -> None:
         self._driver: Driver[SerfAgent] | None = None
         self._snapshot: SnapshotFile | None = None
@@ -46,7 +44,7 @@ class Running:
 
     async def _drive(self, make: Callable[[Address, float], SerfAgent], at: Address) -> None:
         """Bind UDP and TCP sockets to `at`, and start the `SerfAgent` that `make` creates."""
-        self._driver = await self.driver_class.start(make, self._on_output, *at)
+        self._driver = await Driver.start(make, self._on_output, *at)
 
     def _call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
         """Call a `SerfAgent` method through the `Driver`, which adds the time as an argument."""

@@ -10,12 +10,12 @@ from typing import TypeVar
 import memberlist
 import raft
 import serfevents
-from shoal.engine.public import renamed_argument
+from shoal.engine.public import arguments_of, renamed_argument
 from shoal.member.options import Profile
 from shoal.member.seeds import Seeds
 from shoal.node import node
 from shoal.node.cluster.machine import NodeMachine
-from shoal.node.core import REQUEST_TIMEOUT
+from shoal.node.settings import REQUEST_TIMEOUT
 from shoal.node.wire.certificates import Files
 from shoal.node.wire.status import ClusterStatus
 from shoal.sync.member import MemberMethods
@@ -97,28 +97,7 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
         quota: int | None = None,
         history_size: int | None = None,
     ) -> None:
-        super().__init__(
-            node.Node(
-                name,
-                directory=directory,
-                expect=expect,
-                store_port=store_port,
-                timeout=timeout,
-                consensus=consensus,
-                bind=bind,
-                advertise=advertise,
-                join=join,
-                tags=tags,
-                key=key,
-                profile=profile,
-                limits=limits,
-                tls=tls,
-                advertise_store_port=advertise_store_port,
-                replicated=replicated,
-                quota=quota,
-                history_size=history_size,
-            )
-        )
+        super().__init__(node.Node(**arguments_of(locals())))
 
     @property
     def machine(self) -> NodeMachine:

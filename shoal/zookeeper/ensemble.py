@@ -114,14 +114,14 @@ def make_node(settings: Settings, profile: memberlist.Config | str) -> Zookeeper
             timeout=REQUEST_TIMEOUT,
             consensus=_CONSENSUS,
             tls=None if settings.quorum_tls is None else settings.quorum_tls.credentials(),
-            profile=profile,  # type: ignore[arg-type]  # the node validates the name
+            profile=profile,
         )
     except ValueError as error:
         raise CannotStart(str(error)) from error
     if settings.members:
         node.follow({f"server.{number}": member for number, member in settings.members.items()})
     if settings.snapshot_count:
-        node.compact_every = settings.snapshot_count
+        node.core.compact_every = settings.snapshot_count
     return node
 
 

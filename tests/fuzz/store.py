@@ -19,7 +19,7 @@ from kvstore.testing import strategies
 from raft import Config, Configuration, Persist
 from raft.sessions import Command, Register, encode_request
 from raft.statemachine.state import CannotApply
-from shoal.node.state.replica import Replica, request_entry, upkeep_entry
+from shoal.node.state.replica import Replica, request_entry
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.framing import FrameParser, WireError
 from shoal.node.wire.messages import (
@@ -34,6 +34,7 @@ from shoal.node.wire.messages import (
 from shoal.node.wire.messages import encode_request as encode_ask
 from shoal.node.wire.responses import Done, Refused, Retry
 from tests.fuzz.campaign import Feed, Target
+from tests.support.log_entries import upkeep_entry
 
 
 @cache

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from kvstore.codec.codec import encode_command
 from raft import Config, Configuration, Entries, HardState, Persist, Stored
 from raft.sessions import Command, Register, encode_request
+from raft.statemachine.state import INTERNAL
 from shoal.node.state.replica import request_entry
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.responses import Answer, Answered
@@ -20,6 +21,11 @@ ONE = Configuration(voters=("n1",))
 
 #: 990 arrays in each other: to format them ends in a RecursionError.
 NESTED = b"\x91" * 990 + b"\xc0"
+
+
+def upkeep_entry(command, milliseconds: int) -> bytes:
+    """Return the log entry for a command that comes from the leader, not a client."""
+    return INTERNAL + encode_command(command, now=milliseconds)
 
 
 class Disk:

@@ -18,11 +18,12 @@ from shoal.node.server.limiter import ConnectionLimiter
 from shoal.node.server.server import StoreServer
 from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.server.watches import PendingWatches, Reply
-from shoal.node.state.replica import Replica, request_entry, upkeep_entry
+from shoal.node.state.replica import Replica, request_entry
 from shoal.node.wire.capabilities import OWN
 from shoal.node.wire.connection import HANDSHAKE_TIMEOUT
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done
+from tests.support.log_entries import upkeep_entry
 
 PORT = 8300
 

@@ -206,8 +206,8 @@ class Agent:
             allowed=settings.serf_lan_allowed,
             gate=acl_gate(settings),
         )
-        await self.node.start()
-        self._closing.push_async_callback(self.node.close)
+        await self.node.core.start()
+        self._closing.push_async_callback(self.node.core.close)
         self.link = StateClient(
             self.node, self.telemetry, settings.rpc_hold_timeout, LeaseReads(self.node)
         )
@@ -227,7 +227,7 @@ class Agent:
             self._logins = LoginService(settings.datacenter, self.link, self.node)
             self.node.relay = self._logins.wrap_relay(relay)
         self.sync = Sync(
-            registration(settings, self.id, self.node.address[0]),
+            registration(settings, self.id, self.node.core.address[0]),
             settings.datacenter,
             self.link,
             self.own_token,
@@ -316,7 +316,7 @@ class Agent:
                 try:
                     await work()
                 except Exception:
-                    if not self.node.has_ended:  # a node that stops reports its own reason
+                    if not self.node.core.has_ended:  # a node that stops reports its own reason
                         LOGGER.exception("%s: a background task failed, restarting", self.node.name)
                 else:
                     return
@@ -581,7 +581,7 @@ class Agent:
         except ValueError as error:
             raise ConsulError(500, several(f"Failed to resolve {address}: {error}")) from None
         try:
-            await self.node.join([seed])
+            await self.node.core.join([seed])
         except CannotJoin as error:
             if reason := not_joined(error.reasons):
                 raise ConsulError(500, reason) from None
@@ -592,13 +592,13 @@ class Agent:
         Raises:
             ConsulError: There is no member with that name.
         """
-        if all(peer.name != name for peer in self.node.known):
+        if all(peer.name != name for peer in self.node.core.known):
             raise ConsulError(500, f"agent: No node found with name '{name}'")
         self.node.force_leave(name, prune=prune)
 
     async def leave(self) -> None:
         """Leave the cluster, and set the event `self.over`, which makes the process exit."""
-        await self.node.leave()
+        await self.node.core.leave()
         self.over.set()
 
     async def node_metas(self, request: Request) -> dict[str, dict[str, str] | None]:
@@ -632,7 +632,7 @@ class Agent:
             self.tokens |= changed_tokens(before, settings, self.tokens)
             if settings.watches != before.watches or self._watched_by != self.own_token():
                 self._watch()
-            self.sync.rename(registration(settings, self.id, self.node.address[0]))
+            self.sync.rename(registration(settings, self.id, self.node.core.address[0]))
             self.sync.try_again()  # the token of the agent, a service or a check may have changed
             set_level(settings.log_level)
             for warning in filter(None, (restart_warning(settings, read), no_effect_warning(read))):

@@ -30,7 +30,7 @@ async def report_place(
     Run until cancelled.
     """
     while True:
-        await asyncio.sleep(max(PAUSE, len(node.known) / _RATE_MAX) * rng.uniform(1, 1.5))
+        await asyncio.sleep(max(PAUSE, len(node.core.known) / _RATE_MAX) * rng.uniform(1, 1.5))
         if (own := node.machine.coordinates.own) is not None:
             try:
                 await link.write(token(), coordinates.update, node.name, "", own.to_json())

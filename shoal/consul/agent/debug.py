@@ -104,7 +104,7 @@ def debug_config(agent: Agent) -> dict[str, Any]:
         "ACLMasterToken": _HIDDEN,
         "ACLAgentToken": _HIDDEN,
         "ACLToken": _HIDDEN,
-        "AdvertiseAddrLAN": agent.node.address[0],
+        "AdvertiseAddrLAN": agent.node.core.address[0],
         "ClientAddrs": settings.client_addr.split(),
         "DNSAddrs": _urls(agent.dns_address, "tcp", "udp"),
         "DNSPort": agent.dns_address[1] or -1,
@@ -117,7 +117,7 @@ def debug_config(agent: Agent) -> dict[str, Any]:
         "KeyFile": _HIDDEN,
         "LogLevel": settings.log_level.upper(),
         "NodeID": agent.id,
-        "SerfPortLAN": agent.node.address[1],
+        "SerfPortLAN": agent.node.core.address[1],
         "SerfPortWAN": agent.wan_port,
         "ServerPort": settings.server_port,
         "Telemetry": {

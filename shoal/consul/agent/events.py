@@ -61,7 +61,7 @@ class Events:
 
     async def run(self) -> None:
         """Receive events until cancelled."""
-        async for event in self._node.events():
+        async for event in self._node.core.events():
             if isinstance(event, UserEventReceived) and event.name.startswith(PREFIX):
                 decoded = decode_event(event)
                 if decoded is not None and self._is_for_us(decoded):
@@ -76,7 +76,7 @@ class Events:
         """
         payload = encode_event(event)
         try:
-            await self._node.fire(PREFIX + event["Name"], payload)
+            await self._node.core.fire(PREFIX + event["Name"], payload)
         except Refused as error:
             reason = str(error)
             if isinstance(error.__cause__, PayloadTooLarge):

@@ -57,7 +57,7 @@ class CatalogKeeper:
 
         Members of other datacenters are ignored.
         """
-        for peer in self._node.known:
+        for peer in self._node.core.known:
             state = peer.status, peer.address, peer.tags.get("id")
             if self._written.get(peer.name) == state or peer.tags.get("dc") != self._datacenter:
                 continue
@@ -94,7 +94,7 @@ class CatalogKeeper:
         known = Reader(replica.store, EVERYTHING, 0.0).record("nodeids", id_) if id_ else None
         name = peer.name if known is None else known["Node"]
         is_other = name.lower() != peer.name.lower()
-        living = (each.name for each in self._node.known if each.status is Status.ALIVE)
+        living = (each.name for each in self._node.core.known if each.status is Status.ALIVE)
         return name if is_other and name in living else ""
 
     async def _write(self, peer: Peer) -> None:

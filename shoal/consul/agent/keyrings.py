@@ -11,7 +11,7 @@ import msgpack
 from attrs import astuple, frozen
 
 from serfevents import KeyChange, KeysAnswered
-from shoal.consul.agent.keyring_member import KeyringMember
+from shoal.consul.agent.gossip_keys import GossipKeys
 from shoal.consul.errors import ConsulError
 from shoal.consul.wan.pool import WanPool
 from shoal.errors import ShoalError
@@ -38,7 +38,7 @@ class PoolAnswered:
 
 async def in_pools(
     home: str,
-    node: KeyringMember,
+    node: GossipKeys,
     pool: WanPool | None,
     token: str,
     change: KeyChange | None,

@@ -78,7 +78,7 @@ class Leadership:
         loop = asyncio.get_running_loop()
         is_established, repeat_at, store = False, 0.0, None
         while True:
-            change = self._node.next_change
+            change = self._node.core.next_change
             if not self._node.leads:
                 is_established = False
             else:
@@ -203,6 +203,6 @@ class Leadership:
         config = replica.store.config
         if config.value_size_max < largest:
             try:
-                await self._node.execute(Configure(evolve(config, value_size_max=largest)))
+                await self._node.core.execute(Configure(evolve(config, value_size_max=largest)))
             except ShoalError as error:
                 raise ConsulError(500, str(error)) from error

@@ -139,7 +139,7 @@ def _gossip(agent: Agent) -> Iterator[Family]:
     """Yield the datacenter's membership metrics, as this node observes the membership."""
     machine = agent.node.machine
     gossip, events = machine.membership.stats, machine.events.stats
-    roles = [member.tags.get("role") for member in agent.node.members]
+    roles = [member.tags.get("role") for member in agent.node.core.members]
     yield gauge("consul.members.servers", "Number of live servers.", roles.count("consul"))
     yield gauge("consul.members.clients", "Number of live client agents.", roles.count("node"))
     yield counter("consul.serf.member.join", "Member join events.", events.member_join)

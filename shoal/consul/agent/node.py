@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
-from typing import Any, Final, cast
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from memberlist import Keyring
 from raft import (
@@ -17,7 +18,7 @@ from raft import (
 )
 from serfevents import Member as Peer
 from shoal.consul.agent.encryption import Keys
-from shoal.consul.agent.keyring_member import KeyringMember
+from shoal.consul.agent.gossip_keys import GossipKeys
 from shoal.consul.agent.options import ENCRYPTS
 from shoal.consul.state.acl_gate import AclGate
 from shoal.consul.state.replica import ConsulReplica
@@ -25,6 +26,7 @@ from shoal.consul.state.tree import Record
 from shoal.errors import NotRunning
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import TAG, parse_server
+from shoal.node.core import NodeCore
 from shoal.node.embedded import EmbeddedNode
 from shoal.node.wire.certificates import Certificates
 from shoal.node.wire.responses import Answer
@@ -39,7 +41,7 @@ COVERS_RECORDS: Final = "ft_cr"
 _OUR_TAGS: Final = frozenset({TAG, COVERS_RECORDS, ENCRYPTS})
 
 
-class ConsulNode(KeyringMember, EmbeddedNode):
+class ConsulNode(GossipKeys, EmbeddedNode):
     """The Shoal node through which a Consul agent participates in the LAN gossip pool.
 
     On a server, the node also runs Raft and holds a replica of Consul's state.
@@ -52,22 +54,34 @@ class ConsulNode(KeyringMember, EmbeddedNode):
     """
 
     replica = ConsulReplica
+    core: NodeCore
 
     def __init__(
         self,
         name: str,
         *,
+        keyring: Path | None = None,
+        allowed: Iterable[str] = (),
         certify: Callable[[Keys], Certificates | None] | None = None,
         other_keys: Keys = tuple,
         gate: AclGate | None = None,
         **options: Any,
     ) -> None:
-        super().__init__(name, **options)
+        GossipKeys.__init__(self, keyring, allowed)
+        EmbeddedNode.__init__(self, name, **options)
         self._gate = gate or AclGate()
         self._certify_by = certify
         self._other_keys = other_keys
         self.relay: Callable[[bytes], Awaitable[Answer]] | None = None
         self.broken = asyncio.Event()
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name: str) -> Any:
+            """Programs reach the core's members through `testing.Server.agent.node`."""
+            if name == "core" or name.startswith("_"):
+                raise AttributeError(name)
+            return getattr(self.core, name)
 
     def server_tags(self, port: int) -> Mapping[str, str]:
         """Advertise the server's RPC port."""
@@ -83,10 +97,12 @@ class ConsulNode(KeyringMember, EmbeddedNode):
             state_machine = machine.store.machine
             replica.is_serving = lambda: not state_machine.problem
 
-    def make_certificates(self, keyring: Keyring | None) -> Certificates | None:
+    def make_certificates(
+        self, tls: Certificates | None, keyring: Keyring | None
+    ) -> Certificates | None:
         """Return certificates that trust the keys of both gossip pools."""
         if self._certify_by is None:
-            return super().make_certificates(keyring)
+            return super().make_certificates(tls, keyring)
         own: Keys = tuple if keyring is None else lambda: keyring.keys
         return self._certify_by(lambda: tuple(dict.fromkeys((*own(), *self._other_keys()))))
 
@@ -139,7 +155,7 @@ class ConsulNode(KeyringMember, EmbeddedNode):
 
     def force_leave(self, name: str, *, prune: bool) -> None:
         """Mark a failed member as left; with `prune`, also remove it from the member list."""
-        self.call(self.machine.force_leave, name, prune=prune)
+        self.core.call(self.machine.force_leave, name, prune=prune)
 
     def contact(self) -> tuple[int, bool]:
         """Return the milliseconds since the last leader contact, and whether a leader is known."""

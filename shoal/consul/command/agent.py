@@ -234,7 +234,7 @@ def _has_to_leave(settings: Settings, caught: signal.Signals) -> bool:
 def introduce(agent: ServingAgent) -> str:
     """Return the banner that an agent prints at startup."""
     settings = agent.settings
-    host, port = agent.node.address
+    host, port = agent.node.core.address
     is_server = settings.server
     encrypts, checks = bool(settings.encrypt), settings.verify_incoming
     http, dns = agent.http_address[1] or -1, agent.dns_address[1] or -1

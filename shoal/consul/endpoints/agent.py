@@ -60,7 +60,7 @@ async def self_(agent: Agent, request: Request) -> Response:
         "Server": settings.server,
         "Version": VERSION,
     }
-    own = next(member for member in agent.node.known if member.name == settings.node_name)
+    own = next(member for member in agent.node.core.known if member.name == settings.node_name)
     coordinate = agent.node.machine.coordinates.own
     shown = {
         "Config": config,
@@ -82,7 +82,7 @@ async def members(agent: Agent, request: Request) -> Response:
     if segment not in {"", "_all"}:
         refuse(500, "Network segments are not supported in this version of Consul")
     access = await agent.access(request)
-    peers = agent.datacenters.members() if wan else [*map(describe, agent.node.known)]
+    peers = agent.datacenters.members() if wan else [*map(describe, agent.node.core.known)]
     return json_of([member for member in peers if access.allows("node", member["Name"], READ)])
 
 

@@ -225,7 +225,7 @@ class Datacenters:
         For a remote datacenter, only the servers are known.
         """
         if self.is_here(name) or self._pool is None:
-            return [(peer.name, peer) for peer in self._node.known]
+            return [(peer.name, peer) for peer in self._node.core.known]
         return [
             (peer.name.removesuffix(f".{name}"), peer)
             for peer in self._pool.peers

@@ -17,11 +17,12 @@ from typing import Final
 from serfevents import KeyChange, KeysAnswered, Status, UserEventReceived
 from serfevents import Member as Peer
 from shoal.consul.agent.encryption import agent_certificates
-from shoal.consul.agent.keyring_member import KeyringMember
+from shoal.consul.agent.gossip_keys import GossipKeys
 from shoal.consul.agent.node import ConsulNode
 from shoal.consul.agent.options import gossip_tags, keyring_file, read_port, seed, with_port
 from shoal.consul.agent.settings import Settings
 from shoal.errors import CannotJoin, Refused
+from shoal.member.core import MemberCore
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
 from shoal.node.cluster.server_tag import TAG, ServerInfo, Stage, known_servers, parse_server
@@ -53,16 +54,16 @@ class WanPool:
         self._tags.pop("wan_join_port", None)
         self._host = settings.serf_wan_addr or settings.bind_addr
         seeds = settings.join_wan + settings.retry_join_wan
-        self._member = KeyringMember(
+        self._keys = GossipKeys(keyring_file(settings, "remote"), settings.serf_wan_allowed)
+        self._member = self._keys.core = MemberCore(
             f"{settings.node_name}.{settings.datacenter}",
             bind=format_address((self._host, max(0, settings.serf_wan_port))),
             advertise=settings.advertise_addr or None,
             join=[self._seed(address) for address in seeds],
             tags=self._tags,
             key=settings.encrypt or None,
-            keyring=keyring_file(settings, "remote"),
-            allowed=settings.serf_wan_allowed,
             profile="wan",
+            application=self._keys,
         )
         self._requests: dict[str, StoreClient] = {}
 
@@ -77,7 +78,7 @@ class WanPool:
 
     async def attach(self, node: ConsulNode) -> None:
         """Announce the RPC port of the local server `node` in the WAN gossip tags."""
-        own = next(peer for peer in node.known if peer.name == node.name)
+        own = next(peer for peer in node.core.known if peer.name == node.name)
         server = parse_server(own.tags.get(TAG, ""))
         assert server is not None, "only servers may join the WAN pool"
         tag = server._replace(stage=Stage.MEMBER).encode()
@@ -175,7 +176,7 @@ class WanPool:
 
         If `change` is None, request the members' installed keys instead.
         """
-        return await self._member.gossip_keys(change, key)
+        return await self._keys.gossip_keys(change, key)
 
     async def events(self, node: ConsulNode, prefix: str) -> None:
         """Relay user events from the WAN pool to the LAN pool, until cancelled.
@@ -188,7 +189,7 @@ class WanPool:
             if isinstance(event, UserEventReceived) and event.name == home and node.leads:
                 name, _, payload = event.payload.partition(b"\0")
                 with suppress(Refused):
-                    await node.fire(prefix + name.decode(errors="replace"), payload)
+                    await node.core.fire(prefix + name.decode(errors="replace"), payload)
 
     async def look(self, node: ConsulNode) -> None:
         """Periodically add any missing servers of the local datacenter to the WAN pool.
@@ -197,7 +198,7 @@ class WanPool:
         """
         while True:
             there = {peer.name for peer in self.peers if peer.status is Status.ALIVE}
-            for peer in node.known:
+            for peer in node.core.known:
                 port = read_port(peer.tags.get("wan_join_port", ""))
                 name = f"{peer.name}.{self._settings.datacenter}"
                 if peer.status is Status.ALIVE and port and name not in there:

@@ -27,8 +27,8 @@ LOGGER = logging.getLogger("shoal.etcd")
 #: demotes dead servers that an operator has removed.
 REMOVAL = 1.0
 
-#: The timeout for a promoted learner to become a voter, and the polling interval, in seconds.
-PROMOTION, PAUSE = 3.0, 0.05
+#: The timeout for a promoted learner to become a voter, in seconds.
+PROMOTION = 3.0
 
 #: The fraction of the leader's log that a learner must have replicated before it can be promoted,
 #: as in etcd.
@@ -263,12 +263,12 @@ class Cluster:
         if server.is_learner and not self._is_in_sync(server.raft_id):
             raise refused(_NOT_IN_SYNC)
         await self._backend.write("MemberPromote", message, caller)
-        deadline = asyncio.get_running_loop().time() + PROMOTION
-        while server.raft_id not in raft.configuration.voters:
-            if asyncio.get_running_loop().time() > deadline:
-                await self._backend.write("Hold", message, caller)
-                raise refused(_NOT_IN_SYNC)
-            await asyncio.sleep(PAUSE)
+        node = self._backend.node
+        if not await node.wait_until(
+            lambda: server.raft_id in raft.configuration.voters, PROMOTION
+        ):
+            await self._backend.write("Hold", message, caller)
+            raise refused(_NOT_IN_SYNC)
         return self._answer(pb.MemberPromoteResponse)
 
     # --- internals

@@ -17,7 +17,6 @@ import logging
 from collections.abc import Callable
 from contextlib import suppress
 from hashlib import sha256
-from math import inf
 from pathlib import Path
 from typing import Final
 
@@ -43,7 +42,7 @@ NAME: Final = "restore"
 #: is also accepted.
 _TRAILER: Final = b"\nsha256:"
 
-#: Seconds between two checks of whether the leader has restored the state.
+#: Seconds to wait after a failed import.
 PAUSE: Final = 0.05
 
 #: Seconds after which a waiting server logs a warning if no import is in progress.
@@ -146,16 +145,15 @@ async def restore(backend: Backend, directory: Path, report: Callable[[str], Non
         return
     if _is_new(backend):
         report("restoring a snapshot")
-    clock = asyncio.get_running_loop().time
-    warn_at = clock() + WARNING_DELAY
-    while _is_new(backend):
-        if backend.node.leads:
-            await _import(backend, exported)
-            continue
-        if clock() >= warn_at and not backend.copy.state.incoming:
-            LOGGER.warning(_NOT_IMPORTING, backend.settings.name, file)
-            warn_at = inf
-        await asyncio.sleep(PAUSE)
+    node = backend.node
+
+    def can_proceed() -> bool:
+        return node.leads or not _is_new(backend)
+
+    if not await node.wait_until(can_proceed, WARNING_DELAY) and not backend.copy.state.incoming:
+        LOGGER.warning(_NOT_IMPORTING, backend.settings.name, file)
+    while await node.wait_until(can_proceed) and _is_new(backend):
+        await _import(backend, exported)
     if not _has_imported(backend, exported):
         raise CannotStart(
             f"the cluster has accepted writes without importing the snapshot in {file}. To restore "

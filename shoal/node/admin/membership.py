@@ -18,9 +18,7 @@ from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.removals import is_removed, record_removal, removed_servers
 from shoal.node.cluster.roster import keeps_quorum
 from shoal.node.cluster.server_tag import name_in
-
-#: Seconds between two checks of a command's progress.
-POLL_INTERVAL: Final = 0.02
+from shoal.node.server.server import StoreServer
 
 #: The number of election timeouts for which a command waits for each of its steps.
 STEP_TIMEOUTS: Final = 3
@@ -31,13 +29,13 @@ class LeaderCommands:
 
     Args:
         machine: The server's state machine.
-        schedule_flush: Makes the server handle the outputs of `machine`.
+        server: Performs the I/O of `machine`.
     """
 
-    def __init__(self, machine: NodeMachine, schedule_flush: Callable[[], None]) -> None:
+    def __init__(self, machine: NodeMachine, server: StoreServer) -> None:
         assert machine.store is not None
         self._machine, self._store, self._raft = machine, machine.store, machine.store.raft
-        self._schedule_flush = schedule_flush
+        self._schedule_flush, self._until = server.schedule_member, server.until
         self._time = asyncio.get_running_loop().time
         self._removing = asyncio.Lock()  # each quorum check must see the previous removal
 
@@ -160,9 +158,4 @@ class LeaderCommands:
         return reachable()
 
     async def _wait(self, condition: Callable[[], bool]) -> bool:
-        until = self._time() + STEP_TIMEOUTS * self._raft.config.election_timeout
-        while not condition():
-            if self._time() >= until:
-                return False
-            await asyncio.sleep(POLL_INTERVAL)
-        return True
+        return await self._until(condition, STEP_TIMEOUTS * self._raft.config.election_timeout)

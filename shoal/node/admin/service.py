@@ -56,7 +56,7 @@ class AdminService:
         self._machine, self._store, self._raft = machine, machine.store, machine.store.raft
         self._server = server
         self._peers = AdminClient(client)
-        self._leader = LeaderCommands(machine, server.schedule_member)
+        self._leader = LeaderCommands(machine, server)
         self._loop = asyncio.get_running_loop()
         self._backups = Backups()
         self.is_caught_up = False

@@ -54,6 +54,12 @@ from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.state.snapshots import COMPACT_EVERY
 from shoal.serf.agent import SerfAgent
 
+#: Seconds between two comparisons of the gossip member list with Raft's configuration.
+RECONCILE_INTERVAL: Final = 0.2
+#: Seconds between two reconciliations while the initial Raft configuration is being persisted. This
+#: value temporarily replaces `RECONCILE_INTERVAL`.
+HURRY_INTERVAL: Final = 0.01
+
 
 @frozen(kw_only=True)
 class ServerOptions:
@@ -80,6 +86,8 @@ class ServerOptions:
             servers (`expect`). After this time, more than half of that number is enough. If None,
             the full number is always required.
         limits: The quota and history size to set as the leader; None to set nothing.
+        reconcile_interval: The maximum seconds between comparisons of the known servers with Raft's
+            configuration.
     """
 
     memory: BootstrapState
@@ -95,6 +103,7 @@ class ServerOptions:
     roster: Roster | None = None
     majority_after: float | None = None
     limits: Limits | None = None
+    reconcile_interval: float = RECONCILE_INTERVAL
 
 
 def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
@@ -106,13 +115,6 @@ def check_tags(tags: Mapping[str, str]) -> dict[str, str]:
     if TAG in tags:
         raise ValueError(f"the tag {TAG!r} is reserved: servers advertise the store in that tag")
     return dict(tags)
-
-
-#: Seconds between two comparisons of the gossip member list with Raft's configuration.
-RECONCILE_INTERVAL: Final = 0.2
-#: Seconds between two reconciliations while the initial Raft configuration is being persisted. This
-#: value temporarily replaces `RECONCILE_INTERVAL`.
-HURRY_INTERVAL: Final = 0.01
 
 
 class NodeMachine(SerfAgent):
@@ -165,7 +167,9 @@ class NodeMachine(SerfAgent):
         self._is_led = self._is_removed = False
         self._reported: set[str] = set()
         self._started_at = self._reconcile_at = now
-        self.reconcile_interval = RECONCILE_INTERVAL
+        self.reconcile_interval = (
+            RECONCILE_INTERVAL if keeping is None else keeping.reconcile_interval
+        )
         looks = keeping is not None and keeping.looks
         self._took_part = self._has_regressed = False
         self._may_found = True

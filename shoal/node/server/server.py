@@ -13,6 +13,7 @@ import asyncio
 import logging
 import socket
 from collections.abc import Awaitable, Callable, Hashable
+from contextlib import suppress
 from itertools import count
 from typing import TYPE_CHECKING, Final, Protocol
 
@@ -132,6 +133,7 @@ class StoreServer:
         self.warnings = RateLimitedLog(logger, machine.name)
         self._answered: list[Answering] = []
         self._deferred: list[Callable[[], None]] = []
+        self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
         self._waiting: dict[int, Reply] = {}
         self._relayed: dict[int, asyncio.Task[None]] = {}
         self._relay_numbers = count(_RELAYED)
@@ -174,6 +176,7 @@ class StoreServer:
         """Close all connections, and send and receive nothing from now on."""
         self.is_over = True
         self._watches.close()
+        self._check_conditions()
         if self.objects is not None:
             self.objects.close()
         if self.admin is not None:
@@ -337,6 +340,31 @@ class StoreServer:
         self._deferred.append(callback)
         self.schedule_flush()
 
+    async def until(self, condition: Callable[[], bool], timeout: float | None = None) -> bool:
+        """Wait until `condition` holds, the timeout expires or the server stops.
+
+        The condition is checked after each batch of inputs to the store, and whenever the known
+        servers change. Return whether it holds.
+        """
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                while not self.is_over and not condition():
+                    self._conditions[future := self._loop.create_future()] = condition
+                    try:
+                        await future
+                    finally:
+                        del self._conditions[future]
+        return condition()
+
+    def _check_conditions(self) -> None:
+        for future, condition in self._conditions.items():
+            if not future.done():
+                try:
+                    if self.is_over or condition():
+                        future.set_result(None)
+                except Exception as error:  # noqa: BLE001 - `until` raises it
+                    future.set_exception(error)
+
     def schedule_member(self) -> None:
         """Schedule a call of `_flush`, and make that call also process pending gossip outputs."""
         self._is_member_due = True
@@ -378,6 +406,8 @@ class StoreServer:
             if self._log_writer.pending:
                 self.schedule_flush()
         self._wake_by(self._store.next_timeout())
+        if self._conditions:
+            self._check_conditions()
 
     def _send_outputs(self) -> None:
         """Drain the state machine's outputs: send responses and messages, and queue disk writes."""
@@ -458,6 +488,7 @@ class StoreServer:
     def servers_changed(self) -> None:
         """Handle a change in the known servers or their addresses."""
         self._peers.servers_changed()
+        self._check_conditions()
 
     def admit(self, greeting: Hello) -> bool:
         """Return whether to accept Raft messages from the sender of the handshake `greeting`."""

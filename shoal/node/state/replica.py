@@ -17,7 +17,7 @@ from itertools import chain
 from typing import Final, TypeAlias, assert_never
 from zlib import crc32
 
-from kvstore.codec.codec import Proposal, encode_command, encode_result, read_command
+from kvstore.codec.codec import Proposal, encode_result, read_command
 from kvstore.commands import Command, Configure, Noop, Unknown
 from kvstore.config import TIME_MAX, Config
 from kvstore.errors import DecodeError
@@ -39,7 +39,6 @@ from raft.statemachine.control import Control
 from raft.statemachine.state import (
     CONTROL_APPLIED,
     FORMATS,
-    INTERNAL,
     CannotApply,
     SessionState,
     entry_time,
@@ -94,14 +93,6 @@ _NotExecuted: TypeAlias = (
     | SerialAhead
     | RequestMalformed
 )
-
-
-def upkeep_entry(command: Command, milliseconds: int) -> bytes:
-    """Return the log entry for an internal command, which comes from the leader, not a client.
-
-    `milliseconds` is the command's timestamp.
-    """
-    return INTERNAL + encode_command(command, now=milliseconds)
 
 
 class Replica(SessionState):

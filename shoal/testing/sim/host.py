@@ -9,7 +9,7 @@ from contextlib import closing
 from contextvars import Context
 from pathlib import Path
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import Any, Final, TypeVar, cast
 
 from raft import Persist, Stored
 from raft.testing import Disk
@@ -22,9 +22,6 @@ from shoal.testing.sim.disk import Disk as Files
 from shoal.testing.sim.process import EPOCH, HERE, Process
 from shoal.testing.sim.thread import current as current_thread
 from shoal.testing.sim.trace import Kind
-
-if TYPE_CHECKING:
-    from shoal.member.core import MemberCore
 
 _T = TypeVar("_T")
 
@@ -374,9 +371,9 @@ class Host:
     def core(self, kind: type[_T]) -> type[_T]:
         """Return the simulated class that replaces the real class `kind` in a simulation.
 
-        For example, `NodeCore` is replaced by `SimulatedNode`.
+        For example, `NodePlatform` is replaced by `SimulatedPlatform`.
         """
-        return cast("type[_T]", self.world.cores[cast("type[MemberCore]", kind)])
+        return cast("type[_T]", self.world.cores[kind])
 
 
 async def _complete(begin: Callable[..., Pending[_T]], arguments: tuple[Any, ...]) -> _T:

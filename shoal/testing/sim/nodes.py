@@ -1,14 +1,13 @@
-"""Subclasses that run Shoal's real member and node code on the simulated network and disks.
+"""The platform on which Shoal's real member and node code runs in a simulation.
 
-These classes replace sockets, files and threads, adjust settings such as the heartbeat interval,
-and trigger faults. Requests and Raft messages pass through the production connection classes, over
+It replaces sockets, files and threads, adjusts settings such as the heartbeat interval, and
+triggers faults. Requests and Raft messages pass through the production connection classes, over
 simulated TCP. Gossip uses the links of `memberlist.testing`.
 """
 
 from __future__ import annotations
 
 import asyncio
-import errno
 import socket
 from collections.abc import Callable, Iterable
 from pathlib import Path
@@ -17,25 +16,31 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from attrs import define, evolve
 
-from memberlist import Address, Keyring
+import memberlist
+from memberlist import Address
 from raft import Persist, SendMessage
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart
 from shoal.member.core import MemberCore
+from shoal.member.log_messages import MemberLogger
+from shoal.member.platform import Driven
 from shoal.net.sockets import tcp_listener
 from shoal.node.client.client import StoreClient
 from shoal.node.client.watch_failover import NO_HISTORY
-from shoal.node.cluster.machine import NodeMachine
-from shoal.node.core import NodeCore
+from shoal.node.cluster.machine import ServerOptions
 from shoal.node.objects.clean_stop import CleanStopFile
 from shoal.node.objects.instance import Instance
 from shoal.node.objects.replica import Task
 from shoal.node.objects.service import ObjectService
+from shoal.node.platform import NodePlatform
 from shoal.node.server.inbound import InboundConnection
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.server import StoreServer
+from shoal.node.state.replica import Replica
+from shoal.node.wire.certificates import Certificates
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done
+from shoal.storage.log_directory import LogDirectory
 from shoal.testing.sim.host import Directory, Host, Writer, current
 from shoal.testing.sim.trace import Kind
 
@@ -99,47 +104,8 @@ class Member:
     """The simulator's record of a running Shoal member or node."""
 
     host: Host
-    core: Simulated
-
-
-class Simulated(MemberCore):
-    """The base class of simulated members and nodes."""
-
-    def hear(self, output: object) -> None:
-        """Handle an output of this member's protocol state machine, `machine`."""
-        self._on_output(output)
-
-    async def _drive(self, make: Callable[[Address, float], Any], at: Address) -> None:
-        host = current()
-        address = host.address, at[1] or 7946
-        if self.name in host.world.members:
-            raise OSError(errno.EADDRINUSE, "Address already in use")
-        # Compression is invisible to programs, and would take about 5% of the run time.
-        self._gossip = evolve(self._gossip, compression=False)
-        driver = SimulatedDriver(host, self.name, address)
-        host.world.members[self.name] = Member(host, self)
-        host.members.append(self.name)
-        driver.machine = host.world.network.listen(self.name, address, make)
-        self._driver = driver
-
-    async def _listen(self) -> None:
-        try:
-            await self._drive(self._make, self._bind)
-        except OSError as error:
-            raise CannotStart(f"cannot listen on {self._bind}: {error.strerror}") from error
-
-    async def _resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
-        """Resolve the seed addresses; the name of a simulated host resolves to its IP address."""
-        hosts = current().world.hosts.values()
-        names = {
-            name: host.address for host in hosts for name in (host.name, f"127.0.0.{host.number}")
-        }
-        known = [(names.get(name, name), port) for name, port in seeds]
-        return await super()._resolve(known)
-
-
-class SimulatedMember(Simulated):
-    """A simulated cluster member that only gossips, and has no key-value store."""
+    core: MemberCore
+    on_output: Callable[[object], None]
 
 
 class _Memory:
@@ -304,40 +270,82 @@ class SimulatedRequests(StoreClient):
         return await super().read(*arguments, **options)
 
 
-class SimulatedNode(NodeCore, Simulated):
-    """A simulated node; if the node is a server, its Raft log is on a simulated disk."""
+class SimulatedPlatform(NodePlatform):
+    """The network and the disk of the calling process's host, for a member or a node."""
 
-    service = SimulatedService
-    client_class = SimulatedRequests
+    store_server = SimulatedService
     log_writer = SimulatedLogWriter
     object_service = SimulatedObjects
+    store_client = SimulatedRequests
 
-    def _make(self, bound: Address, now: float) -> NodeMachine:
-        machine = super()._make(bound, now)
-        machine.reconcile_interval = CARE_INTERVAL
-        return machine
+    def gossip_config(self, config: memberlist.Config) -> memberlist.Config:
+        """Turn off compression, which programs cannot see, and which takes 5% of the run time."""
+        return evolve(config, compression=False)
 
-    def _certify(self, keyring: Keyring | None) -> None:
-        """Use no TLS, because OpenSSL's randomness cannot be seeded."""
+    def open_snapshot(self, directory: Path, log: MemberLogger) -> None:  # noqa: ARG002
+        return None
 
-    async def _open_disk(self, directory: Path) -> None:
-        self.compact_every = COMPACT_EVERY
-        own = self._consensus
-        rare = max(own.heartbeat_interval, own.election_timeout / HEARTBEATS)
-        self._consensus = evolve(own, heartbeat_interval=rare)
+    async def start_driver(
+        self,
+        member: Driven,
+        make: Callable[[Address, float], Any],
+        on_output: Callable[[object], None],
+        at: Address,
+    ) -> SimulatedDriver:
+        host, name = current(), member.name
+        address = host.address, at[1] or 7946
+        if name in host.world.members:
+            raise CannotStart(f"cannot listen on {at}: Address already in use")
+        driver = SimulatedDriver(host, name, address)
+        host.world.members[name] = Member(host, cast("MemberCore", member), on_output)
+        host.members.append(name)
+        driver.machine = host.world.network.listen(name, address, make)
+        return driver
+
+    async def resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
+        """Resolve the seeds; the name of a simulated host resolves to its IP address."""
+        hosts = current().world.hosts.values()
+        names = {
+            name: host.address for host in hosts for name in (host.name, f"127.0.0.{host.number}")
+        }
+        return await super().resolve([(names.get(name, name), port) for name, port in seeds])
+
+    async def open_store(
+        self,
+        directory: Path,
+        name: str,  # noqa: ARG002
+        replica: type[Replica],  # noqa: ARG002
+    ) -> tuple[LogDirectory, BootstrapFile]:
         host = current()
         _create(host, directory)
-        kept: Any = host.log_directory(directory)
+        kept = host.log_directory(directory)
         if kept.owner is host.process:
             raise CannotStart(f"can't use directory={str(directory)!r}: another node is using it")
         kept.open(host.process)
-        self._disk, self._memory = kept, cast("BootstrapFile", _Memory(kept))
-        self._listener = tcp_listener((host.address, self._store_port), socket.AF_INET)
-        host.world.sockets.find(self._listener).is_store = True
-        self._announced_port = 0  # there is no NAT
+        return cast("LogDirectory", kept), cast("BootstrapFile", _Memory(kept))
 
-    def make_client(self, local: tuple[str, StoreServer] | None = None) -> StoreClient:
-        client = super().make_client(local)
-        if not current().process.is_test:
-            client.timeout = min(client.timeout, TIMEOUT_MAX)
-        return client
+    def listen(self, at: Address) -> socket.socket:
+        host = current()
+        listener = tcp_listener((host.address, at[1]), socket.AF_INET)
+        host.world.sockets.find(listener).is_store = True
+        return listener
+
+    def server_options(self, options: ServerOptions) -> ServerOptions:
+        config = options.config
+        rare = max(config.heartbeat_interval, config.election_timeout / HEARTBEATS)
+        return evolve(
+            options,
+            config=evolve(config, heartbeat_interval=rare),
+            compact_every=COMPACT_EVERY,
+            reconcile_interval=CARE_INTERVAL,
+        )
+
+    def advertised_port(self, port: int) -> int:  # noqa: ARG002
+        """Advertise the bound port, because there is no NAT."""
+        return 0
+
+    def request_timeout(self, timeout: float) -> float:
+        return timeout if current().process.is_test else min(timeout, TIMEOUT_MAX)
+
+    def certificates(self, certificates: Certificates | None) -> None:
+        """Use no TLS, because OpenSSL's randomness cannot be seeded."""

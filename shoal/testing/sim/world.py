@@ -14,8 +14,8 @@ from random import Random
 from tempfile import TemporaryDirectory
 
 from shoal.engine.backend import CHOSEN
-from shoal.member.core import MemberCore
-from shoal.node.core import NodeCore
+from shoal.member.platform import Platform
+from shoal.node.platform import NodePlatform
 from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.postgresql.factory import BackendFactory
 from shoal.remote.shoal import ShoalServers
@@ -25,7 +25,7 @@ from shoal.testing.sim.file_times import FileTimes
 from shoal.testing.sim.host import Host
 from shoal.testing.sim.loop import Loop
 from shoal.testing.sim.network import Network
-from shoal.testing.sim.nodes import Member, SimulatedMember, SimulatedNode
+from shoal.testing.sim.nodes import Member, SimulatedPlatform
 from shoal.testing.sim.postgresql import SimulatedFactory
 from shoal.testing.sim.process import HERE, Part, detached, outside
 from shoal.testing.sim.remote import ExternalStore, SimulatedServers
@@ -72,8 +72,8 @@ class World:
     """
 
     cores = {  # noqa: RUF012 - never changed
-        MemberCore: SimulatedMember,
-        NodeCore: SimulatedNode,
+        Platform: SimulatedPlatform,
+        NodePlatform: SimulatedPlatform,
         ShoalServers: SimulatedServers,
         Dialer: SimulatedDialer,
         BackendFactory: SimulatedFactory,
@@ -168,7 +168,7 @@ class World:
     def _hear(self, name: str, output: object) -> None:
         member = self.members.get(name)
         if member is not None:
-            self.inside(member.host, partial(member.core.hear, output))
+            self.inside(member.host, partial(member.on_output, output))
 
     def release(self, host: Host) -> None:
         """Stop the cluster members that run on a host, and close the host's files and sockets."""

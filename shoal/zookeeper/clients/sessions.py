@@ -327,7 +327,7 @@ class Sessions:
                 task.cancel()
 
     def _pulse(self, now: float) -> None:
-        if self.node.has_ended:
+        if self.node.core.has_ended:
             return
         self._check_cluster()
         if self._has_leader:
@@ -389,7 +389,7 @@ class Sessions:
         The replicated state stores both its own format version and the server list. One `CONFIGURE`
         request updates both values.
         """
-        if self.node.has_ended or not self.node.leads or self._configuring in self._proposals:
+        if self.node.core.has_ended or not self.node.leads or self._configuring in self._proposals:
             return
         version, published = self.copy.format, self.copy.store.get(CONFIG_NODE)
         if self._can_upgrade:

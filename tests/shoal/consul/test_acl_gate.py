@@ -115,7 +115,7 @@ def test_a_follower_with_acls_rejects_requests_while_the_leader_has_none(caplog)
             return set(await asyncio.gather(*asked)), status[0]
 
     with server() as leader:
-        seed = "{}:{}".format(*leader.agent.node.address)
+        seed = "{}:{}".format(*leader.agent.node.core.address)
         own = {"node_name": "strict", "bootstrap_expect": 0, "rpc_hold_timeout": 1.0}
         settings = attrs.evolve(leader.agent.settings, **DENY, **own, join=(seed,))
 

@@ -363,7 +363,7 @@ def test_a_request_to_a_stopped_node_gets_the_reason(
     port = free_port()
 
     async def then(agent: ServingAgent) -> None:
-        await agent.node.leave()
+        await agent.node.core.leave()
         async with aiohttp.request("GET", f"http://127.0.0.1:{port}/v1/status/leader") as response:
             assert (response.status, await response.text()) == (500, "the node has left")
 
@@ -490,7 +490,7 @@ def test_a_member_with_invalid_tags_is_registered_as_an_ordinary_node(tmp_path: 
     tags = {"role": "consul", "dc": "dc1", "port": "what?", "wan_join_port": "what?"}
 
     async def then(agent: ServingAgent) -> None:
-        place = "{}:{}".format(*agent.node.address)
+        place = "{}:{}".format(*agent.node.core.address)
         async with shoal.Member("them", bind="127.0.0.1:0", join=[place], tags=tags):
             await until(lambda: _knows(agent, "them"))
 
@@ -502,7 +502,7 @@ def test_a_member_that_the_catalog_rejects_does_not_block_others(tmp_path: Path)
     tags = {"role": "node", "dc": "dc1"}
 
     async def then(agent: ServingAgent) -> None:
-        join = ["{}:{}".format(*agent.node.address)]
+        join = ["{}:{}".format(*agent.node.core.address)]
         same = shoal.Member("N1", bind="127.0.0.1:0", join=join, tags=tags | {"id": str(uuid4())})
         other = shoal.Member("them", bind="127.0.0.1:0", join=join, tags=tags)
         async with same, other:
@@ -667,7 +667,7 @@ def test_a_joining_agent_is_in_the_catalog_immediately(
             reply = await agent.link.read("", Reading(), health.node, "them")
             return [each["CheckID"] for each in reply.value] == ["serfHealth"]
 
-        place = "{}:{}".format(*agent.node.address)
+        place = "{}:{}".format(*agent.node.core.address)
         tags = {"role": "node", "dc": "dc1", "id": str(uuid4())}
         async with shoal.Member("them", bind="127.0.0.1:0", join=[place], tags=tags):
             async with asyncio.timeout(10):
@@ -685,7 +685,7 @@ def test_a_rejected_event_is_reported_with_the_actual_reason(tmp_path: Path) -> 
     async def then(agent: ServingAgent) -> None:
         with pytest.raises(ConsulError, match="exceeds configured limit of 512 bytes before"):
             await agent.events.fire(event | {"Payload": bytes(600)})
-        agent.node._call(agent.node.machine.leave)
+        agent.node.core.call(agent.node.machine.leave)
         with pytest.raises(ConsulError, match=r"error broadcasting event.*(leav|left)"):
             await agent.events.fire(event)
 

@@ -46,7 +46,7 @@ def test_the_manual_shows_what_the_commands_print(consul: Server, shell: Shell) 
     shown = re.findall(
         r"^\$ shoal consul (?!agent)(.+)\n((?:(?!\$|```).+\n)+)", manual, re.MULTILINE
     )
-    port = consul.agent.node.address[1]
+    port = consul.agent.node.core.address[1]
 
     for command, output in shown:
         expected = output.replace("n1 ", "s1 ").replace(":8301 ", f":{port} ")

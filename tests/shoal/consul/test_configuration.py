@@ -328,7 +328,7 @@ def test_initial_autopilot_settings_come_from_the_configuration_files(tmp_path: 
 
 def test_agents_find_each_other_at_the_port_that_all_were_given() -> None:
     with server(node_name="a") as first:
-        port = first.agent.node.address[1]
+        port = first.agent.node.core.address[1]
         options: dict[str, Any] = {"bind_addr": "127.0.0.2", "serf_lan_port": port}
         with (
             server(node_name="b", server=False, join=("127.0.0.1",), **options) as second,

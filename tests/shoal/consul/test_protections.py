@@ -258,10 +258,10 @@ def test_gossip_does_not_listen_on_an_unconfigured_address() -> None:
 
 def test_members_outside_the_allowed_networks_are_excluded_from_gossip() -> None:
     with server(node_name="a", serf_lan_allowed=("10.0.0.0/8",)) as closed, server() as other:
-        host, port = closed.agent.node.address
+        host, port = closed.agent.node.core.address
 
         assert status(other, f"/v1/agent/join/{host}:{port}", "PUT")[0] == 500
-        assert [peer.name for peer in closed.agent.node.known] == ["a"]
+        assert [peer.name for peer in closed.agent.node.core.known] == ["a"]
 
 
 # --- rights while no server answers

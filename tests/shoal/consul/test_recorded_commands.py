@@ -123,7 +123,7 @@ def test_commands_print_the_output_recorded_from_consul(
 
     differences = []
     with cluster(tmp_path) as agents:
-        place = "{}:{}".format(*agents[1].agent.node.address)
+        place = "{}:{}".format(*agents[1].agent.node.core.address)
         for command, expected, code in recorded:
             asked = agents[3 if "# at c1" in command else 0]
             line = PATIENT.get(command, command).replace("127.0.0.1:27099", place)

@@ -132,7 +132,7 @@ def test_agents_run_on_ipv6_and_put_addresses_in_brackets():
         pytest.skip("this host has no IPv6 loopback address")
     ipv6 = {"bind_addr": "::1", "client_addr": "::1"}
     with server(**ipv6) as first:
-        seed = f"[::1]:{first.agent.node.address[1]}"
+        seed = f"[::1]:{first.agent.node.core.address[1]}"
         with server(node_name="client", server=False, join=(seed,), **ipv6) as client:
             assert ask(client, "/v1/kv/a", b"1") is True
             assert ask(client, "/v1/status/leader").startswith("[::1]:")

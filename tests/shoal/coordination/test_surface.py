@@ -16,6 +16,7 @@ import shoal.sync
 from kvstore import Get, Put, decode_result, encode_command
 from shoal.member.core import MemberCore
 from shoal.node.core import NodeCore
+from shoal.node.settings import NodeSettings
 from shoal.node.wire.messages import RequestKind
 from tests.support.nodes import node, play
 
@@ -52,7 +53,13 @@ def test_both_forms_have_the_same_documented_members(name):
 def test_the_public_classes_pass_on_every_argument_of_the_core(name, core):
     cls = getattr(shoal, name)
 
-    assert parameters(cls) == parameters(getattr(shoal.sync, name)) == parameters(core)
+    assert parameters(cls) == parameters(getattr(shoal.sync, name))
+    taken = {key: default for key, _, default in parameters(MemberCore)}
+    del taken["platform"], taken["application"]
+    if core is NodeCore:
+        taken |= {key: default for key, _, default in parameters(NodeSettings)}
+        del taken["is_server"]
+    assert {key: default for key, _, default in parameters(cls)} == taken
     for key, member in public(cls).items():
         if inspect.isfunction(member) and hasattr(core, key):
             assert parameters(member) == parameters(getattr(core, key)), key
@@ -106,7 +113,7 @@ def test_the_former_names_still_work(tmp_path):
                 await lock.release(within=1.0)
 
     play(story)
-    assert shoal.sync.Node("n1", patience=7.0).original._timeout == 7.0
+    assert shoal.sync.Node("n1", patience=7.0).original.settings.timeout == 7.0
     with pytest.raises(TypeError, match="pass only timeout="):
         shoal.Node("n1", patience=1.0, timeout=2.0)
 
@@ -172,7 +179,7 @@ def test_an_invalid_argument_is_refused_at_the_call(module, call):
 
 def test_a_raft_configuration_keeps_the_limit_on_the_size_of_entries():
     def limit(config):
-        return shoal.Node("n1", consensus=config).core._consensus.payload_size_max
+        return shoal.Node("n1", consensus=config).core.settings.consensus.payload_size_max
 
     assert limit(raft.Config(election_timeout=2.0)) == limit(None)
     assert limit(raft.Config(payload_size_max=5_000_000)) == 5_000_000

@@ -12,9 +12,10 @@ import pytest
 
 import shoal
 import shoal.sync
-from shoal.engine.backend import CHOSEN, SameLoop
+from shoal.engine.backend import CHOSEN
 from tests.support.members import member
 from tests.support.nodes import LIMITS, QUICK, node
+from tests.support.same_loop import SameLoop
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 

@@ -20,10 +20,11 @@ import pytest
 import shoal
 import shoal.sync
 from shoal.engine import backend
-from shoal.engine.backend import CHOSEN, SameLoop
+from shoal.engine.backend import CHOSEN
 from shoal.engine.deadlines import DeadlineClock
 from shoal.engine.thread import ThreadEngine
 from tests.support.members import member, names, where
+from tests.support.same_loop import SameLoop
 
 pytestmark = pytest.mark.real_time
 

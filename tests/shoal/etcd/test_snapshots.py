@@ -251,10 +251,16 @@ def test_a_follower_warns_while_the_leader_imports_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     monkeypatch.setattr(restoring, "WARNING_DELAY", 0)
-    monkeypatch.setattr(restoring, "PAUSE", 0)
     file, state = staged(tmp_path), State()
     backend = Mock(etcd=state.etcd, users=state.users, catch_up=AsyncMock())
     backend.copy.state, backend.node.leads = state, False
+
+    async def wait_until(condition, timeout=None):
+        while timeout is None and not condition():  # noqa: ASYNC110
+            await asyncio.sleep(0)
+        return condition()
+
+    backend.node.wait_until = wait_until
 
     async def main() -> None:
         waiting = asyncio.create_task(restoring.restore(backend, file.parent, Mock()))
@@ -308,6 +314,7 @@ def test_an_import_stops_when_another_server_accepts_a_write(tmp_path: Path) -> 
         state.etcd.lease_grant(60, 7, now=0)
 
     backend = Mock(etcd=state.etcd, users=state.users, catch_up=AsyncMock(), write=write)
+    backend.node.wait_until = AsyncMock(return_value=True)
 
     with pytest.raises(CannotStart, match="without importing"):
         asyncio.run(restoring.restore(backend, tmp_path, Mock()))

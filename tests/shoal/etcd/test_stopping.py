@@ -31,7 +31,7 @@ async def answers(directory):
         Server(make_settings(flags, profile="local")) as server,
         aiohttp.ClientSession("http://{}:{}".format(*server.place)) as session,
     ):
-        await server.node.leave()
+        await server.node.core.leave()
         for path in ("/v3/kv/put", "/v3/kv/range", "/v3/lease/keepalive"):
             async with session.post(path, json=REQUEST) as response:
                 found[path] = response.status, await response.text()

@@ -115,7 +115,7 @@ def test_a_new_kind_of_request_reaches_its_handler(tmp_path, monkeypatch):
     async def story():
         async with node("n1", tmp_path) as one:
             await one.put("a", b"1")
-            one.core._service.handlers[Later.ECHO] = echo
+            one.core.server.service.handlers[Later.ECHO] = echo
             async with connection(store_of(one), encode_greeting(HELLO)) as channel:
                 assert await channel.request(Later.ECHO, b"hello") == Done(b"hello")
 

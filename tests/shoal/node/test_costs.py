@@ -45,7 +45,7 @@ async def cluster(folder):
                     profile="local",
                     consensus=Config(election_timeout=2.0),
                 )
-                node.log_writer = AlwaysInline
+                node.platform.log_writer = AlwaysInline
                 nodes.append(node)
                 await node.start()
             for node in nodes:
@@ -63,7 +63,7 @@ def executions(node):
 
 async def needs_no_task(leader, follower):
     before = executions(leader)
-    writes = [follower.local_client.write(CREATE, plain) for _ in range(32)]
+    writes = [follower.server.local_client.write(CREATE, plain) for _ in range(32)]
     assert all(isinstance(write, PendingRequest) for write in writes)
     assert len({await write for write in writes}) == 32
     assert executions(leader) == before + 32
@@ -73,7 +73,7 @@ async def survives_a_lost_response(leader, follower):
     before = executions(leader)
     connection = follower._client._connections._channels[leader.machine.store.raft.id]
     connection.received = lambda _: connection.close()
-    await follower.local_client.write(CREATE, plain)
+    await follower.server.local_client.write(CREATE, plain)
     assert not connection.is_open
     assert executions(leader) == before + 1
 
@@ -81,20 +81,20 @@ async def survives_a_lost_response(leader, follower):
 async def survives_an_expired_session(leader, follower):
     before = executions(leader)
     follower._client._sessions.open[0].id = 1 << 40
-    await follower.local_client.write(CREATE, plain)
+    await follower.server.local_client.write(CREATE, plain)
     assert executions(leader) == before + 1
 
 
 async def frees_the_serial_when_abandoned(follower):
     for abandon in (lambda write: write.cancel(), lambda write: write.fail("timeout")):
-        write = follower.local_client.write(CREATE, plain)
+        write = follower.server.local_client.write(CREATE, plain)
         assert len(follower._client._sessions.open[0].outstanding) == 1
         abandon(write)
         assert not follower._client._sessions.open[0].outstanding
 
 
 async def is_acknowledged_in_the_flush_that_writes(leader, follower):
-    server, unacknowledged = follower._service, []
+    server, unacknowledged = follower.server.service, []
     flush = server._flush
 
     def checked_flush():
@@ -125,7 +125,7 @@ async def transfer(leader, successor):
             now = asyncio.get_running_loop().time()
             with suppress(TransferRefused):
                 leader.machine.store.transfer(successor.machine.store.raft.id, now)
-            leader._service.schedule_flush()
+            leader.server.service.schedule_flush()
         await asyncio.sleep(0.1)
 
 
@@ -134,11 +134,11 @@ def test_a_cancelled_write_does_not_follow_the_next_write_across_leader_changes(
         async with cluster(tmp_path) as (first, second), asyncio.timeout(60):
             await transfer(first, second)
             for _ in range(3):  # opens the sessions that a leader uses
-                await second.local_client.write(CREATE, plain)
+                await second.server.local_client.write(CREATE, plain)
             await transfer(second, first)
-            await second.local_client.write(CREATE, plain)
+            await second.server.local_client.write(CREATE, plain)
 
-            submit, delayed = first._service.submit, asyncio.Queue()
+            submit, delayed = first.server.service.submit, asyncio.Queue()
 
             def delay(kind, data, reply, source):
                 if kind == RequestKind.WRITE and CREATE in data:
@@ -146,13 +146,13 @@ def test_a_cancelled_write_does_not_follow_the_next_write_across_leader_changes(
                     return 0
                 return submit(kind, data, reply, source)
 
-            first._service.submit = delay
-            cancelled = second.local_client.write(CREATE, plain)
+            first.server.service.submit = delay
+            cancelled = second.server.local_client.write(CREATE, plain)
             request = await delayed.get()
             cancelled.cancel()
-            first._service.submit = submit
+            first.server.service.submit = submit
             await transfer(first, second)
-            await second.local_client.write(CREATE, plain)
+            await second.server.local_client.write(CREATE, plain)
             await transfer(second, first)
 
             response = asyncio.get_running_loop().create_future()

@@ -10,6 +10,7 @@ import struct
 from contextlib import closing, suppress
 
 import pytest
+from attrs import evolve
 
 import shoal
 from raft import Entries, HardState, Persist
@@ -57,7 +58,7 @@ async def break_disk(server, monkeypatch, code):
     await server.ready()
     fail_writes(monkeypatch, code)
     with suppress(shoal.ShoalError):
-        await server.node.put("key", b"")
+        await server.node.core.put("key", b"")
 
 
 @pytest.mark.slow
@@ -128,7 +129,7 @@ def test_a_node_stops_waiting_for_room_if_its_disk_breaks(tmp_path, monkeypatch)
 
     async def story():
         core, reasons = node("n1", tmp_path).core, asyncio.Queue()
-        core.when_ended = reasons.put_nowait
+        core.application.on_failed = reasons.put_nowait
         await core.start()
         core._disk_failed(OSError(errno.ENOSPC, "full"))
         fail_writes(monkeypatch, errno.EROFS)
@@ -244,7 +245,7 @@ def test_a_restart_after_a_full_disk_waits_for_a_port_that_is_in_use(tmp_path, m
         core = node("n1", tmp_path).core
         await core.start()
         with socket.create_server(("127.0.0.1", 0)) as other:
-            core._store_port = other.getsockname()[1]
+            core.settings = evolve(core.settings, store_port=other.getsockname()[1])
             core._disk_failed(OSError(errno.ENOSPC, "full"))
             await logged(caplog, "already in use")
             assert "the server cannot restart yet" in caplog.text
@@ -270,7 +271,7 @@ def test_a_frontend_restart_waits_for_a_port_that_is_in_use(tmp_path, monkeypatc
         serving = asyncio.create_task(serve(lambda: make(tmp_path), started.put_nowait))
         server = await started.get()
         with monkeypatch.context() as taken:
-            taken.setattr("shoal.node.core.tcp_listener", in_use)
+            taken.setattr("shoal.node.platform.tcp_listener", in_use)
             with monkeypatch.context() as full:
                 await break_disk(server, full, errno.ENOSPC)
             while len(attempts) < 3:

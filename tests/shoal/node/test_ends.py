@@ -19,7 +19,7 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import Range
 from serfevents.members import Status
 from shoal import Node
-from shoal.engine.backend import CHOSEN, SameLoop
+from shoal.engine.backend import CHOSEN
 from shoal.node.client.client import StoreClient
 from shoal.node.cluster.bootstrap import BootstrapState, Promise
 from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
@@ -42,6 +42,7 @@ from shoal.node.wire.responses import Answer, Done, Opened, Retry
 from shoal.storage.log_directory import LogDirectory
 from tests.support.nodes import PATIENCE, node, play
 from tests.support.ports import free_port
+from tests.support.same_loop import SameLoop
 
 pytestmark = pytest.mark.real_time
 
@@ -237,7 +238,7 @@ def test_closing_while_connecting_leaves_no_connection() -> None:
 def test_a_connection_that_was_accepted_too_late_is_closed_immediately(tmp_path: Path) -> None:
     async def story() -> None:
         async with node("n1", tmp_path) as one:
-            service = one.core._service
+            service = one.core.server.service
             assert service is not None
         loop = asyncio.get_running_loop()
         async with await loop.create_server(
@@ -268,15 +269,15 @@ def test_a_client_that_reads_no_responses_costs_little_memory(
             ask = encode_command(Range(""))
             asked = [encode_request(RequestKind.STALE, number, ask) for number in range(count)]
             writer.write(b"".join([encode_hello(Hello("client", "greedy")), *asked]))
-            assert one.core._service is not None
+            assert one.core.server is not None
             most = 0
             # The system takes some of the bytes before we look.
             while (
                 most < BACKLOG_MAX // 2
-                or one.core._service._connections.copy().popitem()[0]._requests
+                or one.core.server.service._connections.copy().popitem()[0]._requests
             ):
                 await asyncio.sleep(0.01)
-                most = max(most, *(each.unread for each in one.core._service._connections))
+                most = max(most, *(each.unread for each in one.core.server.service._connections))
             assert most < BACKLOG_MAX + 2 * ANSWER_BYTES_MAX
 
             parser = FrameParser()
@@ -309,8 +310,7 @@ def test_pings_delayed_by_a_pause_may_arrive_together(tmp_path: Path) -> None:
 
 def store_of(server: Node) -> tuple[str, int]:
     """Return where a server serves the store."""
-    assert server.core._listener is not None
-    host, port = server.core._listener.getsockname()
+    host, port = server.core.server.resources.address
     return host, port
 
 

@@ -225,8 +225,7 @@ def test_a_full_disk_ends_a_server_with_one_clear_line(
             victim = next(each for each in nodes if leads(each))
             await victim.put("a", b"2")  # it has a session from now on
             others = [each for each in nodes if each is not victim]
-            victims_disk = victim.core._disk
-            assert victims_disk is not None
+            victims_disk = victim.core.server.resources.log
             monkeypatch.setattr(victims_disk._directory, "append", full)
             waiting = asyncio.create_task(victim.put("b", b"2"))
 

@@ -15,7 +15,7 @@ from kvstore.codec.codec import decode_result, encode_command
 from raft.sessions import Command, Register, encode_request
 from raft.statemachine.control import ACTIVATE, CONTROL, control_entry, is_from_later_release
 from raft.statemachine.state import CannotApply
-from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica, request_entry, upkeep_entry
+from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica, request_entry
 from shoal.node.wire.messages import encode_reply
 from shoal.node.wire.responses import Done, Oversized, Refused
 from tests.support.log_entries import (
@@ -25,6 +25,7 @@ from tests.support.log_entries import (
     SHARED,
     Disk,
     command,
+    upkeep_entry,
 )
 
 

@@ -42,7 +42,6 @@ from shoal.node.state.replica import (
     CannotRestore,
     Replica,
     request_entry,
-    upkeep_entry,
 )
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.responses import (
@@ -54,6 +53,7 @@ from shoal.node.wire.responses import (
     Retry,
 )
 from shoal.storage.log_directory import DirectoryInUse, LogDirectory
+from tests.support.log_entries import upkeep_entry
 from tests.support.single_server import ONE, Alone
 
 # --- the log on disk -------------------------------------------------------------------------

@@ -84,8 +84,8 @@ def test_servers_and_clients_with_the_key_use_the_store(tmp_path: Path) -> None:
             client = await stack.enter_async_context(node("web", **options))
             large = await client.put("large", bytes(500_000))
             assert await two.get("large") == await client.get("large") == large
-            assert one.core._service is not None
-            sessions = [each.session for each in one.core._service._connections]
+            assert one.core.server is not None
+            sessions = [each.session for each in one.core.server.service._connections]
             assert sessions
             assert None not in sessions
 
@@ -268,7 +268,7 @@ def test_unauthenticated_connections_do_not_block_clients(
             node("web", key=KEY, join=[where(one)]) as client,
         ):
             await client.put("a", b"1")
-            address, service = store_of(one), one.core._service
+            address, service = store_of(one), one.core.server.service
             assert service is not None
             before, worst, most = maxrss(), 0.0, 0
             for _ in range(5):
@@ -295,7 +295,7 @@ def test_a_burst_of_connections_is_evicted_while_it_is_accepted(
 
     async def story() -> None:
         async with node("n1", tmp_path, key=KEY) as one:
-            address, service = store_of(one), one.core._service
+            address, service = store_of(one), one.core.server.service
             assert service is not None
             entered, counts = service.limiter.entered, []
 

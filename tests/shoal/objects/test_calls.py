@@ -228,7 +228,7 @@ def test_a_server_with_older_code_keeps_the_commands_for_later(tmp_path, monkeyp
             await until(lambda: has_objects(one))
             await shop.call(NewShop.double, "pen")
             await shop.call(NewShop.add, "pen")
-            one._core._service.objects.close()  # as in a crash, no snapshot is taken
+            one._core.server.service.objects.close()  # as in a crash, no snapshot is taken
         with monkeypatch.context() as patch:
             patch.setattr(handle, "PAUSES", ())
             patch.setattr(NodeCore, "compact_every", 1)
@@ -320,7 +320,7 @@ def test_it_is_enough_to_start_and_close_the_old_code_after_a_crash(tmp_path):
             await eventually(shop.call, Shop.add, "pen")
             await until(lambda: has_objects(one))
             await shop.call(Shop.add, "pen")
-            one._core._service.objects.close()
+            one._core.server.service.objects.close()
         for cls in EditedShop, Shop:
             async with server("n1", tmp_path, cls):
                 pass

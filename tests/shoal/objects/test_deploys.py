@@ -242,7 +242,7 @@ def test_a_held_version_can_be_reverted_after_every_server_has_run_it():
     async def test(cluster):
         await cluster.run(release(Old), virtual_minutes=0.1)
         core = cluster._world.members[leader(cluster)].core
-        core._service.track(core.machine.store.hold_versions(True, cluster.now), bool)
+        core.server.service.track(core.machine.store.hold_versions(True, cluster.now), bool)
         for cls in Declared, Old:
             await cluster.deploy(release(cls), virtual_minutes=0.4)
         await check_history(cluster, 1)

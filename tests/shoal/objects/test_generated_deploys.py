@@ -60,7 +60,7 @@ class Operator:
             text
             if not text.startswith(READY)
             else ""
-            if core._service.objects.is_published
+            if core.server.service.objects.is_published
             else "publishing"
         )
 

@@ -143,7 +143,7 @@ def test_a_call_that_is_retried_after_a_deletion_does_not_run_again():
 
         async def submit(data):
             answer = asyncio.get_running_loop().create_future()
-            member.core._service.submit(RequestKind.WRITE, data, answer.set_result)
+            member.core.server.service.submit(RequestKind.WRITE, data, answer.set_result)
             return await answer
 
         session = (await submit(encode_request(Register()))).session
@@ -243,7 +243,7 @@ def test_a_replay_under_another_python_logs_a_warning(tmp_path, monkeypatch, cap
             await eventually(one.replicated("shop", Old).call, Old.ping)
             await one.take_snapshot()
             await one.replicated("shop", Old).call(Old.sell, "pen")
-            one._core._service.objects.close()  # as in a crash, no snapshot is taken
+            one._core.server.service.objects.close()  # as in a crash, no snapshot is taken
         assert "Python" not in caplog.text
         async with server("n1", tmp_path, Old):
             await until(

@@ -71,10 +71,10 @@ def test_a_backup_keeps_history_under_edited_code(tmp_path, capsys, is_blocked):
             await eventually(one.replicated("shop", Old).call, Old.ping)
             assert await store(one, "snapshot") == 0
             await one.replicated("shop", Old).call(Old.sell, "pen")
-            one._core._service.objects.close()  # as in a crash, no snapshot is taken
+            one._core.server.service.objects.close()  # as in a crash, no snapshot is taken
         async with server("n1", tmp_path, Edited if is_blocked else Old) as one:
             if is_blocked:
-                await until(lambda: one._core._admin.is_caught_up)
+                await until(lambda: one._core.server.admin.is_caught_up)
                 assert await store(one, "status", "--json") == 0  # the store has its quorum
                 assert "from before its source changed" in capsys.readouterr().out
             assert await store(one, "backup", backup) == 0

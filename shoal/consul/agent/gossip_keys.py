@@ -1,4 +1,4 @@
-"""A gossip member whose encryption keys can be changed at runtime and saved to a file."""
+"""Lets a gossip member change its encryption keys at runtime, and save them to a file."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from memberlist import Keyring
 from serfevents import KeyChange, KeysAnswered, Status
 from shoal.consul.rules.networks import Networks
 from shoal.errors import CannotStart
-from shoal.node.embedded import EmbeddedMember
+from shoal.member.application import Application
+from shoal.member.core import MemberCore
 from shoal.serf.agent import StoreKeys
 from shoal.serf.files import FileError, read_keyring, write_keyring
 
@@ -30,40 +31,41 @@ _WRONG_KEY: Final = {
 }
 
 
-class KeyringMember(EmbeddedMember):
-    """A member of a LAN or WAN gossip pool whose encryption keys can be changed at runtime.
+class GossipKeys(Application):
+    """The encryption keys and allowed networks of a member of the LAN or WAN gossip pool.
 
     Args:
-        name: The member's name, which must be unique in the pool.
-        keyring: The file in which changed keys are saved. If the file exists, its keys are used
-            instead of the `key` in `options`.
+        file: The file in which changed keys are saved. If it exists, its keys are used instead of
+            the member's `key`.
         allowed: The CIDR networks from which gossip is accepted. If empty, any address is allowed.
-        options: Further arguments of `Member`.
+
+    Attributes:
+        core: The member that has this object as its application. Set it before the start.
     """
 
-    def __init__(
-        self, name: str, *, keyring: Path | None = None, allowed: Iterable[str] = (), **options: Any
-    ) -> None:
-        super().__init__(name, **options)
+    core: MemberCore
+
+    def __init__(self, file: Path | None, allowed: Iterable[str]) -> None:
         self._allowed = Networks(allowed)
-        self._keyring_file = keyring
-        self._keys = [] if self.configured_key is None else [self.configured_key]
+        self._keyring_file = file
+        self._keys: list[bytes] = []
         self._key_operations: dict[int, asyncio.Future[KeysAnswered]] = {}
 
-    def on_starting(self) -> None:
+    def on_starting(self, key: bytes | None) -> None:
         """Read the keyring file."""
+        self._keys = [] if key is None else [key]
         file = self._keyring_file
         if file is not None and file.exists():
             try:
                 self._keys = read_keyring(file)
             except FileError as error:
                 raise CannotStart(str(error)) from None
-            if self.configured_key not in {None, self._keys[0]}:
+            if key not in {None, self._keys[0]}:
                 LOGGER.warning(
-                    "%s: using the keyring file %s and ignoring `encrypt`", self.name, file
+                    "%s: using the keyring file %s and ignoring `encrypt`", self.core.name, file
                 )
 
-    def gossip_options(self) -> dict[str, Any]:
+    def gossip_options(self, key: bytes | None) -> dict[str, Any]:  # noqa: ARG002
         """Return the keyring, and the filters for the allowed networks."""
         keyring = Keyring(self._keys) if self._keys else None
         return {
@@ -82,9 +84,9 @@ class KeyringMember(EmbeddedMember):
         if change is not None and len(key) not in _KEY_SIZES:
             return self._refuse_key(_WRONG_KEY[change])
         if change is None:
-            number = self.call(self.machine.list_keys)
+            number = self.core.call(self.core.machine.list_keys)
         else:
-            number = self.call(self.machine.change_key, change, key)
+            number = self.core.call(self.core.machine.change_key, change, key)
         self._key_operations[number] = asyncio.get_running_loop().create_future()
         try:
             return await self._key_operations[number]
@@ -97,7 +99,7 @@ class KeyringMember(EmbeddedMember):
         No query is sent. Instead, this method builds a result in which every live member responds
         with the error message `text`. If `text` is empty, every live member reports success.
         """
-        names = [peer.name for peer in self.known if peer.status is Status.ALIVE]
+        names = [peer.name for peer in self.core.known if peer.status is Status.ALIVE]
         count, said = len(names), tuple((name, text) for name in names if text)
         return KeysAnswered(0, "", count, count, len(said), said, (), ())
 
@@ -108,7 +110,7 @@ class KeyringMember(EmbeddedMember):
                 with suppress(asyncio.InvalidStateError):  # the future was just cancelled
                     self._key_operations[number].set_result(output)
             case StoreKeys(number, keys):
-                self.call(self.machine.keys_stored, number, error=self._store_keys(keys))
+                self.core.call(self.core.machine.keys_stored, number, error=self._store_keys(keys))
             case _:
                 return False
         return True
@@ -120,6 +122,8 @@ class KeyringMember(EmbeddedMember):
             self._keyring_file.parent.mkdir(parents=True, exist_ok=True)
             write_keyring(self._keyring_file, keys)
         except OSError as error:
-            LOGGER.exception("%s: cannot write the keyring file %s", self.name, self._keyring_file)
+            LOGGER.exception(
+                "%s: cannot write the keyring file %s", self.core.name, self._keyring_file
+            )
             return f"Failed to write keyring file: {error.strerror}"
         return ""

@@ -1,0 +1,51 @@
+"""`Platform`: the sockets, files and name resolution of a member."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any, Protocol
+
+import memberlist
+from memberlist import Address
+from shoal.drivers.asyncio_driver import Driver
+from shoal.member.application import Application
+from shoal.member.log_messages import MemberLogger
+from shoal.member.seeds import resolve
+from shoal.serf.snapshots import SnapshotFile
+
+
+class Driven(Protocol):
+    """What a platform uses of a `MemberCore`."""
+
+    name: str
+
+    @property
+    def application(self) -> Application: ...
+
+
+class Platform:
+    """The operating system, as a `MemberCore` uses it. The simulator passes a subclass."""
+
+    def gossip_config(self, config: memberlist.Config) -> memberlist.Config:
+        """Return the gossip configuration to use for the one that the application chose."""
+        return config
+
+    def open_snapshot(self, directory: Path, log: MemberLogger) -> SnapshotFile | None:
+        """Open the file in which a member remembers its peers; None to remember nothing."""
+        directory.mkdir(parents=True, exist_ok=True)
+        return SnapshotFile(directory / "members.snapshot", rejoin_after_leave=True, journal=log)
+
+    async def start_driver(
+        self,
+        member: Driven,
+        make: Callable[[Address, float], Any],
+        on_output: Callable[[object], None],
+        at: Address,
+    ) -> Driver[Any]:
+        """Bind the gossip port, and run the state machine that `make` creates."""
+        return await member.application.driver_class.start(make, on_output, *at)
+
+    async def resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
+        """Return the seeds' IP addresses, and an error message for each unresolved seed."""
+        return await resolve(seeds)

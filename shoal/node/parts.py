@@ -1,0 +1,107 @@
+"""`Server`: the parts that a node has only if it is a server."""
+
+from __future__ import annotations
+
+import socket
+from pathlib import Path
+
+from attrs import frozen
+
+from memberlist import Address
+from shoal.metrics import render
+from shoal.node.admin.service import AdminService
+from shoal.node.client.client import StoreClient
+from shoal.node.client.local import LocalClient
+from shoal.node.cluster.machine import NodeMachine
+from shoal.node.objects.replica import ObjectReplica
+from shoal.node.platform import NodePlatform
+from shoal.node.server.bootstrap_file import BootstrapFile
+from shoal.node.server.metrics import store_metrics
+from shoal.node.server.server import StoreServer
+from shoal.node.settings import NodeSettings
+from shoal.storage.log_directory import LogDirectory
+
+
+@frozen
+class Resources:
+    """The files and the port that a server opens before it starts to gossip."""
+
+    directory: Path
+    log: LogDirectory
+    bootstrap: BootstrapFile
+    listener: socket.socket
+
+    @property
+    def address(self) -> Address:
+        """The address to which the store's port is bound."""
+        host, port = self.listener.getsockname()[:2]
+        return host, port
+
+    def close(self) -> None:
+        try:
+            self.log.close()
+        finally:
+            self.listener.close()
+
+
+class Server:
+    """One run of a server, from a start until the next stop. It closes `resources`.
+
+    Attributes:
+        resources: The Raft log, the bootstrap state and the listening socket.
+        store: The replicated store's state machine.
+        service: Performs the I/O of `store`.
+        admin: Runs operator commands.
+        local_client: The node's client, which can also read the local replica directly.
+    """
+
+    def __init__(
+        self, machine: NodeMachine, resources: Resources, service: StoreServer, client: StoreClient
+    ) -> None:
+        assert machine.store is not None
+        self._machine, self._client = machine, client
+        self.resources = resources
+        self.store = machine.store
+        self.service = service
+        self.admin = service.admin = AdminService(machine, service, client)
+        self.local_client = LocalClient(client, machine)
+
+    async def serve(self, settings: NodeSettings, platform: NodePlatform) -> None:
+        """Accept connections, and start the replicated objects."""
+        service = self.service
+        await service.listen(self.resources.listener)
+        if isinstance(self.store.replica, ObjectReplica) and not service.is_over:
+            service.objects = platform.object_service(
+                self._machine, settings.replicated, service, self._client, self.resources.directory
+            )
+
+    @property
+    def object_problem(self) -> str:
+        """Why this server does not serve one of its replicated objects, or ""."""
+        return "" if self.service.objects is None else self.service.objects.problem
+
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether this server has applied the writes that it missed while it had no leader."""
+        return self.admin.is_caught_up and not self.object_problem
+
+    def metrics(self) -> str:
+        objects = self.service.objects
+        figures = "" if objects is None else render(objects.metrics())
+        figures += render(self.admin.metrics())
+        return figures + render(store_metrics(self.store, self.service.timings))
+
+    async def prepare_stop(self) -> None:
+        """Save the replicated objects, and transfer leadership."""
+        try:
+            if self.service.objects is not None:
+                await self.service.objects.stop()
+        finally:
+            if not self.service.is_over:
+                self.service.hand_over()
+
+    async def close(self) -> None:
+        try:
+            await self.service.close()  # also closes the log, after the writes in flight
+        finally:
+            self.resources.listener.close()
