@@ -6,9 +6,9 @@ use msgpack's old "raw" types. The decoder accepts other field orders and msgpac
 dialect.py). The decoder limits the size of a message. This module is independent of packets
 (packet.py), streams (streams.py) and the meaning of messages.
 
-The same gossip arrives many times, so a bounded cache maps each message's bytes to its decoded
-object. Members that run in one process, as in a simulator, therefore share the decoded objects,
-which must not be modified.
+The same gossip arrives many times, so bounded caches map a message's bytes to its decoded object.
+Like `functools.lru_cache`, they change no result. They are global so that the members of one
+process, as in a simulator, share the decoded objects, which must not be modified.
 
 Decoding is stricter than in Go. An IP address must be 4 or 16 bytes. The exception is an empty
 address with port 0, which means that messages reach the member by its name. An indirect ping must

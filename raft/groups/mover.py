@@ -50,7 +50,7 @@ JOINING: Final = b"\x89groups joining "
 LEAVING: Final = b"\x89groups leaving "
 
 #: A step waits this many election timeouts for silent replicas before it is rolled back.
-PATIENCE: Final = 10
+SILENCE_MAX: Final = 10
 
 
 def marked(configuration: Configuration, *marks: bytes) -> list[str]:
@@ -200,5 +200,5 @@ class Mover:
         return len(voters & live) >= majority(len(voters))
 
     def _is_late(self, now: float) -> bool:
-        patience = PATIENCE * self._raft.config.election_timeout
-        return now >= min(self._deadline, self._healthy_at + patience)
+        timeout = SILENCE_MAX * self._raft.config.election_timeout
+        return now >= min(self._deadline, self._healthy_at + timeout)

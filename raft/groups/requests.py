@@ -7,7 +7,7 @@ from typing import Any, TypeAlias
 from attrs import define, field
 
 from raft.groups.identity import DROPPED, View, host_of, rank
-from raft.groups.mover import JOINING, LEAVING, PATIENCE, marked, member_on
+from raft.groups.mover import JOINING, LEAVING, SILENCE_MAX, marked, member_on
 from raft.groups.transfers import MoveQueue
 from raft.membership.configuration import Configuration
 from raft.raft import Raft
@@ -126,7 +126,7 @@ class Move(Request):
             if not new and old not in marked(configuration, LEAVING):
                 return self.failed("no live majority would remain", indeterminate=False)
         # The leader rolls back at the deadline; wait to see that happen.
-        if now >= self.deadline + PATIENCE * raft.config.election_timeout:
+        if now >= self.deadline + SILENCE_MAX * raft.config.election_timeout:
             return self.failed("the membership change timed out", indeterminate=True)
         return None
 

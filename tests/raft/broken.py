@@ -28,7 +28,7 @@ from hypothesis import settings
 
 import tests.raft
 from tests.conftest import LEFT_OUT
-from tests.raft.planted.killing import calls, patience
+from tests.raft.planted.killing import calls, time_limit
 
 ABOUT_RULES = ("membership", "server", "sessions", "test_paper", "test_promotion", "test_raft")
 #: Seconds that a test may take: those that take longer notice much, but not what it is about.
@@ -135,7 +135,7 @@ def quick_tests() -> Iterator[Test]:
 def passes(test: Test, seconds: float) -> bool:
     """Return whether a test passes in time."""
     try:
-        with patience(seconds):
+        with time_limit(seconds):
             test()
     except (Exception, pytest.fail.Exception):  # noqa: BLE001  # broken code may raise anything
         return False

@@ -230,8 +230,8 @@ def test_forwarded_proposals_that_wait_keep_their_deadlines() -> None:
     servers.isolate("b")
     began = servers.now
     first = servers["b"].forward([b"x"], began)
-    patient = Config(forwarding=True, election_timeout=50.0, forward_timeout=0.5)
-    servers["b"].reload(patient, began)
+    slow = Config(forwarding=True, election_timeout=50.0, forward_timeout=0.5)
+    servers["b"].reload(slow, began)
     second = servers["b"].forward([b"y"], began)
 
     servers["b"].handle_timeout(began + 3.9)

@@ -18,7 +18,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "impatient-voter",
+        "early-vote",
         "A voter does not reset its election timeout, and campaigns against its own candidate.",
         (Edit(_ELECTIONS + "on_request", "self.rearm()", "pass"),),
         ("test_paper::test_5_2_granting_a_vote_resets_the_election_timeout",),
@@ -415,7 +415,7 @@ BUGS = (
         ),
     ),
     Bug(
-        "no-patience-after-restart",
+        "vote-soon-after-restart",
         "A restarted server forgets that a leader may rely on its election timeout for a lease.",
         (
             Edit(

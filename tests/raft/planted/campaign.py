@@ -21,7 +21,7 @@ from tests.raft.planted import (
     bugs_of_replication,
     bugs_of_scenarios,
 )
-from tests.raft.planted.killing import PATIENCE, Endless, failure, patience
+from tests.raft.planted.killing import TIME_LIMIT, Endless, failure, time_limit
 from tests.raft.planted.planting import Bug
 from tests.raft.planted.steady import Steady
 
@@ -85,7 +85,7 @@ def by_chance(bug: Bug, seconds: float, themes: Sequence[str] = THEMES) -> tuple
         with bug.planted():
             error = _play(seed, theme, left)
         took = time.perf_counter() - begin
-        if error is not None and (bug is NO_BUG or _play(seed, theme, PATIENCE) is None):
+        if error is not None and (bug is NO_BUG or _play(seed, theme, TIME_LIMIT) is None):
             return Death(f"{theme} seed {seed}", _reason(error), took), played + 1
     raise AssertionError("there is no end of seeds")
 
@@ -93,7 +93,7 @@ def by_chance(bug: Bug, seconds: float, themes: Sequence[str] = THEMES) -> tuple
 def _play(seed: int, theme: str, seconds: float) -> BaseException | None:
     """Run one simulation; return its exception, or None if it passed or timed out."""
     try:
-        with patience(max(seconds, 0.1)):
+        with time_limit(max(seconds, 0.1)):
             run = Steady(seed) if theme == STEADY else Chaos(seed, steps=STEPS, theme=theme)
             run.play()
     except Endless:

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 #: Seconds after which a test counts as failed: the bug keeps it from ending.
-PATIENCE = 50.0
+TIME_LIMIT = 50.0
 
 
 class Endless(AssertionError):
@@ -24,7 +24,7 @@ class Endless(AssertionError):
 
 
 @contextmanager
-def patience(seconds: float) -> Iterator[None]:
+def time_limit(seconds: float) -> Iterator[None]:
     """Limit the block to `seconds`. This works only in the main thread.
 
     Raises:
@@ -72,7 +72,7 @@ def failure(killer: str) -> tuple[BaseException | None, float]:
     test, begin = find(killer), time.perf_counter()
     raised: BaseException | None = None
     try:
-        with patience(PATIENCE):
+        with time_limit(TIME_LIMIT):
             for arguments in calls(test):
                 test(**arguments)
     except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001  # a bug may raise anything
