@@ -222,9 +222,9 @@ class Host:
         with suppress(KeyError, RaftError):  # The replica was removed, or is overloaded.
             state, hosts = self.groups[group].applier.application, self.groups.hosts(group)
             if state.handover:
-                upper, founders, data = state.handover
-                if self.member.name in founders:
-                    outcome = await self.request(self.groups.create, upper, founders, state=data)
+                upper, first_hosts, data = state.handover
+                if self.member.name in first_hosts:
+                    outcome = await self.request(self.groups.create, upper, first_hosts, state=data)
                     if isinstance(outcome, RequestCompleted):
                         await self.submit(group, "handed over", upper)
             elif self.groups.leader(group) == self.member.name:

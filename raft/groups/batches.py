@@ -31,7 +31,7 @@ class Batches:
         self._removed: dict[str, None] = {}
         self._records: dict[str, bytes] = {}
         # Groups whose first state is not durable yet, with the `seq` that stores each.
-        self._founding: dict[str, int] = {}
+        self._storing: dict[str, int] = {}
         self._seq = 0
         # For each unconfirmed `PersistGroups`: its `seq`, and the last `seq` of each writer in it.
         self._writes: deque[tuple[int, dict[Any, int]]] = deque()
@@ -48,13 +48,13 @@ class Batches:
         """Add a write. `confirm` returns `writer` once the write is durable."""
         self._persists.setdefault(group, []).append((writer, persist))
 
-    def found(self, group: str, writer: object, persist: Persist) -> None:
-        """Add a founder's first write, and discard the group's notices until it is durable.
+    def persist_first(self, group: str, writer: object, persist: Persist) -> None:
+        """Add an initial member's first write, and discard the group's notices until it is durable.
 
         A notice would make other hosts delete their replicas of an earlier generation.
         """
         self.persist(group, writer, persist)
-        self._founding[group] = self._seq + 1
+        self._storing[group] = self._seq + 1
 
     def store(self, group: str, record: Record) -> None:
         self._records[group] = record.encode()
@@ -70,7 +70,7 @@ class Batches:
         """Queue the frames, and then one write, so that peers write in parallel with this host."""
         outputs, size_max = self.outputs, self._frame_size_max
         for to, pending in self._notices.items():
-            notices = [notice for notice in pending if notice.group not in self._founding]
+            notices = [notice for notice in pending if notice.group not in self._storing]
             outputs.extend(SendFrame(to, frame) for frame in encode_notices(notices, size_max))
         for to, messages in self._messages.items():
             outputs.extend(SendFrame(to, frame) for frame in encode_batches(messages, size_max))
@@ -96,8 +96,8 @@ class Batches:
         writers: dict[Any, int] = {}
         while self._writes and self._writes[0][0] <= seq:
             writers.update(self._writes.popleft()[1])
-        if self._founding:
-            self._founding = {group: at for group, at in self._founding.items() if at > seq}
+        if self._storing:
+            self._storing = {group: at for group, at in self._storing.items() if at > seq}
         deleted = [group for group, at in self.deleting.items() if at <= seq]
         for group in deleted:
             del self.deleting[group]

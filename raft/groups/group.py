@@ -10,7 +10,7 @@ from zlib import crc32
 from raft.errors import CampaignRefused
 from raft.groups.batches import Batches
 from raft.groups.identity import Record, View, host_of
-from raft.groups.mover import FOUNDING, JOINING, LEAVING, Mover, marked
+from raft.groups.mover import INITIAL, JOINING, LEAVING, Mover, marked
 from raft.groups.notices import Invite, MoveRefused, MoveRequest, Probe
 from raft.groups.outputs import GroupOutput
 from raft.groups.requests import Move, Outcome, Request
@@ -70,9 +70,9 @@ class Group(Generic[M]):
         self.due = inf  # the deadline that is valid in the timer heap
         self.configuration: Configuration | None = None  # the last one that the host handled
         self.is_removed = False  # but kept until the application calls `Groups.remove`
-        # A founder is not polled until its first state is durable, so that an application with
+        # A new replica is not polled until its first state is durable, so that an application with
         # durable state is never ahead of the log.
-        self.is_founding = False
+        self.is_storing = False
         self.needs_measuring = True  # Its log has changed, or is being compacted.
         self._batches = batches
         self._invited: list[str] = []
@@ -111,7 +111,7 @@ class Group(Generic[M]):
     def configure(self) -> None:
         """Update what is derived from the configuration."""
         configuration = self.raft.configuration
-        self._invited = marked(configuration, FOUNDING, JOINING)
+        self._invited = marked(configuration, INITIAL, JOINING)
         self._is_moving = bool(marked(configuration, JOINING, LEAVING))
         has_contacts = bool(configuration.members or self.record.inviter)
         self._needs_probes = has_contacts and not configuration.is_electable(self.id)
@@ -165,13 +165,13 @@ class Group(Generic[M]):
 
     # --- the first election
 
-    def on_founded(self, now: float) -> None:
-        """Start a founder whose first state is durable.
+    def on_stored(self, now: float) -> None:
+        """Start an initial member whose first state is durable.
 
-        Founders campaign in turn, so that they do not split the vote. The order depends on the
+        They campaign in turn, so that they do not split the vote. The order depends on the
         group's name, which spreads the leaders over the hosts.
         """
-        self.is_founding = False
+        self.is_storing = False
         voters, config = self.raft.configuration.voters, self.raft.config
         turn = (voters.index(self.id) + crc32(self.name.encode())) % len(voters)
         self._campaign_due = now + turn * config.heartbeat_interval

@@ -11,8 +11,8 @@ from typing import Any, Generic
 from raft.arguments import check_time, check_type
 from raft.codec import DecodeError, decode_batch
 from raft.groups.batches import Batches
+from raft.groups.bootstrap import Bootstrap, check_generation, first_chunks
 from raft.groups.budget import LogBudget
-from raft.groups.founding import Founding, check_generation, first_chunks
 from raft.groups.group import Group, M
 from raft.groups.identity import check_host, host_of
 from raft.groups.notices import decode_notices
@@ -202,8 +202,8 @@ class Groups(Generic[M]):
             raise ValueError(f"hosts must include this host, {self._replicas.host!r}")
         chunks = first_chunks(members, state, first_index, version)
         check_generation(generation, 1)
-        founding = Founding(check_id(group), members.voters, generation, chunks, first_index)
-        self._replicas.create(founding, request, max(self._now, now))
+        bootstrap = Bootstrap(check_id(group), members.voters, generation, chunks, first_index)
+        self._replicas.create(bootstrap, request, max(self._now, now))
         self._clock(now)
         self._number = request.number
         return request.number
@@ -358,7 +358,7 @@ class Groups(Generic[M]):
         while unpolled and not outputs:
             group = next(iter(unpolled.values()))
             replicas.unarmed[group.name] = group
-            while not group.is_founding and (output := group.machine.poll()) is not None:
+            while not group.is_storing and (output := group.machine.poll()) is not None:
                 if type(output) is SendMessage:
                     group.send(self._filter(self._outgoing, group, output.message))
                 elif type(output) is Persist:
@@ -491,8 +491,8 @@ class Groups(Generic[M]):
             if is_replaced:
                 continue
             machine = self._replicas.touch(writer)
-            if writer.is_founding:
-                writer.on_founded(now)
+            if writer.is_storing:
+                writer.on_stored(now)
             else:
                 machine.persisted(writer_seq, now)
         for name in deleted:

@@ -1,6 +1,6 @@
 """Replica IDs, and the durable records that keep a removed replica from returning.
 
-A replica's number is the log index of the configuration entry that added it, or 1 for a founding
+A replica's number is the log index of the configuration entry that added it, or 1 for a bootstrap
 member. Numbers therefore never repeat within a generation, and any committed configuration at that
 index or later that lacks the replica proves its removal.
 """

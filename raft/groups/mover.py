@@ -12,8 +12,8 @@ or rolls it back. A move has four configuration entries:
 The old replica is demoted first because it deletes itself as soon as it learns of its removal. A
 quorum that stores entry 4 also stores the commit index of entry 3, so it never needs that vote.
 
-Founding members are marked `FOUNDING` until they have a log. Only a member that is marked
-`FOUNDING` or `JOINING` is invited, so a host that lost its disk does not get an empty voter.
+Initial members are marked `INITIAL` until they have a log. Only a member that is marked
+`INITIAL` or `JOINING` is invited, so a host that lost its disk does not get an empty voter.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ from raft.raft import Raft
 from raft.statemachine.settings import STALL_TIMEOUT
 from raft.status import Status
 
-FOUNDING: Final = b"\x89groups founding"
+INITIAL: Final = b"\x89groups founding"  # a stored format
 #: Followed by the ID of the replica to replace, if any.
 JOINING: Final = b"\x89groups joining "
 #: Followed by the member's earlier metadata.
@@ -146,7 +146,7 @@ class Mover:
         started = {status.id, *(peer.id for peer in status.peers if peer.match)}
         steps: list[SingleChange] = [
             UpdateMember(server, metadata=b"")
-            for server in marked(configuration, FOUNDING)
+            for server in marked(configuration, INITIAL)
             if server in started
         ]
         if not steps and (current := _in_progress(configuration)) is not None:

@@ -15,8 +15,8 @@ from attrs import evolve
 from raft.arguments import check_type
 from raft.groups.announcements import Announcements
 from raft.groups.batches import Batches
+from raft.groups.bootstrap import Bootstrap
 from raft.groups.budget import LogBudget
-from raft.groups.founding import Founding
 from raft.groups.group import Group, M
 from raft.groups.identity import DROPPED, Record, Replica, Tombstone, View, host_of, rank
 from raft.groups.notices import Gone, Invite, Members, MoveRefused, MoveRequest, Notice, Probe
@@ -67,7 +67,7 @@ class Replicas(Generic[M]):
         self._records: dict[str, Record] = {}
         # What waits until a group's deletion is durable.
         self._unreported: dict[str, list[ReplicaCreated | ReplicaRemoved]] = {}
-        self._deferred: dict[str, list[tuple[Founding, Request]]] = {}
+        self._deferred: dict[str, list[tuple[Bootstrap, Request]]] = {}
 
     def open(self, host: str, storage: GroupStorage, make: Make[M], now: float) -> None:
         """Load the records, and start the stored replicas."""
@@ -162,52 +162,56 @@ class Replicas(Generic[M]):
             self._batches.store(name, record)  # tells the storage that the tombstones were checked
         self._run(name, machine, record, now)
 
-    def create(self, founding: Founding, request: Request, now: float) -> None:
-        """Start this host's founding replica, unless it exists or was removed."""
-        name, server = founding.group, founding.replica(self.host)
+    def create(self, bootstrap: Bootstrap, request: Request, now: float) -> None:
+        """Start this host's initial replica, unless it exists or was removed."""
+        name, server = bootstrap.group, bootstrap.replica(self.host)
         group, record = self.groups.get(name), self._records.get(name, _EMPTY)
         generation = -1 if group is None else rank(group.id)[0]
         is_deleting = name in self._batches.deleting
-        if group is not None and generation == founding.generation and not is_deleting:
-            self._create_again(group, founding, request, now)
+        if group is not None and generation == bootstrap.generation and not is_deleting:
+            self._create_again(group, bootstrap, request, now)
         elif generation == 0:
             raise ValueError(f"the group {name!r} was started with `add`: drop it first")
         elif (view := self._last_view(name, server, "")) is not None:
-            if view.generation == founding.generation and view.index != DROPPED:
-                _check_same(founding, founding.cluster_id(), view.configuration.cluster_id)
+            if view.generation == bootstrap.generation and view.index != DROPPED:
+                _check_same(bootstrap, bootstrap.cluster_id(), view.configuration.cluster_id)
             self._batches.outputs.append(GroupOutput(name, request.on_removed(server, view)))
         elif is_deleting:
             # The deletion would also delete a new snapshot file. The caller's state may change.
-            if founding.chunks is not None:
-                founding.chunks = [b"".join(founding.chunks)]
-            self._deferred.setdefault(name, []).append((founding, request))
+            if bootstrap.chunks is not None:
+                bootstrap.chunks = [b"".join(bootstrap.chunks)]
+            self._deferred.setdefault(name, []).append((bootstrap, request))
         else:
             record = record if group is None else _EMPTY
-            self._found(founding, record, HardState(), now).request(request, now)
+            self._bootstrap(bootstrap, record, HardState(), now).request(request, now)
 
     def _create_again(
-        self, group: Group[M], founding: Founding, request: Request, now: float
+        self, group: Group[M], bootstrap: Bootstrap, request: Request, now: float
     ) -> None:
         raft = group.raft
-        if raft.last_index or group.id != founding.replica(self.host):
-            _check_same(founding, founding.cluster_id(), group.cluster_id)
+        if raft.last_index or group.id != bootstrap.replica(self.host):
+            _check_same(bootstrap, bootstrap.cluster_id(), group.cluster_id)
         else:  # Invited, but still without the state, which the inviter may never send.
             waiting = group.requests
-            group = self._found(founding, group.record, HardState(raft.term, raft.voted_for), now)
+            group = self._bootstrap(
+                bootstrap, group.record, HardState(raft.term, raft.voted_for), now
+            )
             group.requests = waiting
         self.touch(group)
         group.request(request, now)
 
-    def _found(self, founding: Founding, record: Record, vote: HardState, now: float) -> Group[M]:
-        name, storage = founding.group, self._storage
+    def _bootstrap(
+        self, bootstrap: Bootstrap, record: Record, vote: HardState, now: float
+    ) -> Group[M]:
+        name, storage = bootstrap.group, self._storage
         assert storage is not None
         files = storage.snapshots(name) if storage.is_streaming else None
-        stored, cluster_id = founding.stored(vote, files)
-        _check_same(founding, cluster_id, record.cluster_id or cluster_id)
-        record = evolve(record, replica=founding.replica(self.host), cluster_id=cluster_id)
+        stored, cluster_id = bootstrap.stored(vote, files)
+        _check_same(bootstrap, cluster_id, record.cluster_id or cluster_id)
+        record = evolve(record, replica=bootstrap.replica(self.host), cluster_id=cluster_id)
         group = self._start(name, record, stored, now)
-        group.is_founding = True
-        self._batches.found(
+        group.is_storing = True
+        self._batches.persist_first(
             name, group, Persist(0, stored.hard_state, stored.entries, stored.snapshot)
         )
         return group
@@ -284,9 +288,9 @@ class Replicas(Generic[M]):
     def on_deleted(self, name: str, now: float) -> None:
         """Continue what waited for a group's deletion to be durable."""
         self._batches.outputs.extend(self._unreported.pop(name, ()))
-        for founding, request in self._deferred.pop(name, ()):
+        for bootstrap, request in self._deferred.pop(name, ()):
             try:
-                self.create(founding, request, now)
+                self.create(bootstrap, request, now)
             except ValueError as error:
                 failure = request.failed(str(error), indeterminate=False)
                 self._batches.outputs.append(GroupOutput(name, failure))
@@ -411,9 +415,9 @@ class Replicas(Generic[M]):
                 self.drop(name, view.generation, now)  # This host may know newer members.
 
 
-def _check_same(founding: Founding, cluster_id: str, existing: str) -> None:
+def _check_same(bootstrap: Bootstrap, cluster_id: str, existing: str) -> None:
     if cluster_id != existing:
         raise ValueError(
-            f"generation {founding.generation} of the group {founding.group!r} was created with "
+            f"generation {bootstrap.generation} of the group {bootstrap.group!r} was created with "
             "other hosts or another state"
         )

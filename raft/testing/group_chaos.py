@@ -36,7 +36,7 @@ _STEPS: Final = {
 
 
 @define
-class _Founding:
+class _Bootstrap:
     hosts: list[str]
     generation: int
     state: bytes | None
@@ -78,11 +78,11 @@ class GroupChaos:
         )
         self._seed, self._rng = seed, self.cluster.rng
         self._is_ledger, self._command = application is Ledger, command
-        self._foundings: dict[str, _Founding] = {}
+        self._bootstraps: dict[str, _Bootstrap] = {}
         # Each call with its generation, command, and the longest ledger seen before the call.
         self._operations: list[tuple[Call, int, bytes, int]] = []
         for number in range(groups):
-            self._found(f"g{number}", 1)
+            self._bootstrap(f"g{number}", 1)
 
     def play(self, steps: int = 60) -> None:
         """Take random steps, end all faults, and check the result.
@@ -92,10 +92,10 @@ class GroupChaos:
         """
         try:
             for name in self._rng.choices(list(_STEPS), list(_STEPS.values()), k=steps):
-                getattr(self, f"_{name}")(self._rng.choice(list(self._foundings)))
+                getattr(self, f"_{name}")(self._rng.choice(list(self._bootstraps)))
                 self.cluster.run(self._rng.choice((0.003, 0.03, 0.2, 0.5, 1.0, 3.0)))
             self._recover()
-            for group in self._foundings:
+            for group in self._bootstraps:
                 self._check(group)
         except Exception as error:
             error.add_note(f"seed {self._seed}, at {self.cluster.now:.3f} s")
@@ -152,23 +152,25 @@ class GroupChaos:
         if replicas := list(self.cluster.replicas(group).values()):
             self._request(group, "remove_server", self._rng.choice(replicas).raft.id)
 
-    def _found(self, group: str, generation: int) -> None:
+    def _bootstrap(self, group: str, generation: int) -> None:
         hosts = self._rng.sample(_HOSTS, self._rng.choice((1, 2, 3, 3, 3)))
         state = self._rng.choice((None, b"first")) if self._is_ledger else None
-        self._foundings[group] = _Founding(hosts, generation, state)
+        self._bootstraps[group] = _Bootstrap(hosts, generation, state)
         self._create_again(group)
 
     def _create_again(self, group: str, *, everywhere: bool = False) -> None:
-        founding = self._foundings[group]
-        for host in founding.hosts:
+        bootstrap = self._bootstraps[group]
+        for host in bootstrap.hosts:
             if host in self.cluster.machines and (everywhere or self._rng.random() < 0.7):
-                options = {"generation": founding.generation, "state": founding.state}
-                self.cluster.request(host, "create", group, founding.hosts, timeout=20.0, **options)
+                options = {"generation": bootstrap.generation, "state": bootstrap.state}
+                self.cluster.request(
+                    host, "create", group, bootstrap.hosts, timeout=20.0, **options
+                )
 
     def _recreate(self, group: str) -> None:
-        generation = self._foundings[group].generation
+        generation = self._bootstraps[group].generation
         self._drop(group, generation)
-        self._found(group, generation + 1)
+        self._bootstrap(group, generation + 1)
 
     def _drop(self, group: str, latest: int) -> None:
         """Drop each generation up to `latest` on one host."""
@@ -215,9 +217,9 @@ class GroupChaos:
         for host in _HOSTS:
             if host not in cluster.machines:
                 cluster.restart(host)
-        for group, founding in self._foundings.items():  # A crash may have undone these calls.
+        for group, bootstrap in self._bootstraps.items():  # A crash may have undone these calls.
             self._create_again(group, everywhere=True)
-            self._drop(group, founding.generation - 1)
+            self._drop(group, bootstrap.generation - 1)
         for call in cluster.calls:
             cluster.wait(call)
 
@@ -246,17 +248,17 @@ class GroupChaos:
         return bool(rafts) and all(
             raft.configuration == settled
             and raft.leader is not None
-            and Replica.parse(raft.id).generation == self._foundings[group].generation
+            and Replica.parse(raft.id).generation == self._bootstraps[group].generation
             for raft in rafts
         )
 
     def _check_ledger(self, group: str, final: list[bytes]) -> None:
-        founding = self._foundings[group]
-        if len(set(final)) < len(final) or (founding.state and final[0] != founding.state):
+        bootstrap = self._bootstraps[group]
+        if len(set(final)) < len(final) or (bootstrap.state and final[0] != bootstrap.state):
             raise InvariantBroken(
                 "state-machine-safety", f"{group} has repeated a command or lost its initial state"
             )
-        for call, _, command, seen in self._succeeded(group, founding.generation):
+        for call, _, command, seen in self._succeeded(group, bootstrap.generation):
             length = _length(call)
             if call.method == "query":
                 is_valid = length >= seen and call.outcome.result == final[:length]

@@ -17,7 +17,7 @@ def test_groups_are_safe_and_live_under_membership_faults(seed):
 def test_groups_are_safe_and_live_when_a_restore_replaces_running_replicas(seed):
     class Restores(GroupChaos):
         def _recreate(self, group):
-            self._found(group, self._foundings[group].generation + 1)
+            self._bootstrap(group, self._bootstraps[group].generation + 1)
 
     Restores(seed).play()
 

@@ -16,11 +16,11 @@ CONFIG = Config(quiescence=True)
 class Hosts(GroupCluster):
     """Five hosts, with shortcuts for the group "g"."""
 
-    def __init__(self, founders="abc", **options):
+    def __init__(self, first_hosts="abc", **options):
         super().__init__(1, **options)
-        if founders:
-            self.do(founders[0], "create", list(founders))
-            self.do(founders[0], "submit", b"first")
+        if first_hosts:
+            self.do(first_hosts[0], "create", list(first_hosts))
+            self.do(first_hosts[0], "submit", b"first")
             self.run(3.0)
 
     def ask(self, host, method, *arguments, **options):

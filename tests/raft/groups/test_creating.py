@@ -19,13 +19,15 @@ pytestmark = pytest.mark.slow
 ABC = ["a", "b", "c"]
 
 
-@pytest.mark.parametrize("founders", ["a", "ab", "abc"])
-def test_one_call_creates_the_replicas_on_all_hosts(founders):
-    hosts = Hosts(founders)
+@pytest.mark.parametrize("first_hosts", ["a", "ab", "abc"])
+def test_one_call_creates_the_replicas_on_all_hosts(first_hosts):
+    hosts = Hosts(first_hosts)
 
-    assert hosts.settles_on(founders)
-    assert [hosts.lives(host) for host in founders] == [[f"+{host}#g1r1"] for host in founders]
-    assert hosts.machines["a"].hosts("g") == list(founders)
+    assert hosts.settles_on(first_hosts)
+    assert [hosts.lives(host) for host in first_hosts] == [
+        [f"+{host}#g1r1"] for host in first_hosts
+    ]
+    assert hosts.machines["a"].hosts("g") == list(first_hosts)
     assert hosts.is_silent()
 
 
@@ -101,7 +103,7 @@ def test_creating_again_changes_nothing_even_after_the_group_has_moved():
             hosts.request(host, "create", "g", ABC, state=b"other")
 
 
-def test_founders_with_different_states_form_no_group():
+def test_first_hosts_with_different_states_form_no_group():
     hosts = Hosts("")
     calls = [
         hosts.request(host, "create", "g", ["a", "b"], state=host.encode(), timeout=10.0)

@@ -154,23 +154,23 @@ def test_each_prefix_of_a_restore_holds_a_replica_and_the_last_holds_the_tombsto
     assert (record.replica, record.tombstones[0].replica) == ("a#g2r1", "a#g1r1")
 
 
-@pytest.mark.parametrize("founder", "ad")
-def test_the_old_generation_survives_a_restore_that_is_never_stored(founder):
+@pytest.mark.parametrize("creator", "ad")
+def test_the_old_generation_survives_a_restore_that_is_never_stored(creator):
     hosts = Hosts(idle_timeout=None)
     hosts.do("a", "add_replica", "d")
     hosts.crash("c")
-    if founder == "d":
+    if creator == "d":
         hosts.do("a", "remove_replica", "d")
         hosts.run(5.0)
     sync, hosts.sync = hosts.sync, (1000.0, 1000.0)
-    hosts.request(founder, "create", "g", [founder], generation=2, state=b"backup")
+    hosts.request(creator, "create", "g", [creator], generation=2, state=b"backup")
     hosts.sync = sync
-    for frame in [frame for frame in hosts.frames if frame[1] == founder]:
+    for frame in [frame for frame in hosts.frames if frame[1] == creator]:
         hosts.replay(frame)
     hosts.run(5.0)
 
-    hosts._unwritten[founder].clear()
-    hosts.restart(founder)
+    hosts._unwritten[creator].clear()
+    hosts.restart(creator)
     hosts.restart("c")
     hosts.run(10.0)
 

@@ -1,4 +1,4 @@
-"""The first stored state of a new group, which is the same on every founding host."""
+"""The first stored state of a new group, which is the same on each of its first hosts."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from attrs import define
 
 from raft.entries import Entries, Entry, EntryKind
 from raft.groups.identity import Replica
-from raft.groups.mover import FOUNDING
+from raft.groups.mover import INITIAL
 from raft.membership.configuration import Configuration
 from raft.statemachine.initial import first_snapshot
 from raft.statemachine.state import ReplicaStatus
@@ -46,7 +46,7 @@ def first_chunks(
 
 
 @define
-class Founding:
+class Bootstrap:
     """The arguments of `Groups.create`. The snapshot's `chunks` may be readable only once."""
 
     group: str
@@ -63,13 +63,13 @@ class Founding:
         return self._read(lambda chunks: deque(chunks, maxlen=0))[1]
 
     def stored(self, vote: HardState, files: SnapshotFiles | None) -> tuple[Stored, str]:
-        """Read the state, and return a founder's first stored state and the cluster ID."""
+        """Read the state, and return an initial member's first stored state and the cluster ID."""
         data, cluster_id = self._read(
             b"".join if files is None else lambda chunks: files.write(chunks).reference()
         )
         index, voters = self.first_index, [self.replica(host) for host in self.hosts]
         configuration = Configuration(
-            voters=voters, metadata=dict.fromkeys(voters, FOUNDING), cluster_id=cluster_id
+            voters=voters, metadata=dict.fromkeys(voters, INITIAL), cluster_id=cluster_id
         )
         entries = [Entry(1, 1, b"", EntryKind.CONFIGURATION, configuration)]
         stored = Stored(
@@ -81,7 +81,7 @@ class Founding:
         return stored, cluster_id
 
     def _read(self, consume: Callable[[Iterator[bytes]], _T]) -> tuple[_T | None, str]:
-        """Hash all arguments into a cluster ID, so that founders that disagree form no group."""
+        """Hash all arguments into a cluster ID, so that hosts that disagree form no group."""
         digest = sha256(msgpack.packb((self.group, self.hosts, self.generation)))
 
         def hashed(chunks: Iterable[bytes]) -> Iterator[bytes]:
