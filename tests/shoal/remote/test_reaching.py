@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, suppress
 
 import pytest
 
@@ -13,6 +13,7 @@ from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_re
 from shoal.node.wire.responses import Done
 from shoal.node.wire.tunnel import ACCEPTED, PREFIX, encode_tunnel_request
 from shoal.remote import gateways
+from tests.support.forwarding import forwarded
 
 pytestmark = pytest.mark.slow
 
@@ -26,39 +27,6 @@ def run(story):
 
 def server(name, folder, **options):
     return shoal.Node(name, directory=folder / name, **{"bind": "127.0.0.1:0", **options})
-
-
-@asynccontextmanager
-async def forwarded(to, port=0, make_socket=socket.socket):
-    """Forward a TCP port of 127.0.0.1 to the address `to`, and yield it as HOST:PORT."""
-
-    async def copy(reader, writer):
-        with suppress(OSError):
-            while data := await reader.read(1 << 16):
-                writer.write(data)
-                await writer.drain()
-        writer.close()
-
-    async def serve(reader, writer):
-        with make_socket() as out, suppress(OSError, asyncio.CancelledError):
-            tasks.add(asyncio.current_task())
-            out.setblocking(False)
-            await asyncio.get_running_loop().sock_connect(out, to)
-            back, forth = await asyncio.open_connection(sock=out.dup())
-            try:
-                await asyncio.gather(copy(reader, forth), copy(back, writer))
-            finally:
-                forth.close()
-        writer.close()
-
-    tasks = set()
-    async with await asyncio.start_server(serve, "127.0.0.1", port) as listener:
-        try:
-            yield f"127.0.0.1:{listener.sockets[0].getsockname()[1]}"
-        finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.gather(*tasks)
 
 
 @pytest.mark.parametrize("first", ["hung", "refusing", "starting"])
