@@ -13,6 +13,8 @@ from typing import BinaryIO
 
 from shoal.command.store.cluster import mebibytes
 from shoal.command.store.connection import add_cluster, operate
+from shoal.coordination.errors import NoAnswer
+from shoal.errors import Refused
 from shoal.node import recovery
 from shoal.node.admin.backup_file import Header, read_backup
 from shoal.parsing.text import printable
@@ -29,6 +31,8 @@ def backup(parser: Parser, arguments: Sequence[str]) -> int:
         "only by a complete backup. The file is not encrypted."
     )
     parser.add_argument("file", type=text, metavar="FILE", help="the backup; - for standard output")
+    about = "need no quorum: copy one server's state, which may lack acknowledged writes"
+    parser.add_argument("--stale", action="store_true", help=about)
     add_cluster(parser)
     options = parser.parse_args(arguments)
     if options.file == "-" and sys.stdout.isatty():
@@ -40,7 +44,13 @@ def backup(parser: Parser, arguments: Sequence[str]) -> int:
 
     try:
         with _output(options.file) as file:
-            header = operate(parser, options, lambda admin: admin.backup(file, report))
+            header = operate(
+                parser, options, lambda admin: admin.backup(file, report, stale=options.stale)
+            )
+    except NoAnswer as error:
+        if options.stale:
+            raise
+        raise Refused(f"{error}; without a quorum, pass --stale") from error
     finally:
         progress.end()
     print(f"backed up {_describe(header)}", file=sys.stderr)
@@ -98,4 +108,7 @@ def _output(name: str) -> Iterator[BinaryIO]:
 
 def _describe(header: Header) -> str:
     state = f"cluster {header.cluster} at index {header.index}"
-    return printable(f"{state}, as of {header.created} ({mebibytes(header.size)})")
+    state += f", as of {header.created} ({mebibytes(header.size)})"
+    if header.stale_on:
+        state += f"; it may be stale, because no quorum confirmed the state of {header.stale_on}"
+    return printable(state)

@@ -24,7 +24,7 @@ _READ_BYTES: Final = 1 << 20
 _Positive = Annotated[int, Meta(gt=0, le=1 << 62)]
 
 
-class Header(Struct, frozen=True, kw_only=True):
+class Header(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Describes a backup.
 
     Attributes:
@@ -34,6 +34,7 @@ class Header(Struct, frozen=True, kw_only=True):
         index: The index of the last log entry that the snapshot covers.
         term: The term of that entry.
         size: The size of the snapshot in bytes.
+        stale_on: The name of the server, if it took the backup without a quorum.
     """
 
     format: int
@@ -43,6 +44,7 @@ class Header(Struct, frozen=True, kw_only=True):
     index: _Positive
     term: _Positive
     size: _Positive
+    stale_on: str = ""
 
 
 class _Format(Struct):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING, BinaryIO, Final, TypeVar
@@ -20,6 +20,7 @@ from shoal.node.admin.messages import (
     LEADER,
     PREFIX,
     BeginBackup,
+    BeginStaleBackup,
     Command,
     EndBackup,
     GetStatus,
@@ -101,12 +102,19 @@ class AdminClient:
     async def take_snapshot(self, name: str | None) -> dict[str, int]:
         """Request snapshots; see `Node.take_snapshot`."""
         command = TakeSnapshots(None if name is None else _checked(name))
-        return (await self._call_slow(lambda _: command, dict[str, int], catch_up=False))[1]
+        return (await self._call_slow(self._locate, lambda _: command, dict[str, int]))[1]
 
-    async def backup(self, file: BinaryIO, progress: Callable[[int, int], None]) -> Header:
-        """Write a backup to `file`, calling `progress` with the bytes done and their total."""
+    async def backup(
+        self, file: BinaryIO, progress: Callable[[int, int], None], *, stale: bool = False
+    ) -> Header:
+        """Write a backup to `file`, calling `progress` with the bytes done and their total.
+
+        With `stale`, no quorum is needed: the reachable server that has applied the most is used.
+        """
         backup = uuid4().hex
-        server, header = await self._call_slow(partial(BeginBackup, backup), Header, catch_up=True)
+        locate = self._locate_latest if stale else partial(self._locate, catch_up=True)
+        begin = partial(BeginStaleBackup if stale else BeginBackup, backup)
+        server, header = await self._call_slow(locate, begin, Header)
         try:
             writer, done, is_direct = BackupWriter(file, header), 0, True
             while done < header.size:
@@ -130,16 +138,27 @@ class AdminClient:
                     await self.call(server, EndBackup(backup), object)
         return header
 
+    async def _locate(self, server: str = ANY, *, catch_up: bool = False) -> tuple[str, int]:
+        return await self.call(server, Locate(catch_up), tuple[str, int])
+
+    async def _locate_latest(self) -> tuple[str, int]:
+        servers = (await self.status()).servers
+        found = [await self._locate(it.id) for it in servers if it.release and it.role != "none"]
+        return max(found, key=lambda each: each[1]) if found else await self._locate()
+
     async def _call_slow(
-        self, make: Callable[[int], Command], result: type[_T], *, catch_up: bool
+        self,
+        locate: Callable[[], Awaitable[tuple[str, int]]],
+        make: Callable[[int], Command],
+        result: type[_T],
     ) -> tuple[str, _T]:
-        """Run `make(applied_index)` on any server, while it responds to pings; also return its ID.
+        """Run `make(applied_index)` on a server, while it responds to pings; also return its ID.
 
         A snapshot takes time in proportion to the store, so the request timeout does not apply.
         """
         command = None
         for _ in range(ATTEMPTS):
-            server, index = await self.call(ANY, Locate(catch_up), tuple[str, int])
+            server, index = await locate()
             command = command or make(index)
             for _ in range(ATTEMPTS):  # after a lost connection, its snapshot is still under way
                 try:

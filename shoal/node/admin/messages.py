@@ -74,6 +74,10 @@ class BeginBackup(Command, frozen=True):
     index: int
 
 
+class BeginStaleBackup(BeginBackup, frozen=True):
+    """Like `BeginBackup`, but without contacting the leader."""
+
+
 class ReadBackup(Command, frozen=True):
     """Return a part of the held snapshot."""
 
@@ -93,7 +97,9 @@ class HoldVersions(Command, frozen=True):
     held: bool
 
 
-_BackupCommand: TypeAlias = TakeSnapshots | TakeSnapshot | BeginBackup | ReadBackup | EndBackup
+_BackupCommand: TypeAlias = (
+    TakeSnapshots | TakeSnapshot | BeginBackup | BeginStaleBackup | ReadBackup | EndBackup
+)
 AnyCommand: TypeAlias = (
     _BackupCommand | Locate | GetStatus | GetReport | IsRemoved | Remove | Transfer | HoldVersions
 )

@@ -8,6 +8,8 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final, assert_never, cast
 
+from msgspec.structs import replace
+
 from raft import Role, Snapshot
 from shoal.engine.release import release
 from shoal.errors import Refused
@@ -127,8 +129,11 @@ class AdminService:
                 return await self._take_snapshots(which)
             case messages.TakeSnapshot():
                 return (await self._take_snapshot()).index
+            case messages.BeginStaleBackup(backup, index):
+                header = await self._begin_backup(backup, index, catch_up=False)
+                return replace(header, stale_on=self._machine.name)
             case messages.BeginBackup(backup, index):
-                return await self._begin_backup(backup, index)
+                return await self._begin_backup(backup, index, catch_up=True)
             case messages.ReadBackup(backup, offset):
                 return self._backups.read(backup, offset)
             case messages.EndBackup(backup):
@@ -176,10 +181,11 @@ class AdminService:
             raise Refused("; ".join(failures))
         return indexes
 
-    async def _begin_backup(self, backup: str, index: int) -> Header:
+    async def _begin_backup(self, backup: str, index: int, *, catch_up: bool) -> Header:
         if self._machine.has_roster:
             raise Refused("back up an etcd or ZooKeeper server with that system's own commands")
-        await self._catch_up()
+        if catch_up:
+            await self._catch_up()
         # A snapshot that is already under way may cover `index`, and finish sooner.
         taking = None
         try:

@@ -249,3 +249,33 @@ def test_export_warns_that_it_omits_objects(tmp_path):
         assert b"not exported (use `shoal store backup`): ledger" in done.stderr
 
     play(story)
+
+
+def test_a_stale_backup_needs_no_quorum_and_says_so(tmp_path, capsys):
+    file = str(tmp_path / "backup")
+
+    async def story():
+        async with AsyncExitStack() as stack:
+            last, *others = await cluster(stack, tmp_path / "old", 3, **OBJECTS)
+            await last.replicated("ledger", Ledger).call(Ledger.add, 100)
+            await last.put("key", b"value")
+            await until(lambda: last.get("key", stale=True))
+            for each in others:
+                await each.close()
+            await until(lambda: last.inspect(lambda core: core.machine.store.raft.leader is None))
+
+            assert await store(last, "backup", file, "--timeout", "1") == 1
+            assert "without a quorum, pass --stale" in capsys.readouterr().err
+            assert await store(last, "backup", file, "--stale") == 0
+            assert f"no quorum confirmed the state of {last.name}" in capsys.readouterr().err
+
+        words = ["store", "restore", file, str(tmp_path / "new"), "--name", "new"]
+        assert await asyncio.to_thread(main, words) == 0
+        assert "may be stale" in capsys.readouterr().out
+        async with shoal.Node(
+            "new", directory=tmp_path / "new", bind="127.0.0.1:0", **OBJECTS
+        ) as new:
+            assert (await new.get("key")).value == b"value"
+            assert await new.replicated("ledger", Ledger).call(Ledger.add, 1) == 101
+
+    play(story)
