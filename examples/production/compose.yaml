@@ -9,7 +9,8 @@ x-server: &server
     dockerfile: examples/production/Dockerfile
   environment:
     SHOAL_KEY: ${SHOAL_KEY:?set SHOAL_KEY to the encryption key}
-  command: ["--expect", "3", "--join", "n1", "--join", "n2", "--join", "n3"]
+  command: ["--directory", "/data", "--quota", "64MiB", "--expect", "3", "--join", "n1", "--join", "n2", "--join", "n3"]
+  mem_limit: 4g # fits the quota; see Sizing in docs/operations/deploy.md
   restart: unless-stopped
 
 services:

@@ -1,5 +1,4 @@
-# Three servers of a replicated store. With an emptyDir, as here, a pod that moves copies the store
-# from the others; a volumeClaimTemplate keeps it if all three are gone at once.
+# Three servers of a replicated store.
 # Before you scale down, run `shoal store remove` for each pod; see docs/operations/deploy.md.
 apiVersion: v1
 kind: Service
@@ -38,10 +37,11 @@ spec:
       annotations: {prometheus.io/scrape: "true", prometheus.io/port: "9102"}
     spec:
       terminationGracePeriodSeconds: 20
+      securityContext: {fsGroup: 1000} # lets the image's user write to the volume
       containers:
         - name: shoal
           image: shoal
-          args: [--name, $(POD), --join, shoal, --expect, "3"]
+          args: [--directory, /data, --quota, 64MiB, --name, $(POD), --join, shoal, --expect, "3"]
           env:
             - name: POD
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
@@ -52,20 +52,28 @@ spec:
             - {name: gossip-udp, containerPort: 7946, protocol: UDP}
             - {name: store, containerPort: 8300}
             - {name: metrics, containerPort: 9102}
+          startupProbe: # a large store takes minutes to load
+            httpGet: {path: /metrics, port: metrics}
+            periodSeconds: 5
+            timeoutSeconds: 4
+            failureThreshold: 180
           readinessProbe: # the next pod is replaced only when this one votes and has caught up
             httpGet: {path: /ready, port: metrics}
             periodSeconds: 5
             timeoutSeconds: 4
           livenessProbe:
             httpGet: {path: /metrics, port: metrics}
-            initialDelaySeconds: 30
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
           resources:
-            requests: {cpu: 100m, memory: 256Mi} # for little data; see Sizing in deploy.md
+            requests: {cpu: 100m, memory: 1Gi}
+            limits: {memory: 4Gi} # fits the quota; see Sizing in deploy.md
           volumeMounts:
             - {name: data, mountPath: /data}
-      volumes:
-        - name: data
-          emptyDir: {}
+  volumeClaimTemplates:
+    - metadata: {name: data}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 4Gi}

@@ -73,6 +73,14 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the store uses more than 95% of its quota; at the quota, writes that add data fail"
 
+      - alert: MemoryNearlyFull
+        expr: >
+          shoal_store_memory_estimate_bytes > 0.9 * shoal_store_memory_limit_bytes
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a snapshot may need more memory than the server has; raise its limit, or delete data"
+
       - alert: StateDiverged
         expr: >
           shoal_store_diverged > 0 or shoal_store_disputed > 0 or shoal_objects_diverged > 0

@@ -4,12 +4,20 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator
+from typing import Final
 
 from raft import LeaderChanged, Role
 from shoal.metrics import Distribution, Family, counter, gauge
+from shoal.node.objects.replica import ObjectReplica
 from shoal.node.state.replica import STORE
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.responses import Answer, Done
+from shoal.process.memory import memory_limit
+
+#: The sizing rule for a server's peak memory: bytes at rest and per key, and copies of the data.
+BASE_BYTES: Final = 250_000_000
+KEY_BYTES: Final = 1000
+COPIES: Final = 5
 
 
 class Timings:
@@ -105,6 +113,7 @@ def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
     yield gauge("shoal_store_response_bytes", "Size of the cached responses.", sizes.responses)
     yield gauge("shoal_store_log_bytes", "Size of the Raft log in memory.", sizes.log)
     yield gauge("shoal_store_snapshot_bytes", "Size of the last snapshot.", sizes.snapshot)
+    yield from memory_metrics(store)
     yield counter("shoal_store_proposals_total", "Writes proposed as the leader.", raft.proposed)
     yield counter(
         "shoal_store_elections_total", "Elections that this server started.", raft.elections
@@ -125,6 +134,21 @@ def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
         "Time from losing a leader until the next one is known.",
         timings.elections,
     )
+
+
+def estimate_memory(keys: int, data: int) -> int:
+    """Return the peak memory for so many keys, and bytes of keys, values and objects."""
+    return BASE_BYTES + KEY_BYTES * keys + COPIES * data
+
+
+def memory_metrics(store: ReplicatedStore) -> Iterator[Family]:
+    """Yield the memory that a server is estimated to need, and what it may use."""
+    replica, sizes = store.replica, store.sizes
+    objects = replica.objects_size if isinstance(replica, ObjectReplica) else 0
+    needed = estimate_memory(replica.store.count(""), sizes.data + objects) + 2 * sizes.history
+    yield gauge("shoal_store_memory_estimate_bytes", "Estimated peak memory.", needed)
+    if (limit := memory_limit()) is not None:
+        yield gauge("shoal_store_memory_limit_bytes", "Memory that the process may use.", limit)
 
 
 def _seconds(name: str, help: str, times: Distribution) -> Family:  # noqa: A002  # as in `gauge`

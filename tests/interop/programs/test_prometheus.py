@@ -157,6 +157,10 @@ SERIES = {
         'shoal_store_data_bytes{instance="1"}': "99x20",
         'shoal_store_quota_bytes{instance="1"}': "100x20",
     },
+    "MemoryNearlyFull": {
+        'shoal_store_memory_estimate_bytes{instance="1"}': "95x20",
+        'shoal_store_memory_limit_bytes{instance="1"}': "100x20",
+    },
     "StateDiverged": {'shoal_objects_diverged{instance="1"}': "0 1x20"},
     "ServerBlocked": {'shoal_objects_blocked{instance="1"}': "0 1x20"},
     "SlowDisk": {
@@ -195,5 +199,6 @@ def test_alerts_fire_for_nodes_and_agents_without_false_positives(
     assert told(SERIES[alert]) == {name.partition("_")[0] for name in SERIES[alert]}
     healthy = {name: "2x20" for series in SERIES.values() for name in series if "le=" not in name}
     healthy['shoal_store_quota_bytes{instance="1"}'] = "0x20"  # no quota
+    healthy['shoal_store_memory_limit_bytes{instance="1"}'] = "3x20"
     healthy |= dict.fromkeys(SERIES["StateDiverged"] | SERIES["ServerBlocked"], "0x20")
     assert told(healthy | {'shoal_store_voters_down{instance="1"}': "0x20"}) == set()

@@ -24,7 +24,7 @@ CONTAINER = 'hostname "$1" && mount --bind "$2" /etc/hosts && shift 2 && exec "$
 CLIENT = """
 import asyncio, contextlib, ctypes, os, socket, sys
 import shoal
-from tests.shoal.remote.test_reaching import forwarded
+from tests.support.forwarding import forwarded
 
 def outside(space):
     def make():
@@ -88,9 +88,10 @@ def test_a_client_on_the_host_uses_each_published_port_and_survives_the_leaders_
         for name, service in services.items():
             assert service["volumes"] == [f"{name}:/data"]
             assert "SHOAL_KEY" in service["environment"]
-            words = [word.replace("/data", str(tmp_path / name)) for word in image_words()]
+            words = [*image_words(), *service["command"]]
+            words = [word.replace("/data", str(tmp_path / name)) for word in words]
             container = ["unshare", "--uts", "--mount", "sh", "-c", CONTAINER, "sh"]
-            command = [sys.executable, "-m", *words, *service["command"]]
+            command = [sys.executable, "-m", *words]
             servers[name] = start(
                 *network.inside(name), *container, service["hostname"], str(names), *command
             )
