@@ -7,11 +7,12 @@
 | `api` | the public methods that create locks and the other recipes |
 | `coordinator` | the exported base class of nodes and remote clients |
 | `lease` | sessions, their renewal, and the removal of their keys |
-| `claim` | the wait queue that locks, semaphores, elections and work queues use |
+| `claim` | the wait queue that locks, semaphores and elections use |
 | `key_lock` | locks that are compatible with Shoal 0.1 clients, which lock a single key |
 | `acquisition` | one acquisition of a lock, from the request until the release or loss |
 | `lock`, `election`, `queue`, `barrier`, `registration`, `view`, `watch` | the public objects |
-| `jobs`, `retry` | the keys of a work queue, a worker's claim on a job, and the retry policy |
+| `queue_keys`, `producer`, `jobs`, `retry` | a queue's keys; adding, holding and retrying jobs |
+| `free_keys`, `idle` | claiming without `ClaimFirst`, and waiting for a job |
 | `metrics`, `contenders` | what operators see: metrics, and the holders and waiters of a lock |
 | `counter` | atomic counters, based on compare-and-swap |
 | `txn` | operations and conditions for `transact` |

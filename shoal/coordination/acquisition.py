@@ -68,6 +68,13 @@ class Deadline:
         self.scope.reschedule(self._when)
         return True
 
+    def start_attempt(self) -> None:
+        """Allow `FIRST_ATTEMPT` seconds from now, until the next call of `start_waiting`."""
+        now = asyncio.get_running_loop().time()
+        if self._when is not None and now < self._when and not self.scope.expired():
+            self._is_waiting = False
+            self.scope.reschedule(max(self._when, now + FIRST_ATTEMPT))
+
 
 class Resource:
     """The client-side state of one lock, semaphore, election or queue.
@@ -216,6 +223,10 @@ class Acquisition:
         return all(session.is_alive for session in claim.sessions)
 
     @property
+    def is_released(self) -> bool:
+        return self._is_released
+
+    @property
     def fencing(self) -> int:
         """The fencing token, or 0 before the resource is acquired.
 
@@ -232,13 +243,14 @@ class Acquisition:
         started = now()
 
         def on_wait(claim: Claim) -> None:
-            if limit.start_waiting():
+            if limit.start_waiting() and resource.kind != "queue":
                 holder = f", held by {claim.holder}" if claim.holder else ""
                 LOGGER.info("%s: waiting for the %s%s", resource.store.name, resource.label, holder)
 
         try:
             async with limit.scope:
-                while (granted := await self._contend(None if timeout == 0 else on_wait)) is None:
+                wait = None if timeout == 0 else on_wait
+                while (granted := await self._contend(wait, limit)) is None:
                     pass
         except TimeoutError:
             if not limit.scope.expired():
@@ -250,7 +262,9 @@ class Acquisition:
                 await asyncio.wait([self._cleanup], timeout=RELEASE_TIMEOUT)
         return granted
 
-    async def _contend(self, on_wait: Callable[[Claim], None] | None) -> bool | None:
+    async def _contend(
+        self, on_wait: Callable[[Claim], None] | None, limit: Deadline
+    ) -> bool | None:
         """Make one attempt to acquire the resource, by entering its wait queue with a new key.
 
         Return whether the resource was acquired. Return None if the key or its session was lost;
@@ -259,6 +273,7 @@ class Acquisition:
         resource, store = self.resource, self.resource.store
         session = await store.sessions.borrow(resource.ttl, has_margin=not resource.has_lock_delay)
         claim, granted = resource.make_claim(session), None
+        claim.on_attempt = limit.start_attempt
         try:
             async with session.lost.interrupting():
                 with session.waiting():

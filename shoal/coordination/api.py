@@ -194,7 +194,7 @@ class CoordinationAPI(KeyValueAPI):
             ```
 
         Args:
-            name: The name of the queue. It owns the keys under `NAME/`, so do not nest names.
+            name: The name of the queue. Its keys are under `NAME/`.
             ttl: Seconds after which a disconnected worker loses its job; at least 1. Another worker
                 can take the job a quarter of `ttl` later.
             retry: When to retry a job that fails in this process, and when to give up. By default,

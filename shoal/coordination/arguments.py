@@ -38,15 +38,22 @@ def check_ttl(ttl: float) -> float:
     return ttl
 
 
-def check_timeout(timeout: float | None) -> float | None:
+def check_timeout(timeout: float | None, argument: str = "timeout") -> float | None:
     """Validate and return a timeout in seconds; None means no limit."""
     if timeout is None:
         return None
     if isinstance(timeout, bool) or not isinstance(timeout, int | float):
-        raise TypeError(f"timeout must be a number of seconds or None, not {timeout!r}")
+        raise TypeError(f"{argument} must be a number of seconds or None, not {timeout!r}")
     if not timeout >= 0:
-        raise ValueError(f"timeout must be 0 or more seconds, or None for no limit, not {timeout}")
+        text = f"{argument} must be 0 or more seconds, or None for no limit, not {timeout}"
+        raise ValueError(text)
     return None if timeout == float("inf") else timeout
+
+
+def delay_ms(delay: float) -> int:
+    """Validate a delay in seconds, and return it in milliseconds; 0 if it has passed."""
+    has_passed = isinstance(delay, int | float) and delay <= 0
+    return 0 if has_passed else milliseconds("delay", delay)
 
 
 def check_deletion(prefix: str | None, *, everything: bool) -> bool:

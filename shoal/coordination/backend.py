@@ -44,6 +44,7 @@ from kvstore.refusals import QuotaExceeded as OverQuota
 from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
 from shoal.coordination.errors import Conflict, QuotaExceeded, StoreRefused, WatchLost
 from shoal.coordination.free_keys import FreeKeys
+from shoal.coordination.idle import IdleWorkers
 from shoal.coordination.lease import LeasePool
 from shoal.coordination.metrics import QUEUES_MAX, RecipeMetrics
 from shoal.errors import Refused
@@ -118,7 +119,10 @@ class Backend(ABC):
             `write` raises `OutcomeUnknown` only when it can no longer retry, for example because
             the request timeout has expired.
         session_ttl_max: The longest TTL of a session, in seconds.
+        small_value_max: The size in bytes up to which a value leaves room for other operations in
+            the same request.
         sessions: The client's sessions.
+        idle_workers: The client's callers that wait for a job.
         metrics: The metrics of the client's recipes.
     """
 
@@ -127,10 +131,12 @@ class Backend(ABC):
     has_deletion_logs = False
     resolves_writes = True
     session_ttl_max = inf
+    small_value_max = 512 << 10
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.sessions = LeasePool(self, name)
+        self.idle_workers = IdleWorkers(self)
         self.metrics = RecipeMetrics()
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._free_keys = lru_cache(QUEUES_MAX)(lambda _: FreeKeys(self))

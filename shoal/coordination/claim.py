@@ -1,4 +1,4 @@
-"""The wait queue on which locks, semaphores, elections and work queues are built.
+"""The wait queue on which locks, semaphores and elections are built.
 
 In identifiers, a wait queue is called a "line".
 
@@ -144,9 +144,13 @@ class Ticket:
             self.session.remove_user()
             return None
         result = await self.session.release(
-            self.key, self.cleanup(), is_in_doubt=self.is_in_doubt, preferred=self._handoff()
+            self.key, self.cleanup(), is_in_doubt=self.is_in_doubt, preferred=self._preferred()
         )
         return None if result is None else self._released(result)
+
+    def _preferred(self) -> Sequence[Txn]:
+        """Return the transactions that `release` tries before `cleanup`."""
+        return () if (handoff := self._handoff()) is None else (handoff,)
 
     def _handoff(self) -> Txn | None:
         """Return a transaction that releases the lock and passes the lock to the next contender.
@@ -163,7 +167,7 @@ class Ticket:
 
 
 class Claim(Ticket):
-    """One contender in the wait queue of a lock, semaphore, election or work queue.
+    """One contender in the wait queue of a lock, semaphore or election.
 
     The contender is represented by a ticket, which is a key that the contender's session owns.
 
@@ -184,6 +188,7 @@ class Claim(Ticket):
         has_succeeded: Whether this contender finished its work without an error, while it still
             held the resource.
         holder: The name of the client that held the lock when this contender arrived, if known.
+        on_attempt: Called before an attempt that the caller's timeout should not interrupt.
     """
 
     def __init__(
@@ -201,6 +206,7 @@ class Claim(Ticket):
         self.held: Entry | None = None
         self.has_succeeded = False
         self.holder = ""
+        self.on_attempt: Callable[[], None] = lambda: None
         self._value = value if permits is None else b"%d" % permits
         self._is_semaphore = permits is not None
         self._permits = permits or 1

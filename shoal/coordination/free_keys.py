@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import suppress
 from heapq import merge
 from math import inf
@@ -53,7 +53,7 @@ class Listing:
     """The named keys of a lane, read in growing pages that skip foreign directories.
 
     Attributes:
-        revision: The revision to read, or None for the current one.
+        revision: The revision to read, or None for the current one. `entries` sets it.
     """
 
     def __init__(
@@ -81,10 +81,13 @@ class Listing:
             self._size = min(max(self._size, 4 * len(named)), self._size_max)
         return named
 
-    async def entries(self, store: _Store, *, keys_only: bool = True) -> AsyncIterator[Entry]:
-        """Yield the remaining named keys."""
+    async def entries(
+        self, store: _Store, *, keys_only: bool = True
+    ) -> AsyncGenerator[Entry, None]:
+        """Yield the remaining named keys, all of one revision."""
         while not self.is_complete:
-            for entry in self.advance((await store.select(self.page(keys_only=keys_only)))[0]):
+            page, self.revision = await store.select(self.page(keys_only=keys_only))
+            for entry in self.advance(page):
                 yield entry
 
 

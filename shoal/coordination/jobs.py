@@ -1,48 +1,40 @@
-"""The keys of a work queue, and a worker's claim on a job.
-
-| key under `NAME/` | value |
-|---|---|
-| `jobs/ID` | a job that was added without a delay |
-| `jobs.delayed/DUE/ATTEMPTS/ID` | a job that is due at `DUE`, in milliseconds of Unix time |
-| `jobs.dead/ID` | a job in the dead-letter queue |
-| `jobs.errors/ID` | JSON: the dead job's `attempts`, last `error` and `failed_at` time |
-| `jobs.added/HASH` | empty; the SHA-256 of a deduplication key, with the window as its TTL |
-| `claims/ID` | the ticket of the worker whose session owns this key |
-
-A job's key holds only the application's value, so a job of the maximum size can be moved. Each
-claim increments that key's version, which added to `ATTEMPTS` counts the attempts. A due job is
-claimed where it is. Workers of version 0.3 know only `jobs/` and `claims/`.
-
-Idle workers join a wait queue, and only the first of them watches for jobs.
-"""
+"""A worker's claim on a job, from the request until the job is finished, moved or released."""
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from traceback import format_exception_only
-from typing import Final, NamedTuple
+from typing import Final
 
-from attrs import evolve
-
-from kvstore.commands import KEEP, Check, Count, Delete, Get, Put, Range, Txn
+from kvstore.commands import Check, Delete, Get, Operation, Put, Txn
 from kvstore.entry import Entry
-from kvstore.keys import prefix_end
-from kvstore.results import CountOk, GetOk, PutOk, TxnOk
-from shoal.coordination.backend import Backend, appended_at, expect, now_ms, under
+from kvstore.lanes import Lane
+from kvstore.results import GetOk, PutOk, Result, TxnOk
+from shoal.coordination.backend import Backend, expect
 from shoal.coordination.claim import Claim, OnWait, TicketLost
-from shoal.coordination.errors import NoAnswer, OutcomeUnknown
-from shoal.coordination.lease import Lease
-from shoal.coordination.metrics import QueueSample
+from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
+from shoal.coordination.free_keys import Listing, name_of
+from shoal.coordination.lease import RENEWALS, RETRY_PAUSE, Lease
+from shoal.coordination.queue_keys import QueueKeys, Slot, due_in
 from shoal.coordination.retry import RetryPolicy, backoff, is_exhausted
 from shoal.errors import ShoalError
 
 LOGGER = logging.getLogger("shoal.node")
 
-#: The maximum length of a dead job's error, in characters.
+#: The maximum length of a dead job's error in characters, and its length if the store refuses that.
 ERROR_MAX: Final = 1000
+SHORT_ERROR: Final = 60
+
+#: Milliseconds for which a job that the store refuses to dead-letter is withheld from workers.
+WITHHOLD: Final = 60_000
+
+#: The minimum seconds between two claims of an idle worker. A lagging server wakes it in vain.
+CLAIM_INTERVAL: Final = 0.05
 
 #: Without a retry policy, the failed attempts that are logged.
 _LOGGED_ATTEMPTS: Final = frozenset({3, *(10**power for power in range(1, 10))})
@@ -50,164 +42,105 @@ _LOGGED_ATTEMPTS: Final = frozenset({3, *(10**power for power in range(1, 10))})
 _INTERRUPTED: Final = "the last attempt recorded no error; its worker may have stopped"
 
 
-class Slot(NamedTuple):
-    """What the key of an unfinished job says about the job."""
-
-    id: str
-    due: int
-    attempts: int
-
-
-class QueueKeys:
-    """The key prefixes of one queue."""
-
-    def __init__(self, name: str) -> None:
-        self.name = name
-        self.ready, self.claims = f"{name}/jobs/", f"{name}/claims/"
-        self.delayed, self.added = f"{name}/jobs.delayed/", f"{name}/jobs.added/"
-        self.dead, self.errors = f"{name}/jobs.dead/", f"{name}/jobs.errors/"
-
-    def delayed_key(self, slot: Slot) -> str:
-        return f"{self._due(slot.due)}/{slot.attempts}/{slot.id}"
-
-    def _due(self, due: int) -> str:
-        return f"{self.delayed}{due:016d}"
-
-    def due_by(self, due: int, limit: int) -> Range:
-        """Select the first delayed jobs that are available at the time `due`.
-
-        The range ends there because etcd counts all keys in a range, whatever the limit.
-        """
-        return Range(start=self.delayed, end=self._due(due + 1), limit=limit, keys_only=True)
-
-    def slot(self, entry: Entry) -> Slot:
-        """Describe a ready or delayed job, given its entry."""
-        if entry.key.startswith(self.ready):
-            return Slot(entry.key.removeprefix(self.ready), 0, entry.version - 1)
-        due, attempts, id_ = entry.key.removeprefix(self.delayed).split("/", 2)
-        return Slot(id_, int(due), int(attempts) + entry.version - 1)
-
-    async def sample(self, store: Backend) -> QueueSample:
-        """Read the queue's depth, and find its oldest available job."""
-        now = now_ms()
-        later = self._due(now + 1)
-        counts = (
-            Count(self.ready),
-            Count(start=self.delayed, end=later),
-            Count(start=later, end=prefix_end(self.delayed)),
-            Count(self.dead),
-        )
-        found = expect(await store.read(Txn(then=counts)), TxnOk).results
-        ready, due, delayed, dead = (expect(each, CountOk).count for each in found)
-        heads, taken, _ = await self.heads(store, now)
-        oldest = {each.key: self.slot(each).due or appended_at(each) for each in heads}
-        depth = {"ready": max(0, ready + due - taken), "taken": taken}
-        return QueueSample({**depth, "delayed": delayed, "dead": dead}, oldest)
-
-    async def heads(self, store: Backend, due: int) -> tuple[list[Entry], int, int]:
-        """Find the first unclaimed ready job, and the first unclaimed job that is due by `due`.
-
-        Also return the number of claims, and the revision at which they were read.
-        """
-        claims, revision = await store.select(Range(self.claims, keys_only=True))
-        claimed = {entry.key.removeprefix(self.claims) for entry in claims}
-        limit = len(claimed) + 1
-        lanes = Range(self.ready, keys_only=True, limit=limit), self.due_by(due, limit)
-        heads = []
-        for lane in lanes:
-            entries, _ = await store.select(lane)
-            heads += [each for each in entries if self.slot(each).id not in claimed][:1]
-        return heads, len(claimed), revision
-
-
 class JobClaim(Claim):
-    """One worker's attempt to take a job.
+    """One worker's attempt to take a job. Its ticket is no key, but the value of the claim's key.
 
     Attributes:
         job: The entry of the claimed job, with its value; None until a job is claimed.
-        slot: The job that the last write tried to claim, before that write.
+        slot: The claimed job, before the claim.
         is_delivered: Whether the application has received the job.
+        verdict: The application's decision: milliseconds to postpone the job, or the reason to
+            dead-letter it.
     """
 
     def __init__(
         self, store: Backend, session: Lease, keys: QueueKeys, retry: RetryPolicy | None
     ) -> None:
-        super().__init__(store, session, store.line_prefix("queue", f"{keys.name}/workers"))
+        super().__init__(store, session, "")
         self.job: Entry | None = None
         self.slot: Slot | None = None
         self.is_delivered = False
+        self.verdict: int | str | None = None
         self._keys = keys
         self._retry = retry
         self._error = ""
-        self._wanted = ""  # the key of `slot`
-        self._outcome: tuple[int, str] | None = None  # the log message for `_handoff`
+        self._request: asyncio.Task[Result] | None = None  # until its outcome is known
+        self._outcome: tuple[int, str] | None = None  # the log message for a move
+        self._is_dead = False
 
-    async def _take(self, on_wait: OnWait) -> bool:
-        store, keys = self.store, self._keys
-        while True:
-            horizon = now_ms() + round(self.recheck * 1000)
-            try:
-                heads, _, revision = await keys.heads(store, horizon)
-            except NoAnswer as error:
-                raise TicketLost from error
-            now = now_ms()
-            if available := [each for each in heads if keys.slot(each).due <= now]:
-                # In the order of writing, neither new jobs nor retries can starve the others.
-                if await self._claim(min(available, key=lambda each: each.create_revision)):
-                    return True
-            elif on_wait is None:
+    async def acquire(self, on_wait: OnWait) -> bool:
+        """Claim the first available job; see `Claim.acquire`."""
+        now = asyncio.get_running_loop().time
+        is_taken, pause = await self._claim(), 0.0
+        while not is_taken:
+            if on_wait is None:
                 return False
-            else:
-                on_wait()
-                wake = keys.slot(heads[0]).due if heads else horizon
-                timeout = min(max(wake - now, 1) / 1000, self.recheck)
-                await store.wait_for_change(under(f"{keys.name}/"), revision, timeout)
-
-    async def _claim(self, job: Entry) -> bool:
-        self._wanted, self.slot = job.key, self._keys.slot(job)
-        claim = self._keys.claims + self.slot.id
-        is_free = Check(job.key, "mod", "=", job.mod_revision), Check(claim, operand=False)
-        take = (
-            Put(claim, self.key.encode(), owner=self.session.id),
-            Put(job.key, flags=KEEP, keep_value=True, force=True),
-            Delete(self.key),
-        )
-        taken = expect(expect(await self.update(Txn(is_free, take)), TxnOk).results[0], TxnOk)
-        if not taken.branch:
-            self.slot = None
-            return False
-        self.held, self.job = (expect(each, PutOk).entry for each in taken.results[:2])
-        self.fencing = self.held.create_revision
-        if is_exhausted(self._retry, self.slot.attempts):
-            move = self._handoff()  # to the dead-letter queue
-            assert move is not None
-            with suppress(NoAnswer, OutcomeUnknown):  # `release` tries again
-                self._released(expect(await self.store.write(move), TxnOk))
-            raise TicketLost
+            on_wait()
+            if pause > 0:
+                await asyncio.sleep(pause)
+            began = now()
+            async with self.store.idle_workers.woken(self._keys.claim_first):
+                pause = began + CLAIM_INTERVAL - now()
+                self.on_attempt()
+                try:
+                    is_taken = await self._claim()
+                except NoSpace:
+                    raise
+                except (NoAnswer, OutcomeUnknown) as error:
+                    raise TicketLost from error
         return True
+
+    async def _claim(self) -> bool:
+        store, session = self.store, self.session
+        if not session.is_alive:
+            raise TicketLost
+        # The request outlives a cancellation, because only its result names the job.
+        command = self._keys.claim_first(session.id, self.key.encode())
+        self._request = store.spawn(store.claim(command))
+        await asyncio.wait([self._request])
+        try:
+            self._read_result(self._request)
+        except OutcomeUnknown as error:
+            if store.resolves_writes or isinstance(error, NoSpace):
+                raise
+            raise TicketLost from error
+        if self.slot is not None and is_exhausted(self._retry, self.slot.attempts):
+            raise TicketLost  # the release moves the job to the dead-letter queue
+        return self.slot is not None
+
+    def _read_result(self, request: asyncio.Task[Result]) -> None:
+        if request.cancelled():  # the client is closed
+            raise TicketLost
+        if not isinstance(request.exception(), OutcomeUnknown):
+            self._request = None
+        taken = expect(self._checked(request.result()), TxnOk)
+        if taken.branch:
+            self._adopt(*(expect(each, PutOk).entry for each in taken.results))
+
+    def _adopt(self, claim: Entry, job: Entry) -> None:
+        self.held, self.job, self.fencing = claim, job, claim.create_revision
+        slot = self._keys.slot(job)
+        self.slot, self.is_written = slot._replace(attempts=slot.attempts - 1), True
 
     def record_failure(self, error: BaseException) -> None:
         self._error = "".join(format_exception_only(error)).strip()[:ERROR_MAX]
 
-    def cleanup(self) -> Txn:
-        """Return a transaction that leaves the wait queue, and deletes or releases the job."""
-        if self.slot is None:
-            return super().cleanup()
-        claim, leave = self._keys.claims + self.slot.id, Delete(self.key)
-        finish = (Delete(self._wanted),) if self.has_succeeded else ()
-        is_ours = Check(claim, "value", "=", self.key.encode())
-        return Txn((is_ours,), (*finish, Delete(claim), leave), (leave,))
+    # --- the release
 
     async def release(self) -> bool | None:
         """Finish, release, delay or dead-letter the job; see `Ticket.release`."""
-        retry, slot = self._retry, self.slot
-        if slot is not None and self.job is None and retry is not None and retry.max_attempts:
-            with suppress(
-                ShoalError
-            ):  # the claim's outcome is unknown, and `_handoff` needs the value
-                self.job = expect(await self.store.read(Get(self._wanted)), GetOk).entry
+        if self._request is not None:
+            await asyncio.wait([self._request])
+            with suppress(ShoalError, TicketLost):
+                self._read_result(self._request)
+        if self._request is not None and not await self._find_claim():
+            self.session.retire()
+            self.session.remove_user()
+            self.store.spawn(self._release_late_claim())
+            return None
+        slot = self.slot
         is_logged = slot is not None and slot.attempts + 1 in _LOGGED_ATTEMPTS
-        if slot is not None and is_logged and retry is None and self._error:
+        if slot and is_logged and self._retry is None and self._error and self.verdict is None:
             self._log(
                 logging.WARNING,
                 f"failed in attempt {slot.attempts + 1} ({self._error!r}), and blocks"
@@ -215,44 +148,116 @@ class JobClaim(Claim):
             )
         return await super().release()
 
-    def _handoff(self) -> Txn | None:
-        """Return a transaction that moves the job as the retry policy requires, if it does."""
-        retry, slot, job, keys = self._retry, self.slot, self.job, self._keys
-        if retry is None or slot is None or job is None or self.has_succeeded:
-            return None
-        attempts = slot.attempts + self.is_delivered
-        error = self._error or _INTERRUPTED
+    async def _find_claim(self) -> bool:
+        """Adopt the job, if the request whose outcome is unknown has claimed one."""
+        store, keys = self.store, self._keys
+        while self.session.is_alive:
+            try:
+                listing = Listing(Lane(keys.claims))
+                claims = [each async for each in listing.entries(store, keys_only=False)]
+                claim = next((it for it in claims if it.value == self.key.encode()), None)
+                key = claim and await keys.find(store, name_of(claim.key))
+                job = expect(await store.read(Get(key)), GetOk).entry if key else None
+            except NoAnswer:
+                await asyncio.sleep(RETRY_PAUSE)
+                continue
+            except ShoalError:
+                break
+            if claim is not None and job is not None:
+                self._adopt(claim, job)
+            break
+        return self.slot is not None
+
+    async def _release_late_claim(self) -> None:
+        """Poll for the claim while other holds keep the session from expiring."""
+        while self.session.is_renewed:
+            await asyncio.sleep(self.session.ttl / RENEWALS)
+            if await self._find_claim():
+                self.session.add_user()
+                await super().release()
+                return
+
+    def _if_ours(self, *operations: Operation) -> Txn:
+        assert self.held is not None
+        return Txn((Check(self.held.key, "value", "=", self.key.encode()),), operations)
+
+    @property
+    def _is_finished(self) -> bool:
+        return self.has_succeeded and self.verdict is None
+
+    def cleanup(self) -> Txn:
+        """Return a transaction that deletes the claim, and the job if it is finished."""
+        assert self.held is not None
+        assert self.job is not None
+        finish = (Delete(self.job.key),) if self._is_finished else ()
+        return self._if_ours(*finish, Delete(self.held.key))
+
+    def _preferred(self) -> Sequence[Txn]:
+        """Return the transactions that move the job, if the verdict or the policy requires that."""
+        retry, slot, verdict = self._retry, self.slot, self.verdict
+        assert slot is not None
+        attempts, error = slot.attempts + self.is_delivered, self._error or _INTERRUPTED
+        if isinstance(verdict, int):
+            return self._delay(slot.attempts, verdict)
+        if verdict is not None:
+            return self._dead_letter(attempts, verdict)
+        if retry is None or self.has_succeeded:
+            return ()
         if is_exhausted(retry, attempts):
-            report = json.dumps({"attempts": attempts, "error": error, "failed_at": time.time()})
-            puts = [
-                Put(keys.dead + slot.id, job.value),
-                Put(keys.errors + slot.id, report.encode()),
-            ]
-            text = f"moved to the dead-letter queue after attempt {attempts}: {error!r}"
-            self._outcome = logging.WARNING, text
-        elif self.is_delivered:
+            return self._dead_letter(attempts, error)
+        if self.is_delivered:
             delay = backoff(retry, attempts)
-            due = now_ms() + round(delay * 1000)
-            puts = [Put(keys.delayed_key(Slot(slot.id, due, attempts)), job.value)]
             text = f"failed in attempt {attempts}, and is retried in {delay:.1f} s: {error!r}"
             self._outcome = logging.INFO, text
-        elif retry.max_attempts:
-            # The job never ran, so it must not lose an attempt. Only a new key resets the version.
-            due = slot.due + 1 if slot.due else appended_at(job) or now_ms()
-            puts = [Put(keys.delayed_key(Slot(slot.id, due, attempts)), job.value)]
-        else:
-            return None
-        release = self.cleanup()
-        move = Txn((Check(job.key),), (*puts, Delete(job.key)))  # unless it has been deleted
-        return evolve(release, then=(move, *release.then))
+            return self._delay(attempts, round(delay * 1000))
+        # The job never ran, so it must not lose an attempt. Only a new key resets the version.
+        return self._delay(attempts, 0)
+
+    def _delay(self, attempts: int, delay: int) -> list[Txn]:
+        assert self.slot is not None
+        assert self.job is not None
+        due = due_in(delay)
+        slot = Slot(self.slot.id, due - (due == self.slot.due), attempts)  # another key
+        move = self._move(Put(self._keys.delayed_key(slot), self.job.value))
+        return [move, self._withhold(delay)] if delay else [move]
+
+    def _dead_letter(self, attempts: int, error: str) -> list[Txn]:
+        assert self.slot is not None
+        assert self.job is not None
+        text = f"moved to the dead-letter queue after attempt {attempts}: {error!r}"
+        self._outcome, self._is_dead = (logging.WARNING, text), True
+        dead, moves = Put(self._keys.dead + self.slot.id, self.job.value), []
+        for reason in (error, error[:SHORT_ERROR]):
+            report = json.dumps({"attempts": attempts, "error": reason, "failed_at": time.time()})
+            moves.append(self._move(dead, Put(self._keys.errors + self.slot.id, report.encode())))
+        return [*moves, self._withhold(WITHHOLD)]
+
+    def _move(self, *puts: Put) -> Txn:
+        assert self.held is not None
+        assert self.job is not None
+        move = Txn((Check(self.job.key),), (*puts, Delete(self.job.key)))  # unless it was deleted
+        return self._if_ours(move, Delete(self.held.key))
+
+    def _withhold(self, milliseconds: int) -> Txn:
+        """Leave the job in place under a claim that expires, so that it blocks no other job."""
+        assert self.held is not None
+        return self._if_ours(Put(self.held.key, owner=None, ttl=milliseconds))
 
     def _released(self, result: TxnOk) -> bool:
-        if result.branch and self._outcome is not None:
-            if not isinstance(move := result.results[0], TxnOk):
-                self._log(logging.WARNING, "stays in place, because the store refused to move it")
-            elif move.branch:
-                self._log(*self._outcome)
-        return result.branch
+        if not result.branch:
+            return False
+        first = result.results[0]
+        is_moved = isinstance(first, TxnOk) and first.branch
+        if is_moved and self._outcome is not None:
+            self._log(*self._outcome)
+        elif not isinstance(first, TxnOk) and (self._outcome or self.verdict is not None):
+            self._log(logging.WARNING, "stays in place, because the store refused to move it")
+        count = self.store.metrics.count_job
+        if self.is_delivered and not isinstance(self.verdict, int):
+            count(self._keys.name, "finished" if self._is_finished else "failed")
+        if is_moved and self._is_dead:
+            count(self._keys.name, "dead")
+        return True
 
     def _log(self, level: int, text: str) -> None:
         assert self.slot is not None

@@ -22,7 +22,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Awaitable, Coroutine, Iterator
+from collections.abc import Awaitable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from math import inf
 from typing import Any, Final, Protocol, TypeVar
@@ -32,7 +32,7 @@ from kvstore.results import GetOk, Result, TxnOk
 from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
 from shoal.engine.latch import Latch
 from shoal.engine.mailbox import resolve
-from shoal.errors import ShoalError
+from shoal.errors import Refused, ShoalError
 
 #: The safety margin, as a fraction of the TTL.
 MARGIN: Final = 0.25
@@ -134,6 +134,14 @@ class Lease:
     def is_alive(self) -> bool:
         """Whether the session is guaranteed not to have expired. Any thread may read this."""
         return self.remaining > 0
+
+    @property
+    def is_renewed(self) -> bool:
+        return self._users > 0 and not self.lost.is_set
+
+    def retire(self) -> None:
+        """Accept no more users, so that the session expires after the current ones."""
+        self._is_retired = True
 
     def has_room(self, margin: float) -> bool:
         """Return whether another lock or registration may share this session."""
@@ -291,7 +299,7 @@ class Lease:
             del self._active[self]
 
     async def release(
-        self, key: str, cleanup: Txn, *, is_in_doubt: bool, preferred: Txn | None = None
+        self, key: str, cleanup: Txn, *, is_in_doubt: bool, preferred: Sequence[Txn] = ()
     ) -> TxnOk | None:
         """Delete the keys of one lock or registration, which then stops using this session.
 
@@ -301,8 +309,7 @@ class Lease:
                 store acknowledges it or the session expires.
             is_in_doubt: Whether an earlier write, which the store has not acknowledged, might still
                 create `key`.
-            preferred: A transaction to try first. If the store rejects this transaction, `cleanup`
-                is used instead.
+            preferred: Transactions to try first, in order, until the store accepts one.
 
         Returns:
             The transaction's result. The result is None if no attempt is known to have been
@@ -314,18 +321,19 @@ class Lease:
         try:
             while self.is_alive:
                 try:
-                    result = await self._store.write(preferred or cleanup)
-                except NoSpace:
-                    if preferred is None:
+                    result = await self._store.write(preferred[0] if preferred else cleanup)
+                except (NoSpace, Refused) as error:
+                    if not preferred:
                         raise
-                    is_repeated, preferred = True, None
+                    is_repeated |= isinstance(error, NoSpace)
+                    preferred = preferred[1:]
                     continue
                 except (NoAnswer, OutcomeUnknown):
                     is_repeated = True
                     await asyncio.sleep(RETRY_PAUSE)
                     continue
-                if not isinstance(result, TxnOk) and preferred is not None:
-                    preferred = None
+                if not isinstance(result, TxnOk) and preferred:
+                    preferred = preferred[1:]
                     continue
                 # Only the session's expiry can remove the keys now.
                 if not isinstance(result, TxnOk):

@@ -52,6 +52,7 @@ class _Tracked:
         self.read = read
         self.used = time.monotonic()
         self.is_large = False
+        self.outcomes = dict.fromkeys(("finished", "failed", "dead"), 0)
         self.since: dict[str, float] = {}
         self.values: tuple[Mapping[str, int], float] | None = None  # the depth and the age
 
@@ -92,6 +93,11 @@ class RecipeMetrics:
     def lost(self, kind: str) -> None:
         """Record that a hold was lost."""
         self._losses[kind] += 1
+
+    def count_job(self, name: str, outcome: str) -> None:
+        """Record that a job of a tracked queue has finished, failed or died."""
+        if (queue := self._queues.get(name)) is not None:
+            queue.outcomes[outcome] += 1
 
     def touch(self, name: str) -> bool:
         """Record a use of a queue, from any thread; return False if it is not being sampled."""
@@ -146,6 +152,13 @@ class RecipeMetrics:
         ages = {name: age for name, (_, age) in queues.items()}
         about = "Time for which the oldest ready job has been available."
         yield gauge("shoal_queue_oldest_job_age_seconds", about, ages, "queue")
+        outcomes = [
+            Sample(count, (("queue", name), ("outcome", outcome)))
+            for name, queue in tracked
+            for outcome, count in queue.outcomes.items()
+        ]
+        about = "Jobs that this client finished, failed or moved to the dead-letter queue."
+        yield Family("shoal_queue_outcomes_total", "counter", about, outcomes)
 
 
 def _histogram(name: str, about: str, kinds: Mapping[str, Distribution]) -> Family:

@@ -1,28 +1,34 @@
-"""A work queue with at-least-once delivery; `jobs` describes its keys."""
+"""A work queue with at-least-once delivery; `queue_keys` describes its keys."""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from contextlib import aclosing
 from functools import partial
-from hashlib import sha256
+from typing import TypeVar, overload
 
 from attrs import frozen
 
-from kvstore.commands import Check, Count, Delete, Get, Put, Range, Txn
+from kvstore.commands import Check, Delete, Get, Put, Txn
 from kvstore.entry import Entry
-from kvstore.keys import prefix_end
-from kvstore.results import CountOk, GetOk, TxnOk
+from kvstore.lanes import Lane
+from kvstore.results import GetOk, TxnOk
 from shoal.coordination.acquisition import Acquisition, Resource
-from shoal.coordination.arguments import check_text, check_timeout, check_value
+from shoal.coordination.arguments import check_text, check_timeout, delay_ms
 from shoal.coordination.backend import Backend, expect, now_ms
-from shoal.coordination.jobs import JobClaim, QueueKeys, Slot
+from shoal.coordination.free_keys import FIRST_PAGE, Listing, name_of
+from shoal.coordination.jobs import ERROR_MAX, JobClaim
 from shoal.coordination.lease import Lease
 from shoal.coordination.lock import Acquirable, Hold, HoldState
+from shoal.coordination.producer import Producer
+from shoal.coordination.queue_keys import QueueKeys, Slot
 from shoal.coordination.retry import RetryPolicy
 from shoal.engine.public import PublicObject
 from shoal.parsing.arguments import check_count
 from shoal.parsing.durations import milliseconds
+
+_T = TypeVar("_T")
 
 
 class JobState(HoldState):
@@ -35,7 +41,7 @@ class JobState(HoldState):
         assert claim.job is not None
         assert claim.slot is not None
         claim.is_delivered = True
-        self._entry, self._slot = claim.job, claim.slot
+        self._claim, self._entry, self._slot = claim, claim.job, claim.slot
 
     @property
     def value(self) -> bytes:
@@ -44,13 +50,40 @@ class JobState(HoldState):
 
     @property
     def attempt(self) -> int:
-        """The number of the current delivery of this job; 1 for the first delivery."""
+        """The number of this attempt, from 1. A delivery that was handed back does not count."""
         return self._slot.attempts + 1
 
     @property
     def id(self) -> str:
         """The job's ID in its queue, which is the same for every attempt."""
         return self._slot.id
+
+    def postpone(self, delay: float = 0.0) -> None:
+        """Hand the job back when its handler or block ends, without using an attempt.
+
+        Args:
+            delay: Seconds until the job becomes available again, at the end of the queue.
+
+        Raises:
+            RuntimeError: The handler or block has already ended.
+        """
+        self._decide(delay_ms(delay))
+
+    def dead_letter(self, reason: str) -> None:
+        """Move the job to the dead-letter queue when its handler or block ends.
+
+        Args:
+            reason: Becomes `DeadJob.error`.
+
+        Raises:
+            RuntimeError: The handler or block has already ended.
+        """
+        self._decide(check_text("reason", reason)[:ERROR_MAX])
+
+    def _decide(self, verdict: int | str) -> None:
+        if self._acquisition.is_released:
+            raise RuntimeError(f"job {self.id} of the queue {self.name!r} was already released")
+        self._claim.verdict = verdict
 
 
 class Job(JobState, Hold):
@@ -59,13 +92,13 @@ class Job(JobState, Hold):
 
 @frozen
 class DeadJob:
-    """A job that has used all the attempts that its `RetryPolicy` allows.
+    """A job that has used all its attempts, or whose handler called `Job.dead_letter`.
 
     Attributes:
         id: The job's ID.
         value: The value that was put into the queue.
         attempts: The number of attempts.
-        error: The type and message of the last exception, limited to 1,000 characters.
+        error: The last exception or the handler's reason, limited to 1,000 characters.
         failed_at: The Unix time at which the job moved to the dead-letter queue.
     """
 
@@ -93,46 +126,71 @@ class Queue(PublicObject):
         self._keys = QueueKeys(name)
         self._ttl = ttl
         self._retry = retry
-        self._window = milliseconds("deduplication_window", deduplication_window)
+        window = milliseconds("deduplication_window", deduplication_window)
+        self._producer = Producer(store, self._keys, window)
 
     @property
     def name(self) -> str:
         """The name of the queue."""
         return self._keys.name
 
+    @overload
+    async def put(
+        self, value: bytes, *, delay: float = 0.0, deduplication_key: None = None
+    ) -> str: ...
+    @overload
+    async def put(
+        self, value: bytes, *, delay: float = 0.0, deduplication_key: str | None
+    ) -> str | None: ...
     async def put(
         self, value: bytes, *, delay: float = 0.0, deduplication_key: str | None = None
-    ) -> None:
-        """Add a job at the end of the queue.
+    ) -> str | None:
+        """Add a job at the end of the queue, and return its ID.
 
         Args:
             value: The job's value.
-            delay: Seconds until the job becomes available. The due time comes from this host's wall
-                clock, and each worker compares it with its own.
+            delay: Seconds until the job becomes available; 0 or less for now. The due time comes
+                from this host's wall clock, and each worker compares it with its own.
             deduplication_key: If a job was added with this key within the queue's
-                `deduplication_window`, add nothing. The call is then safe to repeat after
-                `OutcomeUnknown`.
-        """
-        store, keys = self._store, self._keys
-        check_value(value)
-        due = 0 if delay == 0 else now_ms() + milliseconds("delay", delay)
-        marker = None if deduplication_key is None else self._marker(deduplication_key)
-        await self._track()
-        if not due and marker is None:
-            await store.append(keys.ready, value)
-            return
-        id_ = await store.next_id()
-        add = Put(keys.delayed_key(Slot(id_, due, 0)) if due else keys.ready + id_, value)
-        if marker is None:
-            txn = Txn(then=(add,))
-        else:
-            txn = Txn((Check(marker, operand=False),), (add, Put(marker, ttl=self._window)))
-        expect(await store.write(txn), TxnOk)
+                `deduplication_window`, add nothing, and return that job's ID, or None if Shoal 0.4
+                added it. The call is then safe to repeat after `OutcomeUnknown`.
 
-    def _marker(self, key: str) -> str:
-        if not check_text("deduplication_key", key):
-            raise ValueError("deduplication_key must not be empty")
-        return self._keys.added + sha256(key.encode(errors="surrogatepass")).hexdigest()
+        Raises:
+            StoreRefused: The value or the queue's name is too large for the store.
+        """
+        (id_,) = await self.put_many([value], delay=delay, deduplication_keys=[deduplication_key])
+        return id_
+
+    async def put_many(
+        self,
+        values: Iterable[bytes],
+        *,
+        delay: float = 0.0,
+        deduplication_keys: Iterable[str | None] | None = None,
+    ) -> list[str | None]:
+        """Add jobs in order, and return their IDs; see `put`.
+
+        The jobs are written in batches, so some may have been added if the call fails. With
+        `deduplication_keys`, one for each value, the call is safe to repeat.
+        """
+        values, keys = listed("values", values), deduplication_keys
+        keys = [None] * len(values) if keys is None else listed("deduplication_keys", keys)
+        if len(keys) != len(values):
+            raise ValueError(f"there are {len(values)} values, but {len(keys)} deduplication_keys")
+        jobs, wait = list(map(self._producer.job, values, keys)), delay_ms(delay)
+        await self._track()
+        return await self._producer.add(jobs, wait) if jobs else []
+
+    async def cancel(self, job_id: str) -> bool:
+        """Delete a waiting or delayed job; return False if it is taken, finished or dead."""
+        store, keys = self._store, self._keys
+        while _is_id(job_id) and (key := await keys.find(store, job_id)) is not None:
+            delete = Txn((Check(key),), (Delete(key),))
+            if_free = Txn((Check(keys.claims + job_id, operand=False),), (delete,))
+            result = expect(await store.write(if_free), TxnOk)
+            if not result.branch or expect(result.results[0], TxnOk).branch:
+                return result.branch
+        return False
 
     def take(self, *, timeout: float | None = None) -> Acquirable[Job]:
         """Return a context manager that waits for the oldest available job, and yields it.
@@ -177,9 +235,7 @@ class Queue(PublicObject):
     async def size(self) -> int:
         """Return the number of ready, taken and delayed jobs. Dead jobs do not count."""
         await self._track()
-        counts = Txn(then=(Count(self._keys.ready), Count(self._keys.delayed)))
-        found = expect(await self._store.read(counts), TxnOk)
-        return sum(expect(each, CountOk).count for each in found.results)
+        return await self._keys.size(self._store)
 
     async def dead_jobs(
         self, *, limit: int | None = None, after: str | None = None
@@ -190,27 +246,31 @@ class Queue(PublicObject):
             limit: The maximum number of jobs.
             after: Return only the jobs after the one with this ID.
         """
-        keys, select = self._keys, self._store.select
+        store, keys = self._store, self._keys
         first = "" if after is None else check_text("after", after) + "\0"
-        limit = None if limit is None else check_count("limit", limit, 1)
-        jobs, revision = await select(
-            Range(start=keys.dead + first, end=prefix_end(keys.dead), limit=limit)
-        )
+        size = FIRST_PAGE if limit is None else check_count("limit", limit, 1)
+        dead, jobs = Listing(Lane(keys.dead), size, keys.dead + first), {}
+        async with aclosing(dead.entries(store, keys_only=False)) as entries:
+            async for job in entries:
+                jobs[name_of(job.key)] = job
+                if len(jobs) == limit:
+                    break
         if not jobs:
             return []
-        ids = [each.key.removeprefix(keys.dead) for each in jobs]
-        errors, _ = await select(
-            Range(start=keys.errors + ids[0], end=f"{keys.errors}{ids[-1]}\0", revision=revision)
-        )
-        reports = {each.key.removeprefix(keys.errors): each for each in errors}
-        return [_dead_job(id_, job, reports.get(id_)) for id_, job in zip(ids, jobs, strict=True)]
+        bounds = keys.errors + min(jobs), f"{keys.errors}{max(jobs)}\0"
+        errors = Listing(Lane(keys.errors), len(jobs) + 1, *bounds)
+        errors.revision = dead.revision
+        reports = {name_of(it.key): it async for it in errors.entries(store, keys_only=False)}
+        return [_dead_job(id_, job, reports.get(id_)) for id_, job in jobs.items()]
 
     async def requeue_dead(self, job_id: str) -> bool:
         """Move a dead job to the end of the queue; return False if there is no such dead job.
 
         The job keeps its ID, and its attempts are counted from 1 again.
         """
-        key = self._keys.dead + check_text("job_id", job_id)
+        if not _is_id(job_id):
+            return False
+        key = self._keys.dead + job_id
         while (job := expect(await self._store.read(Get(key)), GetOk).entry) is not None:
             add = Put(self._keys.delayed_key(Slot(job_id, now_ms(), 0)), job.value)
             if await self._remove_dead(job_id, Check(key, "mod", "=", job.mod_revision), add):
@@ -219,13 +279,22 @@ class Queue(PublicObject):
 
     async def delete_dead(self, job_id: str) -> bool:
         """Delete a dead job; return False if there is no such dead job."""
-        return await self._remove_dead(
-            job_id, Check(self._keys.dead + check_text("job_id", job_id))
-        )
+        return _is_id(job_id) and await self._remove_dead(job_id, Check(self._keys.dead + job_id))
 
     async def _remove_dead(self, job_id: str, condition: Check, *more: Put) -> bool:
         remove = Delete(self._keys.dead + job_id), Delete(self._keys.errors + job_id)
         return expect(await self._store.write(Txn((condition,), (*remove, *more))), TxnOk).branch
+
+
+def _is_id(job_id: str) -> bool:
+    """Return False for text that is empty, or that could name a nested queue's key."""
+    return bool(check_text("job_id", job_id)) and "/" not in job_id
+
+
+def listed(argument: str, items: Iterable[_T]) -> list[_T]:
+    if isinstance(items, str | bytes | bytearray) or not isinstance(items, Iterable):
+        raise TypeError(f"{argument} must have one item for each job, not {type(items).__name__}")
+    return list(items)
 
 
 def _dead_job(id_: str, job: Entry, report: Entry | None) -> DeadJob:

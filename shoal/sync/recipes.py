@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Generic, Self, TypeVar
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, Generic, Self, TypeVar, overload
 
 from kvstore.change import Event
 from shoal.coordination import barrier, election, queue, registration, view, watch
@@ -97,22 +97,54 @@ class Queue(_Blocking[queue.Queue]):
         """The name of the queue."""
         return self._original.name
 
+    @overload
+    def put(self, value: bytes, *, delay: float = 0.0, deduplication_key: None = None) -> str: ...
+    @overload
+    def put(
+        self, value: bytes, *, delay: float = 0.0, deduplication_key: str | None
+    ) -> str | None: ...
     def put(
         self, value: bytes, *, delay: float = 0.0, deduplication_key: str | None = None
-    ) -> None:
-        """Add a job at the end of the queue.
+    ) -> str | None:
+        """Add a job at the end of the queue, and return its ID.
 
         Args:
             value: The job's value.
-            delay: Seconds until the job becomes available. The due time comes from this host's wall
-                clock, and each worker compares it with its own.
+            delay: Seconds until the job becomes available; 0 or less for now. The due time comes
+                from this host's wall clock, and each worker compares it with its own.
             deduplication_key: If a job was added with this key within the queue's
-                `deduplication_window`, add nothing. The call is then safe to repeat after
-                `OutcomeUnknown`.
+                `deduplication_window`, add nothing, and return that job's ID, or None if Shoal 0.4
+                added it. The call is then safe to repeat after `OutcomeUnknown`.
+
+        Raises:
+            StoreRefused: The value or the queue's name is too large for the store.
         """
-        self._wrapper._run(
+        return self._wrapper._run(
             self._original.put(value, delay=delay, deduplication_key=deduplication_key)
         )
+
+    def put_many(
+        self,
+        values: Iterable[bytes],
+        *,
+        delay: float = 0.0,
+        deduplication_keys: Iterable[str | None] | None = None,
+    ) -> list[str | None]:
+        """Add jobs in order, and return their IDs; see `put`.
+
+        The jobs are written in batches, so some may have been added if the call fails. With
+        `deduplication_keys`, one for each value, the call is safe to repeat.
+        """
+        # A generator must run on the caller's thread.
+        values, keys = queue.listed("values", values), deduplication_keys
+        keys = None if keys is None else queue.listed("deduplication_keys", keys)
+        return self._wrapper._run(
+            self._original.put_many(values, delay=delay, deduplication_keys=keys)
+        )
+
+    def cancel(self, job_id: str) -> bool:
+        """Delete a waiting or delayed job; return False if it is taken, finished or dead."""
+        return self._wrapper._run(self._original.cancel(job_id))
 
     def take(self, *, timeout: float | None = None) -> Acquirable[Job]:
         """Return a context manager that waits for a job, and claims the oldest available one.

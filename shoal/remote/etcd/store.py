@@ -86,6 +86,7 @@ class EtcdStore(RemoteStore):
 
     resolves_writes = False
     has_deletion_logs = True
+    small_value_max = 1024  # etcd does not report its limit on the size of a request
 
     def __init__(
         self, name: str, url: Url, dialer: Dialer, timeout: float, login: tuple[str, str] | None

@@ -8,6 +8,7 @@ import random
 import time
 import weakref
 from contextlib import suppress
+from functools import partial
 from itertools import pairwise
 from unittest import mock
 
@@ -18,6 +19,8 @@ import shoal.sync
 import shoal.testing
 from kvstore import Put, Txn
 from shoal.coordination import jobs
+from shoal.coordination.backend import Backend
+from shoal.coordination.queue_keys import QueueKeys, Slot
 from shoal.coordination.retry import backoff
 from tests.shoal.remote.conformance import fail_next, finish_next, has_job
 from tests.support.recipes import client, record, simulated, started
@@ -65,9 +68,19 @@ async def test_invalid_arguments_write_nothing(node):
         node.queue("mail", retry=3)
     with pytest.raises(ValueError, match="deduplication_window"):
         node.queue("mail", deduplication_window=0)
-    for name, value in (("delay", -1), ("delay", None), ("deduplication_key", "")):
+    for name, value in (("delay", float("nan")), ("delay", None), ("deduplication_key", "")):
         with pytest.raises((TypeError, ValueError), match=name):
             await node.queue("mail").put(b"", **{name: value})
+    for values, keys in (
+        (b"ab", None),
+        ([b"a", "b"], None),
+        ([b"a", b"b"], "ab"),
+        ([b"a", b"b"], ["a"]),
+    ):
+        with pytest.raises((TypeError, ValueError), match=r"value|deduplication_keys"):
+            await node.queue("mail").put_many(values, deduplication_keys=keys)
+    with pytest.raises(shoal.StoreRefused, match="name is too long"):
+        await node.queue("n" * 990).put(b"")
     assert await node.keys() == []
 
 
@@ -147,15 +160,67 @@ async def test_a_job_that_kills_its_worker_is_dead_lettered(node):
 
 @simulated
 async def test_a_claim_whose_response_is_lost_costs_no_attempt(node):
-    async def lose_response(self, *operations):
+    async def lose_response(command):
         patch.stop()
-        await self.update(*operations)
-        raise jobs.TicketLost
+        await node._backend.claim(command)
+        raise shoal.OutcomeUnknown("lost")
 
-    queue = node.queue("mail", retry=shoal.RetryPolicy(max_attempts=1))
+    queue = node.queue("mail", ttl=300, retry=shoal.RetryPolicy(max_attempts=1))
     await queue.put(b"")
-    (patch := mock.patch.object(jobs.JobClaim, "update", lose_response)).start()
-    assert (await finish_next(queue)).attempt == 1
+    (patch := mock.patch.object(node._backend, "claim", lose_response)).start()
+    with pytest.raises(shoal.OutcomeUnknown):
+        await finish_next(queue)
+    async with queue.take(timeout=1) as job:
+        assert job.attempt == 1
+
+
+@simulated
+async def test_a_claim_that_arrives_late_is_released(node):
+    async def delay(command):
+        late.append(command)
+        raise shoal.OutcomeUnknown("the request is still in the network")
+
+    queue, late = node.queue("mail", retry=shoal.RetryPolicy(max_attempts=1)), []
+    await queue.put_many([b"keeps the session alive", b"late"])
+    async with queue.take():
+        with mock.patch.object(node._backend, "claim", delay), suppress(shoal.OutcomeUnknown):
+            await finish_next(queue)
+        await asyncio.sleep(20)
+        assert (await node._backend.claim(*late)).branch
+        async with queue.take(timeout=3) as job:
+            assert (job.value, job.attempt) == (b"late", 1)
+
+
+@simulated
+async def test_a_take_that_is_cancelled_at_any_moment_costs_no_attempt(node):
+    async with client(node) as worker:
+        queue = worker.queue("mail", ttl=300, retry=shoal.RetryPolicy(max_attempts=1))
+        for step in range(15):
+            await queue.put(b"")
+            with suppress(TimeoutError):
+                async with asyncio.timeout(step * 0.001) as limit, queue.take() as job:
+                    limit.reschedule(None)
+                    job.postpone()
+            async with queue.take(timeout=1) as job:
+                assert job.attempt == 1
+
+
+@simulated
+async def test_a_timeout_does_not_interrupt_a_claim(node):
+    async def slow(command, claim=node._backend.claim):
+        await asyncio.sleep(0.4)
+        return await claim(command)
+
+    async def take():
+        async with queue.take(timeout=2) as job:
+            return job.attempt
+
+    queue = node.queue("mail")
+    with mock.patch.object(node._backend, "claim", slow):
+        task = asyncio.create_task(take())
+        await asyncio.sleep(1.8)
+        await queue.put(b"")
+        assert await task == 1
 
 
 @simulated
@@ -174,38 +239,41 @@ async def test_a_cancelled_job_is_delayed_and_a_deleted_job_stays_deleted(node):
 
 
 @simulated
-async def test_a_job_that_cannot_be_moved_stays_in_the_queue(node):
+async def test_a_job_that_cannot_be_moved_stays_and_blocks_no_other(node):
     async def refuse_moves(command, write=node._backend.write):
         is_move = "jobs.dead" in repr(command)
         return await write(Put("") if is_move else command)
 
     queue = node.queue("mail", retry=shoal.RetryPolicy(max_attempts=1))
-    await queue.put(b"")
+    await queue.put_many([b"bad", b"good"])
     with mock.patch.object(node._backend, "write", refuse_moves), logged() as logger:
         await fail_next(queue)
         assert "refused to move" in logger.log.call_args.args[-1]
-        assert await queue.size() == 1
-        with pytest.raises(shoal.StoreRefused):
-            await has_job(queue)
+        assert (await finish_next(queue)).value == b"good"
+        assert (await queue.size(), await has_job(queue)) == (1, False)
+    await asyncio.sleep(65)
     assert not await has_job(queue)
-    assert [job.attempts for job in await queue.dead_jobs()] == [2]
+    assert [(job.value, job.attempts) for job in await queue.dead_jobs()] == [(b"bad", 1)]
 
 
 @simulated
 async def test_taking_reads_no_delayed_or_dead_jobs(node):
-    keys, due = jobs.QueueKeys("mail"), round(time.time() + 3600) * 1000
+    keys, due = QueueKeys("mail"), round(time.time() + 3600) * 1000
     for batch in range(11):
         ids = [str(50 * batch + number) for number in range(50)]
-        names = [keys.delayed_key(jobs.Slot(it, due, 1)) for it in ids]
+        names = [keys.delayed_key(Slot(it, due, 1)) for it in ids]
         await node.execute(Txn(then=tuple(map(Put, names + [keys.dead + it for it in ids]))))
     queue = node.queue("mail")
     await queue.put(b"")
     await asyncio.sleep(1)  # the first sample for the metrics counts all jobs
     reads = record(node._backend, "read")
-    assert [await has_job(queue), await has_job(queue)] == [True, False]
+    with mock.patch.object(node._backend, "claim", partial(Backend.claim, node._backend)):
+        assert [await has_job(queue), await has_job(queue)] == [True, False]
     await asyncio.sleep(20)
 
-    for selection in tuple(reads):  # etcd's cost grows with the range, whatever the limit
+    selections = [each for read in reads for each in getattr(read, "then", [read])]
+    assert len(selections) >= 6
+    for selection in selections:  # etcd's cost grows with the range, whatever the limit
         assert (await node.read(selection)).count <= 1
 
 
@@ -216,7 +284,7 @@ async def test_the_metrics_show_the_age_of_a_backlog(node):
     async with client(node) as monitor:
         await monitor.queue("mail").size()
         await asyncio.sleep(1)
-        age = monitor.metrics().partition('age_seconds{queue="mail"} ')[2]
+        age = monitor.metrics().partition('age_seconds{queue="mail"} ')[2].split()[0]
     assert 100 < float(age) < 110
 
 

@@ -325,6 +325,136 @@ async def a_repeated_put_adds_one_job(rig, p):
 
 
 @scenario
+async def single_attempts_share_a_backlog(rig, p):
+    async def take(store):
+        return await stack.enter_async_context(store.queue(f"{p}queue", ttl=20).take(timeout=0))
+
+    async with rig.connect() as one, rig.connect() as two:
+        queue = one.queue(f"{p}queue", ttl=20)
+        ids = await queue.put_many(b"%d" % number for number in range(30))
+        async with AsyncExitStack() as stack:
+            jobs = await asyncio.gather(*map(take, [one, two] * 15))
+            assert sorted(job.id for job in jobs) == ids
+            assert not await has_job(queue)
+        assert await one.keys(p) == []
+
+
+@scenario
+async def idle_workers_get_new_jobs_although_one_has_stopped(rig, p):
+    async with rig.connect() as store:
+        async with rig.connect() as stopped:  # a closed client releases nothing
+            idle = asyncio.create_task(finish_next(stopped.queue(f"{p}queue", ttl=600)))
+            await asyncio.sleep(0.5)
+        with pytest.raises(shoal.NotRunning):
+            await idle
+        queue = store.queue(f"{p}queue", ttl=600)
+        workers = asyncio.gather(*(finish_next(queue) for _ in range(6)))
+        await asyncio.sleep(0.5)
+        ids = [*await queue.put_many([b""] * 4), *await queue.put_many([b""] * 2, delay=0.5)]
+        async with asyncio.timeout(8):  # an idle worker reads the queue again after 10 seconds
+            assert sorted(job.id for job in await workers) == sorted(ids)
+
+
+@scenario
+async def a_queue_ignores_the_jobs_of_nested_queues(rig, p):
+    names = "jobs", f"jobs/{0:020}", "claims", f"jobs.delayed/{1:016}/0", "jobs.dead", "jobs.errors"
+    async with rig.connect() as store:
+        outer = store.queue(f"{p}q", ttl=20, retry=shoal.RetryPolicy(max_attempts=1))
+        nested = [store.queue(f"{p}q/{name}", ttl=20) for name in names]
+        for queue in nested:
+            ids = await queue.put_many([b"nested"] * 20)
+            await queue.put(b"nested", delay=3000, deduplication_key="a")
+            for method in (outer.cancel, outer.delete_dead, outer.requeue_dead):
+                assert not await method(f"jobs/{ids[0]}")
+        await outer.put_many([b"dead", b"ready"])
+        await outer.put(b"due", delay=0.001)
+        await fail_next(outer)
+
+        assert await outer.size() == 2
+        assert [(await finish_next(outer)).value for _ in range(2)] == [b"ready", b"due"]
+        assert not await has_job(outer)
+        assert [job.value for job in await outer.dead_jobs()] == [b"dead"]
+        assert [await queue.size() for queue in (outer, *nested)] == [0] + [21] * len(nested)
+
+
+@scenario
+async def the_largest_job_is_retried_and_dead_lettered(rig, p):
+    async with rig.connect() as store:
+        retry = shoal.RetryPolicy(delay=0.001, max_attempts=2)
+        queue = store.queue(f"{p}queue", ttl=20, retry=retry)
+        size = 0
+        for step in (1 << power for power in range(20, 6, -1)):
+            with suppress(shoal.Refused):
+                assert await queue.cancel(await queue.put(bytes(size + step)))
+                size += step
+        with pytest.raises(shoal.Refused):
+            await queue.put_many([b""] * 150 + [bytes(size + 1024)])
+        await queue.put(bytes(size))
+        for _ in range(2):
+            await fail_next(queue, "🐟" * 1000)
+        assert [len(job.value) for job in await queue.dead_jobs()] == [size]
+        assert await queue.size() == 0
+
+
+@scenario
+async def jobs_are_added_in_batches_and_have_ids(rig, p):
+    values = [b"%d" % number for number in range(130)]
+    async with rig.connect() as store:
+        queue = store.queue(f"{p}queue", ttl=20)
+        first = await queue.put(b"first", deduplication_key="a")
+        assert await queue.put(b"again", deduplication_key="a") == first
+        late = await queue.put(b"late", delay=-5)
+        keys = ["a", "b", None, "b"]
+        ids = await queue.put_many([b"a", b"b", b"c", b"d"], deduplication_keys=keys)
+        assert (ids[0], ids[3]) == (first, ids[1])
+        jobs = [await finish_next(queue) for _ in range(4)]
+        assert [job.value for job in jobs] == [b"first", b"late", b"b", b"c"]
+        assert [job.id for job in jobs] == [first, late, *ids[1:3]]
+
+        ids = await queue.put_many(values, deduplication_keys=map(bytes.decode, values))
+        assert await queue.put_many(values, deduplication_keys=map(bytes.decode, values)) == ids
+        assert ids == sorted(set(ids))
+        assert (await queue.size(), await queue.put_many([])) == (130, [])
+
+
+@scenario
+async def only_waiting_jobs_are_cancelled(rig, p):
+    async with rig.connect() as store:
+        queue = store.queue(f"{p}queue", ttl=20, retry=shoal.RetryPolicy(delay=3000))
+        retried, taken, ready = await queue.put_many([b""] * 3)
+        delayed = await queue.put(b"", delay=3000)
+        await fail_next(queue)
+        async with queue.take():
+            assert not await queue.cancel(taken)
+        for id_ in (delayed, ready, retried):
+            assert [await queue.cancel(id_), await queue.cancel(id_)] == [True, False]
+        assert await store.keys(p) == []
+
+
+@scenario
+async def a_handler_postpones_or_dead_letters_its_job(rig, p):
+    now = asyncio.get_running_loop().time
+    async with rig.connect() as store:
+        queue = store.queue(f"{p}queue", ttl=20)
+        id_, *_ = await queue.put_many([b"a", b"b", b"c"])
+        async with queue.take() as job:
+            job.postpone(0.5)
+            postponed = now()
+        with pytest.raises(RuntimeError, match="already released"):
+            job.postpone()
+        await fail_next(queue)
+        for _ in range(3):
+            async with queue.take() as job:
+                if job.id == id_:
+                    assert (job.attempt, now() - postponed >= 0.49) == (1, True)
+                    job.dead_letter("no such user")
+        (dead,) = await queue.dead_jobs()
+        assert dead == shoal.DeadJob(id_, b"a", 1, "no such user", dead.failed_at)
+        for outcome, count in (("finished", 2), ("failed", 2), ("dead", 1)):
+            assert f'_total{{queue="{p}queue",outcome="{outcome}"}} {count}\n' in store.metrics()
+
+
+@scenario
 async def every_hold_has_a_safety_margin(rig, p):
     now, ttl = asyncio.get_running_loop().time, 4
 
