@@ -175,6 +175,8 @@ class Store:
         handler = _HANDLERS.get(type(command))
         if handler is None:
             raise _command_error(command)
+        if state.backlog is not None:
+            state.finish()
         own = None
         if index is None:
             own = state.applied, state.clock
@@ -209,19 +211,53 @@ class Store:
             self._first_time.check(state)
         if answer_max is not None:
             result = within(result, answer_max)
+        if state.backlog is not None:
+            if state.sliced:
+                state.backlog = self._completing(state.backlog)
+                return Applied(index, True, result, ())
+            state.finish()
         changed = history.sequence - sequence
         changes: tuple[Any, ...] = ()
         if changed:
             # The history has not freed any of this command's changes yet.
             made: list[Any] = history.changes
             changes = (made[-1],) if changed == 1 else tuple(made[-changed:])
-            limit = state.config.history_bytes
-            if limit is not None and history.size > limit:
-                history.shrink_to(limit - limit // 8)  # The margin makes trimming rare.
-        if history.sequence >= history.trim_at:
-            first = history.freed
-            self._digest.add(state.trim_history(), first)
+        self._limit_history(changed > 0)
         return Applied(index, changed > 0, result, changes)
+
+    @property
+    def sliced(self) -> bool:
+        """Whether `apply` leaves the work of a large deletion to `resume`; initially false.
+
+        This covers a `DeleteRange`, also in a transaction, and the end of a session. `apply` then
+        returns the result without `changes`, and the store is `busy`. The next command, and any
+        read that the work `delays`, first completes it, and so sees the whole deletion.
+        """
+        return self._state.sliced
+
+    @sliced.setter
+    def sliced(self, value: bool) -> None:
+        self._state.sliced = value
+
+    @property
+    def busy(self) -> bool:
+        """Whether the last command has left work to `resume`."""
+        return self._state.backlog is not None
+
+    def delays(self, read: Command) -> bool:
+        """Return whether `read` would first complete the work that the last command has left."""
+        state = self._state
+        if state.backlog is None:
+            return False
+        if type(read) is commands.Get and read.revision is None and type(read.key) is str:
+            return state.affects(read.key)
+        return True
+
+    def resume(self) -> None:
+        """Do a few milliseconds of the work that the last command has left, if any."""
+        state = self._state
+        if state.backlog is not None and next(state.backlog, True):
+            state.finish()
 
     def upgrade(self, config: Config) -> None:
         """Replace the configuration without a command, so without ACLs and without a log index.
@@ -238,12 +274,12 @@ class Store:
         >>> store.config.feature_level, store.applied_index
         (3, 0)
         """
-        old = self._state.config
+        old = self.state.config
         if not old.feature_level <= config.feature_level <= FEATURE_LEVEL:
             raise ValueError(f"feature_level must be from {old.feature_level} to {FEATURE_LEVEL}")
         if (config.separator, config.counted_from) != (old.separator, old.counted_from):
             raise ValueError("only a Configure command can change separator or counted_from")
-        self._state.reconfigure(config)
+        self.state.reconfigure(config)
 
     def skip_to(self, revision: int, *, compact: bool = True) -> None:
         """Make all future revisions exceed `revision`, after a restore from an outdated backup.
@@ -271,7 +307,7 @@ class Store:
         >>> store.apply(Put("web/port", b"80")).index
         1001
         """
-        state = self._state
+        state = self.state
         if type(revision) is not int or not state.newest < revision <= 2**62:
             raise ValueError(f"revision must be from {state.newest + 1} to 2**62, not {revision!r}")
         state.applied = max(state.applied, revision)
@@ -308,6 +344,8 @@ class Store:
         if answer_max is not None and (type(answer_max) is not int or answer_max < 0):
             raise _answer_max_error(answer_max)
         state = self._state
+        if state.backlog is not None and self.delays(command):
+            state.finish()
         state.actor = actor
         state.answer_max = answer_max
         if type(command) is commands.Txn:
@@ -352,8 +390,10 @@ class Store:
         if revision is not None:
             check_text("key", key)
             self._check_revision(revision)
-            past = self._state.tree.past(key, revision)
+            past = self.state.tree.past(key, revision)
             return None if past is None else make_entry(past)
+        if self._state.backlog is not None and self.delays(commands.Get(key)):
+            self._state.finish()
         try:
             record = self._records[key]
         except (KeyError, TypeError):
@@ -413,7 +453,7 @@ class Store:
         Complexity: O(log n) at the current revision.
         """
         if revision is None and type(bounds := selection(prefix, start, end)) is tuple:
-            return self._state.tree.keys.count(*bounds)
+            return self.state.tree.keys.count(*bounds)
         return self._read(reading.count, Count(prefix, start, end, revision)).count
 
     def keys(
@@ -443,8 +483,8 @@ class Store:
         the store while iterating.
         """
         check_text("prefix", prefix)
-        records = self._state.tree.records
-        return map(records.__getitem__, self._state.tree.keys.between(prefix, prefix_end(prefix)))
+        records = self.state.tree.records
+        return map(records.__getitem__, self.state.tree.keys.between(prefix, prefix_end(prefix)))
 
     def changes_since(self, revision: int, prefix: str = "") -> tuple[Event, ...]:
         """Return the writes and deletions of keys under `prefix` after `revision`, oldest first.
@@ -457,7 +497,7 @@ class Store:
         """
         self._check_revision(revision)
         check_text("prefix", prefix)
-        history = self._state.tree.history
+        history = self.state.tree.history
         return tuple(
             make_event(change, previous=True)
             for change in history.since(history.first_after(revision))
@@ -474,7 +514,7 @@ class Store:
         result for a key never decreases.
         """
         check_text("key", key)
-        return self._state.index_to_wait(self._state.tree.index_of(key))
+        return self.state.index_to_wait(self.state.tree.index_of(key))
 
     def index_below(self, prefix: str) -> int:
         """Return the revision of the most recent write or deletion of a key under a prefix.
@@ -488,13 +528,13 @@ class Store:
         most `kvstore.state.directories.LEVELS_MAX` levels; otherwise O(keys below the prefix).
         """
         check_text("prefix", prefix)
-        tree = self._state.tree
+        tree = self.state.tree
         directory = tree.directories.indexed(prefix)
         if directory == prefix:
             index = tree.index_below(prefix)
         else:
             index = tree.index_between(prefix, prefix_end(prefix), directory)
-        return self._state.index_to_wait(index)
+        return self.state.index_to_wait(index)
 
     # --- other parts of the state
 
@@ -519,9 +559,14 @@ class Store:
         return self._state.tree.revision
 
     @property
+    def newest(self) -> int:
+        """The newest revision that can be read."""
+        return self._state.newest
+
+    @property
     def floor(self) -> int:
         """The oldest revision that can be read."""
-        return self._state.tree.history.floor
+        return self.state.tree.history.floor
 
     @property
     def clock(self) -> int:
@@ -536,7 +581,7 @@ class Store:
         command, logical time can differ from the leader's clock. To schedule a `Tick` command, use
         `next_tick`, which corrects for the difference.
         """
-        return self._state.next_deadline()
+        return self.state.next_deadline()
 
     @property
     def next_tick(self) -> int | None:
@@ -547,8 +592,8 @@ class Store:
         The time is on the clock that supplies the commands' `now` timestamps, which is normally the
         leader's clock. The value is None if no session or key has a TTL.
         """
-        deadline = self._state.next_deadline()
-        return None if deadline is None else max(0, deadline - self._state.offset)
+        deadline = self.state.next_deadline()
+        return None if deadline is None else max(0, deadline - self.state.offset)
 
     @property
     def clock_offset(self) -> int:
@@ -564,17 +609,20 @@ class Store:
 
         Watches and the Consul, etcd and ZooKeeper compatibility layers read this state directly.
         """
-        return self._state
+        state = self._state
+        if state.backlog is not None:
+            state.finish()
+        return state
 
     @property
     def acl(self) -> Acl:
         """The access control state: policies, roles and tokens. Do not modify it."""
-        return self._state.acl
+        return self.state.acl
 
     def session(self, id: str) -> Session | None:  # noqa: A002 (the field's name)
         """Return a session, or None if the session does not exist or has ended."""
         check_text("id", id)
-        return self._state.sessions.table.get(id)
+        return self.state.sessions.table.get(id)
 
     def session_deadline(self, id: str) -> int | None:  # noqa: A002
         """Return the logical time at which a session ends unless it is renewed.
@@ -582,27 +630,27 @@ class Store:
         The result is None if the session does not exist or has no TTL.
         """
         check_text("id", id)
-        return self._state.sessions.deadlines.table.get(id)
+        return self.state.sessions.deadlines.table.get(id)
 
     def session_keys(self, id: str) -> tuple[str, ...]:  # noqa: A002
         """Return the keys that a session has locked or owns, in sorted order."""
         check_text("id", id)
-        return tuple(self._state.sessions.keys(id))
+        return tuple(self.state.sessions.keys(id))
 
     def sessions(self) -> tuple[Session, ...]:
         """Return all sessions in the order of their IDs."""
-        table = self._state.sessions.table
+        table = self.state.sessions.table
         return tuple(table[id_] for id_ in sorted(table))
 
     def lock_delay(self, key: str) -> int | None:
         """Return the logical time at which a key's lock delay ends, or None if there is none."""
         check_text("key", key)
-        return self._state.sessions.delay(key, self._state.clock)
+        return self.state.sessions.delay(key, self.state.clock)
 
     @property
     def stats(self) -> Stats:
         """Size statistics of the store."""
-        state = self._state
+        state = self.state
         history = state.tree.history
         return Stats(
             len(state.tree.records),
@@ -617,7 +665,7 @@ class Store:
     @property
     def history_size(self) -> int:
         """The size of the history in bytes; see `Config.history_bytes`."""
-        return self._state.tree.history.size
+        return self.state.tree.history.size
 
     def usage(self, prefix: str = "") -> tuple[int, int]:
         """Return the number of keys under a prefix, and the size of those keys and their values.
@@ -625,12 +673,12 @@ class Store:
         Complexity: O(1) if the prefix has a quota; otherwise O(keys under the prefix).
         """
         check_text("prefix", prefix)
-        return self._state.quotas.usage(prefix) or self._state.tree.weigh(prefix)
+        return self.state.quotas.usage(prefix) or self.state.tree.weigh(prefix)
 
     def quota(self, prefix: str = "") -> tuple[int | None, int | None] | None:
         """Return `max_keys` and `max_bytes` of the quota on a prefix, or None if it has none."""
         check_text("prefix", prefix)
-        return self._state.quotas.table.get(prefix)
+        return self.state.quotas.table.get(prefix)
 
     def digest(self) -> int:
         """Return a 64-bit hash that is the same on replicas in the same state.
@@ -640,8 +688,8 @@ class Store:
         call also hashes tables such as the sessions, TTL deadlines and ACL tokens in full. The
         change history is not hashed.
         """
-        entries = self._digest.value(self._state.tree)
-        with View(self._state) as view:
+        entries = self._digest.value(self.state.tree)
+        with View(self.state) as view:
             rest = (rows_hash(section, rows) for section, rows in view.small_batches())
             return total(entries, *rest, header_hash(view.header))
 
@@ -650,11 +698,11 @@ class Store:
 
         Complexity: O(1). The call takes microseconds regardless of the size of the store.
         """
-        return View(self._state, self._digest)
+        return View(self.state, self._digest)
 
     def check_invariants(self) -> None:
         """Raise AssertionError if the state is inconsistent. This O(n) check is for tests."""
-        check_invariants(self._state)
+        check_invariants(self.state)
 
     # --- snapshots
 
@@ -688,9 +736,26 @@ class Store:
         """
         if since is None:
             raise ImportRefused("this is a whole store, not changes since an index")
-        return StoreImporter(Continuation(header, since, self._state, self._digest), lambda _: self)
+        return StoreImporter(Continuation(header, since, self.state, self._digest), lambda _: self)
 
     # --- internals
+
+    def _limit_history(self, has_grown: bool) -> None:
+        state = self._state
+        history, limit = state.tree.history, state.config.history_bytes
+        if has_grown and limit is not None and history.size > limit:
+            history.shrink_to(limit - limit // 8)  # The margin makes trimming rare.
+        if history.sequence >= history.trim_at:
+            first = history.freed
+            self._digest.add(state.trim_history(), first)
+
+    def _completing(self, steps: Iterator[None]) -> Iterator[None]:
+        state = self._state
+        for _ in steps:
+            if state.config.history_bytes is not None:
+                _ = state.tree.history.size  # Measure the new changes in slices too.
+            yield
+        self._limit_history(True)
 
     def _check_own(self, command: Command, applied: int, clock: int) -> None:
         """Raise TypeError if a command has a field of the wrong type.
@@ -720,7 +785,7 @@ class Store:
 
     def _list(self, prefix: str) -> RangeOk:
         """Return all entries under a prefix at the current revision."""
-        state = self._state
+        state = self.state
         tree = state.tree
         keys = tree.keys.between(prefix, prefix_end(prefix))
         records = tuple(map(self._records.__getitem__, keys))
@@ -736,7 +801,7 @@ class Store:
     def _check_revision(self, revision: int) -> None:
         if type(revision) is not int:
             raise TypeError(f"revision must be an integer, not {type(revision).__name__}")
-        refusal = reading.revision_fault(self._state, revision)
+        refusal = reading.revision_fault(self.state, revision)
         if refusal is not None:
             raise _error_of(refusal)
 
@@ -747,7 +812,7 @@ class Store:
 
         If `read` returns a `Refusal`, raise the corresponding exception.
         """
-        state = self._state
+        state = self.state
         guarded, state.guarded = state.guarded, False
         try:
             result = read(state, command)

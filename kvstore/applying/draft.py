@@ -4,11 +4,15 @@ Operations modify the state in place, so that later operations see their effects
 the original record of each modified key. `Draft.commit` adds at most one change per key to the
 history. A rollback restores the original record of every modified key. Writing in place is cheaper
 than working on a copy, because most transactions succeed.
+
+A deletion of many keys is only noted, and the commit performs it in slices. Until then the keys are
+still in the state, so an operation must first `expose` the range that it uses.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from bisect import bisect_left
+from collections.abc import Iterable, Iterator, Sequence
 from typing import TypeAlias
 
 from kvstore.change import NO_LINK
@@ -34,6 +38,10 @@ from kvstore.state.state import Move, State
 
 _NOT_YET = -1
 
+# A key, its records before and after the transaction, and whether it affects a session, a deadline
+# or a quota.
+_Net: TypeAlias = tuple[str, Record | None, Record | None, bool]
+
 
 class Draft:
     """A transaction in progress, whose writes can still be rolled back.
@@ -43,7 +51,7 @@ class Draft:
     The caller must finish the transaction by calling `commit` or `roll_back`.
     """
 
-    __slots__ = ("_before", "_causes", "_forced", "_numbers", "_rearmed", "state")
+    __slots__ = ("_before", "_causes", "_forced", "_numbers", "_rearmed", "deletions", "state")
 
     def __init__(self, state: State) -> None:
         self.state = state
@@ -53,6 +61,9 @@ class Draft:
         self._forced: dict[str, None] = {}
         self._rearmed: dict[str, int] = {}
         self._numbers: dict[str, int] = {}
+        # The sorted keys and the cause of each noted deletion, by a name that no key can have. The
+        # name marks the deletion's place in `_before`, which overrides it for single keys.
+        self.deletions: dict[str, tuple[list[str], int]] = {}
 
     # --- the `Writer` interface that operations use
 
@@ -92,6 +103,25 @@ class Draft:
         self._note(key, old, cause)
         del self.state.tree.records[key]
         self.state.tree.keys.remove(key)
+
+    def delete_all(self, keys: list[str], cause: int) -> None:
+        """Remove existing keys, which are sorted."""
+        records = self.state.tree.records
+        if len(keys) > self.state.slice_size:
+            name = f"\0\0{len(self.deletions)}"
+            written = [key for key in self._before if _has(keys, key)]
+            self._before[name], self.deletions[name] = None, (keys, cause)
+            keys = written
+        for key in keys:
+            self.delete(records[key], cause)
+
+    def expose(self, low: str, high: str | None) -> None:
+        """Perform the noted deletions from `low` to the exclusive end `high`."""
+        for keys, cause in self.deletions.values():
+            end = None if high is None else bisect_left(keys, high)
+            for key in keys[bisect_left(keys, low) : end]:
+                if key not in self._before:
+                    self.delete(self.state.tree.records[key], cause)
 
     def rearm(self, key: str, ttl: int) -> int:
         """Restart the key's TTL of `ttl` milliseconds when this draft is committed.
@@ -202,9 +232,8 @@ class Draft:
         refusal instead.
         """
         state = self.state
-        tree = state.tree
-        records = tree.records
-        net = []
+        records = state.tree.records
+        net: list[_Net] = []
         # The changes that affect a session, a deadline or a quota.
         moves: list[Move] = []
         for key, before in self._before.items():
@@ -221,16 +250,65 @@ class Draft:
                 size = None if after is None else len(after[VALUE])
                 moves.append((key, before, size, lock_and_ttl))
         if moves and (refusal := state.over_limit(moves)) is not None:
+            if self.deletions:  # They may make room.
+                return self._commit_exposed()
             self.roll_back()
             return refusal
+        if self.deletions:
+            if not net and all(
+                len(keys) < len(self._before) for keys, _ in self.deletions.values()
+            ):
+                return self._commit_exposed()  # `defer` needs a change, and there may be none.
+            state.defer(self._committing(net), self._affects)
+            return None
+        self._record(net)
+        if self._rearmed:
+            self._restart_ttls()
+        return None
+
+    def _record(self, net: Iterable[_Net]) -> None:
+        state = self.state
         for key, before, after, has_effects in net:
-            tree.commit(state.index, key, after, before, self._causes[key])
+            state.tree.commit(state.index, key, after, before, self._causes[key])
             if has_effects:
                 state.follow(key, before, after)
+
+    def _restart_ttls(self) -> None:
+        state = self.state
         for key in self._rearmed:
-            if (ttl := ttl_of(records.get(key))) is not None:
+            if (ttl := ttl_of(state.tree.records.get(key))) is not None:
                 state.rearm(key, ttl)
-        return None
+
+    def _commit_exposed(self) -> Refusal | None:
+        """Commit as if no deletion had been noted."""
+        self.expose("", None)
+        order: dict[str, Record | None] = {}
+        for name in self._before:
+            for key in self.deletions[name][0] if name in self.deletions else (name,):
+                order[key] = self._before[key]
+        self._before, self.deletions = order, {}
+        return self.commit()
+
+    def _affects(self, key: str) -> bool:
+        return key in self._before or any(_has(keys, key) for keys, _ in self.deletions.values())
+
+    def _committing(self, net: list[_Net]) -> Iterator[None]:
+        """Record the changes in the order of their first writes, as `commit` does."""
+        left, written = {item[0]: item for item in net}, sorted(self._before)
+        for name in self._before:
+            if name in left:
+                self._record((left.pop(name),))
+            elif name in self.deletions:
+                keys, cause = self.deletions[name]
+                start = 0
+                for key in written:
+                    if _has(keys, key):
+                        end = bisect_left(keys, key)
+                        yield from self.state.deleting(keys[start:end], cause)
+                        self._record([left.pop(key)] if key in left else ())
+                        start = end + 1
+                yield from self.state.deleting(keys[start:], cause)
+        self._restart_ttls()
 
     def roll_back(self) -> None:
         """Undo all of the transaction's uncommitted writes."""
@@ -266,6 +344,11 @@ class Draft:
             and before[FLAGS] == after[FLAGS]
             and before[LOCK_AND_TTL] == after[LOCK_AND_TTL]
         )
+
+
+def _has(keys: list[str], key: str) -> bool:
+    at = bisect_left(keys, key)
+    return at < len(keys) and keys[at] == key
 
 
 Writer: TypeAlias = State | Draft

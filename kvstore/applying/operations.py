@@ -199,6 +199,7 @@ def delete_range(writer: Writer, command: DeleteRange) -> DeleteOk | Refusal:
         refusal = switch_fault("want_previous", command.want_previous)
     if refusal is not None or (refusal := state.range_denied("delete_range", *bounds)) is not None:
         return refusal
+    writer.expose(*bounds)
     tree = state.tree
     limit = None if command.limit is None else command.limit + 1
     keys = tree.keys.between(*bounds, limit)
@@ -213,11 +214,9 @@ def delete_range(writer: Writer, command: DeleteRange) -> DeleteOk | Refusal:
                 LOST, max(state.sequences.next(directory), state.sequences.next(LOST))
             )
             writer.put_sequence(directory, 0)
-    records = tree.records
-    deleted = [records[key] for key in keys]
-    for old in deleted:
-        writer.delete(old, _RANGE)
-    return DeleteOk(len(deleted), tuple(deleted) if command.want_previous else (), rest)
+    previous = tuple(map(tree.records.__getitem__, keys)) if command.want_previous else ()
+    writer.delete_all(keys, _RANGE)
+    return DeleteOk(len(keys), previous, rest)
 
 
 def touch(writer: Writer, command: Touch) -> TouchOk | Refusal:

@@ -12,7 +12,10 @@ server/lease/lessor.go (limiting the number of expirations per pass).
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from functools import partial
+from heapq import merge
+from itertools import islice
 from typing import Final
 
 from kvstore.applying.draft import Draft
@@ -128,12 +131,15 @@ def tick(state: State, command: Tick) -> TickOk | Refusal:
         # expiry.
         _end(state, [], keys)
         for id_ in ending:
+            state.finish()
             state.next_revision()
             _end(state, [id_])
     else:
         ending.sort()
         _end(state, ending, keys)
     sessions.forget_delays(now, _DELAYS)
+    if (key_deadline := state.deadlines.next) is not None and key_deadline <= now:
+        state.finish()  # The due keys may belong to the session.
     following = state.next_deadline()
     return TickOk(tuple(ending), len(keys), following is not None and following <= now)
 
@@ -143,9 +149,17 @@ def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
 
     All changes are made in a single revision.
     """
-    sessions, draft = state.sessions, Draft(state)
-    for key in keys:
-        draft.delete(state.tree.records[key], _TTL)
+    sessions = state.sessions
+    if len(ids) == 1 and not keys and (count := sessions.key_count(ids[0])) > state.slice_size:
+        session = sessions.table[ids[0]]
+        deleted = count if session.on_end == "delete" else sessions.owned_count(session.id)
+        sessions.deadlines.disarm(session.id)
+        steps = _ending(state, session, deletes_all=deleted == count)
+        state.defer(steps, partial(sessions.has_key, session.id))
+        return CloseOk((session.id,), count - deleted, deleted)
+    for _ in state.deleting(list(keys), _TTL):
+        pass
+    draft = Draft(state)
     released = deleted = 0
     delays: dict[str, int] = {}
     for id_ in ids:
@@ -157,13 +171,41 @@ def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
     assert refusal is None, refusal
     for id_ in ids:
         sessions.remove(sessions.table[id_])
+    _start_delays(state, delays)
+    return CloseOk(tuple(ids), released, deleted)
+
+
+def _ending(state: State, session: Session, *, deletes_all: bool) -> Iterator[None]:
+    """End a session as `_end` does, one slice of its keys in each step."""
+    size, keys = state.slice_size, state.sessions.unsorted_keys(session.id)
+    runs = []
+    for start in range(0, len(keys), 16 * size):
+        runs.append(sorted(keys[start : start + 16 * size]))
+        yield
+    ordered = merge(*runs)
+    while part := list(islice(ordered, size)):
+        if deletes_all and not session.lock_delay:
+            yield from state.deleting(part, _SESSION)
+            continue
+        draft = Draft(state)
+        delays: dict[str, int] = {}
+        for key in part:
+            _free_key(draft, session, key, delays)
+        refusal = draft.commit()
+        assert refusal is None, refusal
+        _start_delays(state, delays)
+        yield
+    state.sessions.remove(session)
+
+
+def _start_delays(state: State, delays: dict[str, int]) -> None:
+    sessions = state.sessions
     for key, delay in delays.items():
         until = sessions.delay(key, state.clock) or 0
         sessions.delays.put(key, max(until, min(state.clock + delay, INTEGER_MAX)))
     # Remove up to twice as many expired lock delays as were added. Expired delays would otherwise
     # accumulate, because they do not trigger a tick.
     sessions.forget_delays(state.clock, 2 * len(delays))
-    return CloseOk(tuple(ids), released, deleted)
 
 
 def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) -> bool | None:
@@ -177,7 +219,7 @@ def _free_key(draft: Draft, session: Session, key: str, delays: dict[str, int]) 
     """
     record = draft.state.tree.records.get(key)
     if record is None:
-        # The key was already deleted in this revision, because its owner ended or its TTL expired.
+        # The key was already deleted in this revision, because its owner ended.
         return None
     lock_and_ttl = record[LOCK_AND_TTL]
     assert lock_and_ttl is not None

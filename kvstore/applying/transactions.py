@@ -17,7 +17,7 @@ from kvstore import commands
 from kvstore.applying import checks, operations, reading
 from kvstore.applying.answers import answer_size
 from kvstore.applying.draft import Draft, Writer
-from kvstore.applying.fields import switch_fault
+from kvstore.applying.fields import selection, switch_fault
 from kvstore.commands import Check, Keys, Range, Txn
 from kvstore.config import INTEGER_MAX
 from kvstore.refusals import (
@@ -57,6 +57,14 @@ OPERATIONS: Final[Mapping[type, Callable[[Writer, Any], Result]]] = {
 READS: Final = (Check, commands.Get, commands.Range, commands.Count, commands.Keys)
 """Operations that change nothing."""
 
+_ON_ONE_KEY: Final = (
+    commands.Put,
+    commands.Delete,
+    commands.Lock,
+    commands.Unlock,
+    commands.Get,
+    Check,
+)
 _NOT_COLLECTED: Final = Ok()
 _NO_CHECK: Final = Malformed("when", "takes checks only")
 
@@ -151,6 +159,8 @@ class _Run:
             if self._stop_at_first and self.errors:
                 break
             kind = type(operation)
+            if draft.deletions and kind not in (tuple, commands.DeleteRange):
+                draft.expose(*_used_range(operation))
             if kind is tuple:
                 result = self.execute(operation[0], operation[1], (*path, branch, position))
             elif self.room < 0 and kind in (Range, Keys):
@@ -167,6 +177,19 @@ class _Run:
             else:
                 results.append(result)
         return TxnOk(branch == "then", tuple(results))
+
+
+def _used_range(operation: Any) -> tuple[str, str | None]:
+    """Return a range that contains every key that `operation` may read or write."""
+    kind = type(operation)
+    is_plain = kind is commands.Create and operation.sequence is None
+    if (is_plain or kind in _ON_ONE_KEY) and type(operation.key) is str:
+        return operation.key, operation.key + "\0"
+    if kind in (Check, Range, commands.Count):
+        bounds = selection(operation.prefix, operation.start, operation.end)
+        if not isinstance(bounds, Refusal):
+            return bounds
+    return "", None
 
 
 def _shape_fault(state: State, command: Txn) -> Refusal:

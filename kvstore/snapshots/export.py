@@ -148,7 +148,7 @@ class View:
         }
         self._first, self._end = history.floor_sequence, history.sequence
         self._marks = tuple(history.marks)
-        self._tree = tree
+        self._state, self._tree = state, tree
         self._directories = tree.directories
         self._saved = tree.directories.freeze()
         self._pin: int | None = history.pin()
@@ -254,6 +254,7 @@ class View:
             raise ValueError(
                 "the view is closed (a SnapshotWriter closes its view): call store.view() again"
             )
+        self._state.finish()
 
     def _while_open(self, items: Iterator[ItemT]) -> Iterator[ItemT]:
         """Yield each of `items`; raise `ValueError` if the view is closed before the next item."""
@@ -292,16 +293,16 @@ class View:
         were created after the view was opened.
         """
         keys, deleted_keys = self._tree.keys, self._tree.deleted_keys
-        low, more = HIDDEN, True
-        while more:
+        low = HIDDEN
+        while True:
             found = keys.between(low, None, BATCH)
-            more = len(found) == BATCH
-            # The smallest string above the last key, as a key has no NUL after its first character.
-            high = found[-1] + "\0" if more else None
             if len(deleted_keys):
-                found = sorted(found + deleted_keys.between(low, high))
+                found = sorted(found + deleted_keys.between(low, None, BATCH))[:BATCH]
             yield found
-            low = high or low
+            if len(found) < BATCH:
+                return
+            # The smallest string above the last key, as a key has no NUL after its first character.
+            low = found[-1] + "\0"
 
     def _entries(self) -> Iterator[list[Any]]:
         past, revision, records = self._tree.past, self.revision, self._tree.records

@@ -80,8 +80,11 @@ class Deadlines:
 
     def _drop_stale(self) -> None:
         heap, table = self._heap, self.table
-        if len(heap) > 2 * len(table) + 64:
+        size = len(heap)
+        is_wasteful = size > 2 * len(table) + 64
+        while not is_wasteful and heap and table.get(heap[0][1]) != heap[0][0]:
+            heappop(heap)
+            is_wasteful = size - len(heap) > len(table) // 8 + 64  # Rebuilding is then faster.
+        if is_wasteful:
             heap[:] = zip(table.values(), table, strict=True)
             heapify(heap)
-        while heap and table.get(heap[0][1]) != heap[0][0]:
-            heappop(heap)

@@ -201,8 +201,7 @@ class History:
         self.floor = revision
         self.floor_sequence = self.first_after(revision)
         if self._measured > before:
-            measured = self.between(before, min(self.floor_sequence, self._measured))
-            self._size -= _size_of(measured)
+            self._size -= self._size_between(before, before, self.floor_sequence)
         self.schedule_trim()
         return self.floor_sequence - before
 
@@ -225,11 +224,23 @@ class History:
         """Discard the oldest revisions, except the newest one, until `size_max` bytes remain."""
         excess, sequence = self.size - size_max, self.floor_sequence
         while excess > 0:
-            excess -= _size_of((self.at(sequence),))
-            sequence += 1
+            end = self.first_after(self.at(sequence)[REVISION])
+            excess -= self._size_between(self.floor_sequence, sequence, end)
+            sequence = end
         floor = min(self.at(sequence - 1)[REVISION], self.at(self.sequence - 1)[REVISION] - 1)
         if floor > self.floor:
             self.raise_floor(floor)
+
+    def _size_between(self, first: int, start: int, end: int) -> int:
+        """Return the size of the measured changes in [`start`, `end`); `_size` begins at `first`.
+
+        This visits those changes or the others, whichever are fewer.
+        """
+        last = self._measured
+        end = min(end, last)
+        if 2 * (end - start) <= last - first:
+            return _size_of(self.between(start, end))
+        return self._size - _size_of(self.between(first, start) + self.between(end, last))
 
     def mark(self, clock: int) -> None:
         """Discard the changes that are older than the history's age limit.

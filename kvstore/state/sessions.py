@@ -77,9 +77,9 @@ class Sessions:
         self.table: Table[Session] = Table()
         self.deadlines = Deadlines()
         self.delays = Deadlines()
-        # The keys that each session holds or owns, and the sessions with each binding. Dicts are
-        # used because, unlike sets, they preserve insertion order.
-        self._keys: dict[str, dict[str, None]] = {}
+        # The keys that each session holds (False) or owns (True), and the sessions with each
+        # binding.
+        self._keys: dict[str, dict[str, bool]] = {}
         self._bound: dict[str, dict[str, None]] = {}
 
     def lasts(self, id_: str, now: int) -> bool:
@@ -126,6 +126,15 @@ class Sessions:
         """Return the keys that a session locks or owns, in sorted order."""
         return sorted(self._keys.get(session, ()))
 
+    def unsorted_keys(self, session: str) -> list[str]:
+        return list(self._keys[session])
+
+    def has_key(self, session: str, key: str) -> bool:
+        return key in self._keys.get(session, ())
+
+    def owned_count(self, session: str) -> int:
+        return sum(self._keys[session].values())
+
     def key_count(self, session: str) -> int:
         """Return the number of keys that a session has locked or that it owns as ephemeral keys."""
         return len(self._keys.get(session, ()))
@@ -161,8 +170,9 @@ class Sessions:
         """
         for session in _parties(old):
             drop(self._keys, session, key)
-        for session in _parties(new):
-            self._keys.setdefault(session, {})[key] = None
+        if new is not None:
+            for session in _parties(new):
+                self._keys.setdefault(session, {})[key] = session == new[OWNER]
 
     def delay(self, key: str, now: int) -> int | None:
         """Return the time at which a key's lock delay ends, or None if no delay is in effect."""

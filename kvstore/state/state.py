@@ -8,7 +8,7 @@ transaction's uncommitted changes.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import starmap
 from typing import TypeAlias
 
@@ -32,7 +32,7 @@ from kvstore.refusals import Denied, Refusal, TooLarge
 from kvstore.state.deadlines import Deadlines
 from kvstore.state.directories import Directories
 from kvstore.state.history import History
-from kvstore.state.quotas import SPARED_BYTES, Quotas, weight
+from kvstore.state.quotas import SPARED_BYTES, Quotas, key_size, weight
 from kvstore.state.sequences import Sequences
 from kvstore.state.sessions import Sessions
 from kvstore.state.tree import Tree
@@ -69,7 +69,14 @@ class State:
         acl: Policies, roles and tokens.
         guarded: Whether access control is enabled.
         limited: Whether there are quotas.
+        sliced: See `Store.sliced`.
+        backlog: The remaining steps of the last command, or None. Until `finish` has run them,
+            only the current records of the keys that they do not affect may be read.
+        affects: Returns whether the `backlog` may still change a key.
+        slice_size: The number of keys that one step changes.
     """
+
+    slice_size = 1024
 
     def __init__(self, config: Config) -> None:
         self.config = config
@@ -89,7 +96,9 @@ class State:
         self.quotas = Quotas()
         self.acl = Acl(config.acl)
         self.guarded = config.acl is not AclMode.OFF
-        self.limited = False
+        self.limited = self.sliced = False
+        self.backlog: Iterator[None] | None = None
+        self.affects: Callable[[str], bool] = bool
 
     @property
     def state(self) -> State:
@@ -135,6 +144,39 @@ class State:
         self.tree.delete(self.index, old, cause)
         if self.limited or old[LOCK_AND_TTL] is not None:
             self.follow(old[KEY], old, None)
+
+    def delete_all(self, keys: list[str], cause: int) -> None:
+        """Remove existing keys, which are sorted. Many keys are left to the `backlog`."""
+        if len(keys) > self.slice_size:
+            first, last = keys[0], keys[-1]
+            self.defer(self.deleting(keys, cause), lambda key: first <= key <= last)
+            return
+        for key in keys:
+            self.delete(self.tree.records[key], cause)
+
+    def deleting(self, keys: list[str], cause: int) -> Iterator[None]:
+        """Remove existing keys in order, one slice in each step."""
+        for start in range(0, len(keys), self.slice_size):
+            for old in self.tree.delete_all(
+                self.index, keys[start : start + self.slice_size], cause
+            ):
+                if old[LOCK_AND_TTL] is not None:
+                    self.follow(old[KEY], old, None)
+                elif self.limited:
+                    self.quotas.count(old[KEY], -1, -key_size(old[KEY]) - len(old[VALUE]))
+            yield
+
+    def defer(self, steps: Iterator[None], affects: Callable[[str], bool]) -> None:
+        """Make `steps`, which change at least one key, the rest of the current command."""
+        self.tree.revision = self.index
+        self.backlog, self.affects = steps, affects
+
+    def finish(self) -> None:
+        """Run the whole `backlog`."""
+        steps, self.backlog = self.backlog, None
+        for _ in steps or ():
+            pass
+        self.affects = bool
 
     def follow(self, key: str, old: Record | None, new: Record | None) -> None:
         """Update the session bookkeeping, TTL deadlines and quota usage after `key` has changed."""
@@ -191,6 +233,9 @@ class State:
         return self.quotas.exceeded(growth)
 
     # --- the rest of the `Writer` interface
+
+    def expose(self, low: str, high: str | None) -> None:
+        """Do nothing; see `Draft.expose`."""
 
     def force(self, key: str) -> None:
         """Do nothing; this method gives `State` the same interface as a transaction's `Draft`.

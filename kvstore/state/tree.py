@@ -12,6 +12,8 @@ list.
 
 from __future__ import annotations
 
+from itertools import count, repeat
+
 from kvstore.change import CHANGED_KEY, NEW, NO_LINK, REVISION, Change
 from kvstore.entry import DIRECTORY, KEY, MOD_REVISION, SEQUENCE, VALUE, LockAndTtl, Record
 from kvstore.keys import HIDDEN, VISIBLE, prefix_end
@@ -139,6 +141,23 @@ class Tree:
         self.deleted_keys.add(key)
         self.directories.touch(old[DIRECTORY], index)
         self.revision = index
+
+    def delete_all(self, index: int, keys: list[str], cause: int) -> list[Record]:
+        """Remove existing keys in order, faster than `delete` would; return their records."""
+        history, remove, add = self.history, self.keys.remove, self.deleted_keys.add
+        olds = list(map(self.records.pop, keys))
+        for key in keys:
+            remove(key)
+            add(key)
+        self.tombstones.update(zip(keys, count(history.sequence)))
+        history.changes += zip(
+            repeat(index), keys, repeat(None), olds, repeat(cause), repeat(NO_LINK)
+        )
+        history.sequence += len(keys)
+        for directory in {old[DIRECTORY] for old in olds}:
+            self.directories.touch(directory, index)
+        self.revision = index
+        return olds
 
     def commit(
         self, index: int, key: str, new: Record | None, old: Record | None, cause: int

@@ -23,6 +23,7 @@ agent/blockingquery; ZooKeeper's one-shot triggers (`once`).
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from heapq import heapify, heappop, heappush
 from math import inf, nextafter
 from typing import Final, TypeAlias
@@ -393,6 +394,20 @@ class Watches:
                 "after a store was replaced, call reset(store) first"
             )
 
+    def distributing(self) -> Iterator[None]:
+        """Pass the store's new changes to the watches in short steps, after a large command.
+
+        This is optional: the other methods do the remaining work when they need it.
+        """
+        while True:
+            state = self._store.state
+            history, end = state.tree.history, self._end + state.slice_size
+            if self._end < history.freed or end >= history.sequence:
+                return
+            self._dispatch(history.between(self._end, end), self._end)
+            self._end, self._gathered = end, []
+            yield
+
     def _distribute(self) -> None:
         """Pass the store's new changes to the watches and blocking queries on the changed keys."""
         history = self._store.state.tree.history
@@ -408,6 +423,9 @@ class Watches:
         elif first + len(changes) != self._end:
             self._catch_up(first)
             return
+        self._dispatch(changes, first)
+
+    def _dispatch(self, changes: list[Change], first: int) -> None:
         directories = self._store.state.tree.directories
         is_replaced = directories is not self._directories
         if is_replaced:
