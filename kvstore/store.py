@@ -39,7 +39,7 @@ from kvstore.commands import Command, Count, Keys, Range
 from kvstore.config import FEATURE_LEVEL, INTEGER_MAX, TIME_MAX, Config
 from kvstore.entry import BARE, LOCK_AND_TTL, Entry, Record, make_entry, new_tuple
 from kvstore.errors import CompactedRevision, FutureRevision, ImportRefused, StaleIndex
-from kvstore.keys import first_of, prefix_end
+from kvstore.keys import HIDDEN, first_of, prefix_end
 from kvstore.refusals import Compacted, Future, Malformed, Refusal
 from kvstore.results import Applied, KeysOk, RangeOk, Result
 from kvstore.snapshots.export import Scalar, View
@@ -251,6 +251,10 @@ class Store:
             return False
         if type(read) is commands.Get and read.revision is None and type(read.key) is str:
             return state.affects(read.key)
+        if type(read) is Range or type(read) is Count:
+            prefix = read.prefix
+            if read.revision is None and type(prefix) is str and prefix.startswith(HIDDEN):
+                return any(map(state.affects, state.tree.keys.between(prefix, prefix_end(prefix))))
         return True
 
     def resume(self) -> None:
@@ -559,11 +563,6 @@ class Store:
         return self._state.tree.revision
 
     @property
-    def newest(self) -> int:
-        """The newest revision that can be read."""
-        return self._state.newest
-
-    @property
     def floor(self) -> int:
         """The oldest revision that can be read."""
         return self.state.tree.history.floor
@@ -785,7 +784,9 @@ class Store:
 
     def _list(self, prefix: str) -> RangeOk:
         """Return all entries under a prefix at the current revision."""
-        state = self.state
+        state = self._state
+        if state.backlog is not None and self.delays(Range(prefix)):
+            state.finish()
         tree = state.tree
         keys = tree.keys.between(prefix, prefix_end(prefix))
         records = tuple(map(self._records.__getitem__, keys))

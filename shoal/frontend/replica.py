@@ -108,6 +108,10 @@ class FrontendReplica(Replica):
         size_before = self.size - self.size_since
         return self.size_since > max(LOG_SIZE, size_before)
 
+    def store_part(self, data: bytes) -> bytes:
+        """Skip the subclass's header, which follows its length in eight bytes."""
+        return data[8 + int.from_bytes(data[:8], "big") :]
+
     def restore(self, data: bytes) -> None:
         """Replace the state with the snapshot `data`, and then call the `changed` callback."""
         super().restore(data)

@@ -81,7 +81,7 @@ def test_slices_change_no_result_and_no_state(case):
     for step, command in enumerate(commands(rng)):
         now = step * 70
         assert cut.apply(command, now=now).result == whole.apply(command, now=now).result
-        assert cut.newest == whole.newest
+        assert cut.revision == whole.revision
         if type(command) not in (Put, Lock, SessionOpen):
             while cut.busy and rng.random() < 0.8:
                 cut.resume()
@@ -149,6 +149,18 @@ def test_a_reader_sees_the_whole_deletion(read):
     assert store.sliced
     assert store.busy
     assert read(store) == 0
+
+
+def test_other_internal_keys_stay_listable():
+    store = filled(20)
+    for number in range(30):
+        store.apply(Put(f"\0old/{number}"))
+    store.apply(Put("\0kept/1"))
+    store.apply(DeleteRange("\0old/"))
+
+    assert len(store.range("\0kept/").keys) == store.query(Count("\0kept/")).count == 1
+    assert store.busy
+    assert not store.range("\0old/").keys
 
 
 def test_an_open_view_sees_none_of_a_transaction_in_slices():

@@ -147,7 +147,7 @@ class Etcd:
     @property
     def revision(self) -> int:
         """The current revision, which is 1 before the first write."""
-        return max(1, self.store.newest)
+        return max(1, self.store.state.newest)
 
     @property
     def compacted_revision(self) -> int:

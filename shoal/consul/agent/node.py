@@ -136,7 +136,8 @@ class ConsulNode(GossipKeys, EmbeddedNode):
         raft = store.raft
         end = raft.lease_end
         is_valid = store.is_alone if end is None else asyncio.get_running_loop().time() < end
-        return raft.commit_index if is_valid and raft.applied_index >= raft.commit_index else None
+        is_current = store.machine.applied_index >= raft.commit_index
+        return raft.commit_index if is_valid and is_current else None
 
     def remove_server(self, raft_id: str) -> bool:
         """Propose the removal of a server from the Raft configuration; call only on the leader.

@@ -110,7 +110,7 @@ class LeaseReads:
         if raft.leader is None or raft.leader == raft.id:
             return self.is_held()
         # A follower with unapplied entries probably needs a heartbeat to learn the commit index.
-        if raft.applied_index < raft.last_index or self._is_backing_off():
+        if store.machine.applied_index < raft.last_index or self._is_backing_off():
             return False
         try:
             with requests.clock.limit(requests.clock.time() + _TIMEOUT):
@@ -118,7 +118,7 @@ class LeaseReads:
         except OSError:  # includes the timeout
             answer = None
         index = self._payload(answer.result if isinstance(answer, Done) else b"")
-        return index is not None and raft.applied_index >= int.from_bytes(index)
+        return index is not None and store.machine.applied_index >= int.from_bytes(index)
 
     async def read_remote(self, call: bytes) -> bytes | None:
         """Send an encoded read from a client agent to a server, and return the encoded result.

@@ -259,6 +259,9 @@ class ObjectReplica(Replica):
             if part.executed is not None:
                 part.instance.saved = part.executed
 
+    def store_part(self, data: bytes) -> bytes:
+        return without_objects(data)
+
     def restore(self, data: bytes) -> None:
         """Replace the store and all objects with a snapshot.
 

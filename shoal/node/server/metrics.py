@@ -88,7 +88,7 @@ def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
         "shoal_store_commit_index", "Index of the last committed log entry.", status.commit_index
     )
     yield gauge("shoal_store_last_index", "Index of the last entry in the log.", status.last_index)
-    yield gauge("shoal_store_keys", "Keys in the store.", store.replica.store.count(""))
+    yield gauge("shoal_store_keys", "Keys in the store.", store.key_count)
     control = store.machine.control
     yield gauge("shoal_store_version", "The store version in force.", store.replica.version)
     yield gauge(

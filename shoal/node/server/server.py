@@ -17,6 +17,7 @@ from contextlib import suppress
 from itertools import count
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kvstore.codec.codec import read_command
 from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
 from shoal.node.admin.messages import PREFIX as ADMIN_PREFIX
@@ -135,13 +136,15 @@ class StoreServer:
         self._deferred: list[Callable[[], None]] = []
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
         self._waiting: dict[int, Reply] = {}
+        # The reads that wait for the end of a large deletion.
+        self._delayed: dict[int, tuple[int, bytes, Reply]] = {}
         self._relayed: dict[int, asyncio.Task[None]] = {}
         self._relay_numbers = count(_RELAYED)
         self._writes = PendingWrites(self._store.raft, self._execute)
         self._watches = PendingWatches(
             self._store.watches,
             self.schedule_flush,
-            lambda: self._store.raft.applied_index,
+            lambda: self._store.machine.applied_index,
             lambda: self._store.raft.leader is not None,
         )
         self._server: asyncio.Server | None = None
@@ -228,6 +231,9 @@ class StoreServer:
         if not self._machine.takes_part or (store.machine.problem and _needs_state(kind, data)):
             self._loop.call_soon(reply, store.refusal or self._absence())
             return 0
+        if store.is_deleting and self._must_wait(kind, data):
+            self._delayed[number := next(self._relay_numbers)] = kind, data, reply
+            return number
         self.schedule_flush()
         if self.objects is not None:
             data, reply = self.objects.intercept(kind, data, reply)
@@ -236,9 +242,9 @@ class StoreServer:
         elif kind == RequestKind.READ:
             self._waiting[number := store.query(data, self._loop.time())] = reply
         elif kind == RequestKind.WAIT:
-            return -self._watches.wait(data, reply)
+            number = -self._watches.wait(data, reply)
         elif kind == RequestKind.WATCH:
-            return -self._watches.watch(data, reply)
+            number = -self._watches.watch(data, reply)
         elif kind in self.handlers or (kind == RequestKind.STALE and data.startswith(ADMIN_PREFIX)):
             return self._spawn(self.handlers.get(kind, self._administer), data, reply)
         else:
@@ -246,6 +252,23 @@ class StoreServer:
             self._loop.call_soon(reply, answer)
             return 0
         return number
+
+    def _must_wait(self, kind: int, data: bytes) -> bool:
+        if kind == RequestKind.STALE and _needs_state(kind, data):
+            return self._store.replica.store.delays(read_command(data)[0])
+        return kind in (RequestKind.WAIT, RequestKind.WATCH)
+
+    def _answer_waiting(self) -> None:
+        if self._store.is_deleting:
+            return
+        delayed, self._delayed = self._delayed, {}
+        for kind, data, reply in delayed.values():
+            try:
+                self.submit(kind, data, reply)
+            except WireError as error:
+                reply(Refused(str(error)))
+        self._store.has_advanced = False
+        self._watches.answer()
 
     def _execute(self, data: bytes, reply: Reply) -> None:
         now = self._loop.time()
@@ -316,7 +339,7 @@ class StoreServer:
             self._relayed[number].cancel()
         elif number in self._waiting:
             self._waiting[number] = lambda _: None
-        else:
+        elif self._delayed.pop(number, None) is None:
             self._writes.forget(number)
 
     # --- the state machine
@@ -422,9 +445,8 @@ class StoreServer:
             if self._is_member_due:
                 self._is_member_due = False
                 self._pump()
-            if store.has_advanced or not self._watches.is_idle:
-                store.has_advanced = False
-                self._watches.answer()
+            if store.has_advanced or not self._watches.is_idle or self._delayed:
+                self._answer_waiting()
             if self.objects is not None:
                 self.objects.flush()
         finally:

@@ -40,13 +40,19 @@ AHEAD_TIME: Final = 1.0
 #: next change.
 LEADERLESS_TIME: Final = 2.0
 
+#: Seconds for which a watch that has stopped inside a revision is kept for the client's next
+#: request. A new watch would have to read the revision from its start.
+PARKED_TIME: Final = 10.0
+
 Reply: TypeAlias = Callable[[Answer], None]
 
 
-def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse | None:
-    """Return a watch's next changes, as many as fit in a response.
+def next_response(
+    watches: Watches, number: int, place: Cursor, known: int
+) -> tuple[WatchResponse | None, bool]:
+    """Return a watch's next changes, and whether the watch has stopped where the response ends.
 
-    Return None if the watch must keep waiting. The response has no events if the watch timed out or
+    The response is None if the watch must keep waiting. It has no events if the watch timed out or
     the requested changes were compacted.
 
     Args:
@@ -55,21 +61,22 @@ def next_response(watches: Watches, number: int, place: Cursor) -> WatchResponse
         number: The ID of the watch in `watches`. The caller must have created the watch with
             `place.revision` as its first revision.
         place: The position of the first change that the client has not received yet.
+        known: The number of the watch's next events that precede `place`.
     """
-    known = place.seen
     while (batch := watches.poll(number)) is not None:
         assert isinstance(batch, WatchBatch)
         if batch.final:  # the next changes have been compacted
-            return WatchResponse((), None)
+            return WatchResponse((), None), False
         if batch.kind == "progress":
             if batch.more:
                 continue
-            return WatchResponse((), Cursor(max(batch.revision + 1, place.revision)))
+            return WatchResponse((), Cursor(max(batch.revision + 1, place.revision))), False
         events = batch.events[known:]
         known -= min(known, len(batch.events))
         if events or not batch.fragment:
-            return _cut(events, batch, place)
-    return None
+            response = _cut(events, batch, place)
+            return response, len(response.events) == len(events)
+    return None, False
 
 
 def _cut(events: Sequence[Event], batch: WatchBatch, place: Cursor) -> WatchResponse:
@@ -132,6 +139,10 @@ class PendingWatches:
         # Keyed by the numbers from `watches`. The cursor is set for a `WATCH` and None for a
         # `WAIT`.
         self._replies: dict[int, tuple[Reply, Cursor | None]] = {}
+        self._ranges: dict[int, tuple[str, str | None]] = {}
+        self._resumed: set[int] = set()
+        # The parked watches and the timers that cancel them, by range and cursor.
+        self._parked: dict[object, dict[int, asyncio.TimerHandle]] = {}
         self._timer: asyncio.TimerHandle | None = None
         # The revision at which `answer` found nothing ready; None after a request or a timeout.
         self._idle_at: float | None = None
@@ -167,6 +178,12 @@ class PendingWatches:
         """
         self._idle_at, self.is_idle = None, False
         start, end, place, timeout = decode_watch(data)
+        if (key := ((start, end), place)) in self._parked:
+            number = next(iter(self._parked[key]))
+            self._unpark(key, number)
+            self._replies[number], self._ranges[number] = (reply, place), (start, end)
+            self._resumed.add(number)
+            return number
         if place.revision > self._revision() + 1:
             timeout = min(timeout, AHEAD_TIME)
         try:
@@ -181,12 +198,14 @@ class PendingWatches:
             self._loop.call_soon(reply, Refused(str(error)))
             return 0
         number = self._watches.watch(spec, self._loop.time())
-        self._replies[number] = reply, place
+        self._replies[number], self._ranges[number] = (reply, place), (start, end)
         return number
 
     def forget(self, number: int) -> None:
         """Drop a pending request without responding; ignore an unknown number."""
         if self._replies.pop(number, None) is not None:
+            self._ranges.pop(number, None)
+            self._resumed.discard(number)
             self._watches.cancel(number)
 
     def answer(self) -> None:
@@ -204,7 +223,7 @@ class PendingWatches:
         due, now = watches.next_timeout(), self._loop.time()
         if due is not None and due <= now:
             watches.handle_timeout(now)
-        ready = watches.ready()
+        ready = [number for number in watches.ready() if number in self._replies]
         if ready or revision == inf:
             self._idle_at, self.is_idle = None, False
         else:
@@ -212,12 +231,7 @@ class PendingWatches:
         for number in ready:
             reply, place = self._replies[number]
             if place is not None:
-                news = next_response(watches, number, place)
-                if news is not None:
-                    if news.place is not None:
-                        watches.cancel(number)
-                    del self._replies[number]
-                    reply(Done(encode_watch_response(news)))
+                self._answer_watch(number, reply, place)
                 continue
             done = watches.poll(number)
             assert isinstance(done, WaitDone)
@@ -231,6 +245,30 @@ class PendingWatches:
                 return
             self._timer.cancel()
         self._timer = None if due is None else self._loop.call_at(due, self._wake)
+
+    def _answer_watch(self, number: int, reply: Reply, place: Cursor) -> None:
+        known = 0 if number in self._resumed else place.seen
+        news, can_resume = next_response(self._watches, number, place, known)
+        if news is None:
+            return
+        del self._replies[number]
+        self._resumed.discard(number)
+        key = self._ranges.pop(number), news.place
+        if news.place is not None and news.place.seen and can_resume:
+            timer = self._loop.call_later(PARKED_TIME, self._cancel_parked, key, number)
+            self._parked.setdefault(key, {})[number] = timer
+        elif news.place is not None:
+            self._watches.cancel(number)
+        reply(Done(encode_watch_response(news)))
+
+    def _unpark(self, key: object, number: int) -> None:
+        self._parked[key].pop(number).cancel()
+        if not self._parked[key]:
+            del self._parked[key]
+
+    def _cancel_parked(self, key: object, number: int) -> None:
+        self._unpark(key, number)
+        self._watches.cancel(number)
 
     def _wake(self) -> None:
         self._timer, self._idle_at, self.is_idle = None, None, False
@@ -253,6 +291,7 @@ class PendingWatches:
 
     def close(self) -> None:
         """Cancel the timers."""
-        for timer in (self._timer, self._leaderless):
+        parked = (timer for timers in self._parked.values() for timer in timers.values())
+        for timer in (self._timer, self._leaderless, *parked):
             if timer is not None:
                 timer.cancel()

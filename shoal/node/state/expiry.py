@@ -27,6 +27,9 @@ TICK_INTERVAL: Final = 0.5
 #: The pause in seconds before a `Tick` that continues the previous one.
 _CONTINUE_AFTER: Final = 0.001
 
+#: While expired keys remain, the number of `Tick` entries per round trip doubles up to this.
+_BURST_MAX: Final = 32
+
 
 class ExpiryProposer:
     """Proposes the log entries that expire keys and sessions, while this server is the leader.
@@ -55,7 +58,13 @@ class ExpiryProposer:
         # The earliest time for the next `Tick`, which leaves time to apply the previous one.
         self._from = now
         # The term, index and timestamp of the last `Tick`.
-        self._last = 0, 0, 0
+        self._last: tuple[int, int, int] | None = None
+        self._burst = 1
+
+    @property
+    def is_tick_applied(self) -> bool:
+        """Whether the last `Tick` has been applied since the last call of `reschedule`."""
+        return self._last is not None and self._last[1] <= self._machine.applied_index
 
     def tick(self, now: float) -> bool:
         """Propose a `Tick` entry and return True; return False instead if no `Tick` is due yet.
@@ -64,9 +73,9 @@ class ExpiryProposer:
         """
         if self.due is None or self.due > now:
             return False
-        self._from = now + TICK_INTERVAL
-        self._last = 0, 0, 0
-        if self.propose(Tick(), now):
+        self.due = self._from = now + TICK_INTERVAL
+        count = self._burst if self._last is None else 1
+        if all(self.propose(Tick(), now) for _ in range(count)) and self._last is None:
             self._last = self._raft.term, self._raft.last_index, milliseconds(now)
         return True
 
@@ -83,14 +92,16 @@ class ExpiryProposer:
                 self.due = now + TICK_INTERVAL
                 return
         store = self._replica.store
-        if (deadline := store.next_deadline) is None:
-            self.due = None
-            return
-        deadline -= store.clock_offset
-        term, index, time = self._last
-        if deadline <= time and term == self._raft.term and index <= self._machine.applied_index:
-            self._from = min(self._from, now + _CONTINUE_AFTER)
-        self.due = max(deadline / 1000, self._from, now)
+        if (deadline := store.next_deadline) is not None:
+            deadline -= store.clock_offset
+        if self._last is not None and self.is_tick_applied:
+            (term, _, time), self._last = self._last, None
+            if deadline is not None and deadline <= time and term == self._raft.term:
+                self._from = min(self._from, now + _CONTINUE_AFTER)
+                self._burst = min(2 * self._burst, _BURST_MAX)
+            else:
+                self._burst = 1
+        self.due = None if deadline is None else max(deadline / 1000, self._from, now)
 
     def rebase(self, now: float) -> None:
         """Propose a `Rebase` entry, which switches the store's logical time to this server's clock.

@@ -12,6 +12,7 @@ Any change to replicated results, or to a format, needs a new store version; see
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import lru_cache
 from itertools import chain
 from typing import Final, TypeAlias, assert_never
@@ -67,8 +68,8 @@ ANSWER_BYTES_MAX: Final = 1 << 20
 #: to acquire a lock have identical bytes.
 _CACHED_SIZE_MAX: Final = 1024
 
-#: A snapshot is decoded in parts of this size, so that it is never copied as a whole.
-_READ_BYTES: Final = 1 << 20
+#: The bytes of a snapshot that are decoded in one step.
+_READ_BYTES: Final = 256 << 10
 
 _read_cached: Final = lru_cache(maxsize=256)(read_command)
 
@@ -112,7 +113,7 @@ class Replica(SessionState):
     Opened(session=1)
     """
 
-    __slots__ = ("pending_digest", "rules", "store", "version")
+    __slots__ = ("_prepared", "pending_digest", "rules", "store", "version")
 
     name = STORE
 
@@ -130,6 +131,7 @@ class Replica(SessionState):
         self.rules = VERSIONS[1]
         self.digested.add(STORE)
         self.pending_digest: PendingDigest | None = None
+        self._prepared: Store | None = None
 
     def apply(self, index: int, payload: bytes) -> Answer | None:
         """Apply an entry and return the response for the client, or None for an internal entry.
@@ -251,6 +253,22 @@ class Replica(SessionState):
         """Return the replica's whole state, encoded as a snapshot."""
         return b"".join(self.snapshot_pieces())
 
+    def store_part(self, data: bytes) -> bytes:
+        """Return the part of a snapshot that a subclass passes to `Replica.restore`."""
+        return data
+
+    def prepare_restore(self, data: bytes) -> Iterator[None]:
+        """Decode a snapshot's store in steps, for a call of `restore` that must follow at once.
+
+        The state is unchanged. Errors are left to `restore`.
+        """
+        with suppress(ValueError, DecodeError):
+            data = self.store_part(data)
+            for store in _read_store(data, read_header(data)[2]):
+                if store is None:
+                    yield
+                self._prepared = store
+
     def restore(self, data: bytes) -> None:
         """Replace the state with a snapshot that `snapshot` returned.
 
@@ -258,6 +276,7 @@ class Replica(SessionState):
             CannotRestore: `data` is not a snapshot, or has a format that only a later release can
                 read.
         """
+        store, self._prepared = self._prepared, None
         if not data:
             raise CannotRestore("the store's snapshot is empty")
         if data[0] not in FORMATS:
@@ -265,13 +284,13 @@ class Replica(SessionState):
                 f"the store's snapshot has format version {data[0]}, which this release cannot "
                 "read: install the release that wrote the snapshot, or a later one"
             )
-        reader = SnapshotReader(Store.importer)
         try:
             index, sessions, offset = read_header(data)
             self.check_supported(control := read_control(data))
-            for start in range(offset, len(data), _READ_BYTES):
-                reader.feed(data[start : start + _READ_BYTES])
-            self.store, self.sessions, self.index = reader.finish(), sessions, index
+            if store is None:
+                *_, store = _read_store(data, offset)
+            assert store is not None
+            self.store, self.sessions, self.index = store, sessions, index
         except CannotApply as error:
             raise UnsupportedSnapshot(str(error)) from None
         except (ValueError, DecodeError) as error:
@@ -327,6 +346,16 @@ class Replica(SessionState):
         if command.config.feature_level > self.rules.feature_level:
             return Unknown("feature_level", f"store version {self.version} is active")
         return Configure(self.upgraded_config(command.config))
+
+
+def _read_store(data: bytes, offset: int) -> Iterator[Store | None]:
+    """Yield None between steps, and finally the store."""
+    reader = SnapshotReader(Store.importer)
+    for start in range(offset, len(data), _READ_BYTES):
+        reader.feed(data[start : start + _READ_BYTES])
+        if len(data) - offset > _READ_BYTES:
+            yield None
+    yield reader.finish()
 
 
 def _read(data: bytes) -> Proposal:

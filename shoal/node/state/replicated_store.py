@@ -9,11 +9,14 @@ store: watches, and the expiry of keys and sessions. The module uses no sockets,
 to the driver, which is the code that calls `poll` and performs the I/O. `EntriesCommitted` and
 `SnapshotInstalled` are passed to the driver only after the replica has applied the entries or
 restored the snapshot.
+
+A long task runs in steps on a timer. Later tasks wait for it, while Raft continues.
 """
 
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable, Iterator
 from math import inf
 from random import Random
 from typing import Any, Final, TypeAlias
@@ -50,8 +53,10 @@ from raft.statemachine import (
 from raft.statemachine.state import CannotApply, milliseconds
 from shoal.node.state.expiry import ExpiryProposer
 from shoal.node.state.limits import Limits, Sizes, quota_of
+from shoal.node.state.pacing import STEP_TIME_MIN
 from shoal.node.state.replica import STORE, Replica
 from shoal.node.state.snapshots import COMPACT_EVERY, Snapshots
+from shoal.node.state.steps import StepwiseApplier
 from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
 
 #: Maximum number of linearizable client reads that share one Raft read index request.
@@ -147,9 +152,18 @@ class ReplicatedStore:
         self._expiry = ExpiryProposer(self.machine, self.replica, now)
         # Whether the state may have changed since the expiry was last rescheduled.
         self._has_applied = True
+        # The unfinished tasks, of which only the first has begun, and the time of its next step.
+        self._tasks: deque[Iterator[None]] = deque()
+        self._step_at = inf
+        # Entries up to this index are applied at once, so that a restart does not show older state.
+        self._replayed = self.raft.commit_index
         if self.raft.snapshot is not None and not self.machine.applied_index:
-            self._handle(self.machine.poll())  # `Restore`: an unreadable snapshot aborts startup
+            for _ in self._restore(self.machine.poll()):  # an unreadable snapshot aborts startup
+                pass
+            self._covered = self.raft.snapshot.index
             self.watches = Watches(self.replica.store)
+        self._applier = StepwiseApplier(self.replica, self.watches)
+        self._sizes, self._key_count = Sizes(0, None, 0, 0, 0, 0), 0
 
     # --- the sans-I/O interface
 
@@ -168,9 +182,11 @@ class ReplicatedStore:
             if output is None or type(output) is SendMessage or type(output) is Persist:
                 return output
             if type(output) is EntriesCommitted:
-                self._apply(self.machine.poll())  # the event's task comes next
-                return output
-            if type(output) is not RequestCompleted:
+                self._covered = output.entries.last_index
+                self._run(self._apply(self.machine.poll(), output))  # the event's task comes next
+                while self._tasks and self._covered <= self._replayed:
+                    self._step()
+            elif type(output) is not RequestCompleted:
                 self._handle(output)
             elif type(output.result) is int:  # the index of a requested snapshot
                 return Answered(output.context, Done(b"%d" % output.result))
@@ -181,6 +197,8 @@ class ReplicatedStore:
     def next_timeout(self) -> float | None:
         """Return the time at which to call `handle_timeout`, or None if no timer is pending."""
         due, own = self.machine.next_timeout(), self._expiry.due
+        if self._tasks:
+            return self._step_at if due is None else min(due, self._step_at)
         if (digest := self.replica.pending_digest) is not None:
             own = min(inf if own is None else own, digest.due or self.machine.now)
         if self._snapshots.is_writing and (snapshot := self._snapshots.due) is not None:
@@ -195,6 +213,8 @@ class ReplicatedStore:
         self.machine.handle_timeout(now)
         if due is None or self.machine.now < due:
             return
+        if self._step_at <= self.machine.now:
+            self._step()
         if self._expiry.tick(self.machine.now):
             self._has_applied = True
         self._upkeep()
@@ -360,9 +380,14 @@ class ReplicatedStore:
 
     @property
     def sizes(self) -> Sizes:
-        """What this server holds. Before store version 2, this takes time for each key."""
+        """What this server holds. Before store version 2, this takes time for each key.
+
+        While `is_deleting`, this and `key_count` keep their last values.
+        """
+        if self.is_deleting:
+            return self._sizes
         store, snapshot = self.replica.store, self.raft.snapshot
-        return Sizes(
+        self._sizes = Sizes(
             data=store.usage()[1],
             quota=quota_of(store),
             history=store.history_size,
@@ -370,6 +395,19 @@ class ReplicatedStore:
             log=self.raft.log_size,
             snapshot=0 if snapshot is None else snapshot.size,
         )
+        return self._sizes
+
+    @property
+    def key_count(self) -> int:
+        """The number of keys, without Shoal's internal keys."""
+        if not self.is_deleting:
+            self._key_count = self.replica.store.count("")
+        return self._key_count
+
+    @property
+    def is_deleting(self) -> bool:
+        """Whether a large deletion is in progress, which a direct read may complete in one step."""
+        return self._applier.is_deleting
 
     @property
     def is_alone(self) -> bool:
@@ -388,25 +426,23 @@ class ReplicatedStore:
     def _handle(self, output: Any) -> None:
         """Handle a Raft state machine output for which `poll` has no special case.
 
-        Run a `Query`, start the snapshot for a `TakeSnapshot`, and restore the snapshot for a
-        `Restore`. For `RequestFailed`, send the client a `Retry` response. Queue any other output
+        For `RequestFailed`, send the client a `Retry` response. Queue any output that is not a task
         for `poll` to return.
         """
         kind = type(output)
         if kind is SnapshotInstalled:
-            self._outputs.append(output)
-            # Skip a snapshot that was already restored at startup.
             if output.snapshot.index > self._covered:
-                self._handle(self.machine.poll())  # the event's task comes next
-        elif kind is Query:
-            self._query(output)
-        elif kind is TakeSnapshot:
-            self._snapshots.begin(output)
-            if self.replica.halted is not None:
-                self._snapshots.cancel(self.machine)
-            self._snapshots.resume(self.machine)  # sets the timer, in case no input follows
-        elif kind is Restore:
-            self._restore(output)
+                self._covered = output.snapshot.index
+                self._run(self._restore(self.machine.poll()))  # the event's task comes next
+                self._run(_later(self._outputs.append, output))
+            else:  # the snapshot was restored at startup
+                self._outputs.append(output)
+        elif kind is Query or kind is TakeSnapshot:
+            run: Any = self._query if kind is Query else self._take_snapshot
+            if self._tasks:
+                self._run(_later(run, output))
+            else:
+                run(output)
         elif kind is RequestFailed:
             # The client repeats the request; its session prevents a second execution.
             context = output.context
@@ -415,26 +451,46 @@ class ReplicatedStore:
         else:
             self._outputs.append(output)
 
+    def _run(self, task: Iterator[None]) -> None:
+        self._tasks.append(task)
+        if len(self._tasks) == 1:
+            self._step()
+
+    def _step(self) -> None:
+        tasks = self._tasks
+        while tasks:
+            for _ in tasks[0]:
+                self._step_at = self.machine.now + STEP_TIME_MIN
+                return
+            tasks.popleft()
+        self._step_at = inf
+
+    def _take_snapshot(self, task: TakeSnapshot) -> None:
+        self._snapshots.begin(task)
+        if self.replica.halted is not None:
+            self._snapshots.cancel(self.machine)
+        self._snapshots.resume(self.machine)  # sets the timer, in case no input follows
+
     def _query(self, task: Query) -> None:
         if not self.machine.problem:  # otherwise the state machine fails the request
             for number, command in task.context:
                 self._answer(number, self.replica.query(command))
         self.machine.finished(task, None, self.machine.now)
 
-    def _apply(self, task: object) -> None:
+    def _apply(self, task: object, event: EntriesCommitted) -> Iterator[None]:
         assert type(task) is Apply
-        replica, entries = self.replica, task.entries
-        store = replica.store
-        responses = replica.apply_entries(entries)
-        if replica.store is not store:  # an entry restored a snapshot
-            self.watches.reset(replica.store)
+        entries = task.entries
+        responses = yield from self._applier.apply(entries)
         self._has_applied = self.has_advanced = True
-        self._applied_term, self._covered = entries.runs[-1][1], entries.last_index
+        self._applied_term = entries.runs[-1][1]
         if self._snapshots.is_writing:
             self._snapshots.log_grew(entries.size)
         self.machine.finished(task, responses, self.machine.now)
+        self._outputs.append(event)
         if self._limits is not None and self._limited_term != self._applied_term:
             self._propose_limits(self._limits)
+        if self._expiry.is_tick_applied and self.raft.role is _LEADER:
+            self._expiry.reschedule(self.machine.now)  # no input may follow
 
     def _propose_limits(self, limits: Limits) -> None:
         """Apply this server's limits once per leadership, as soon as its replica is current."""
@@ -446,12 +502,14 @@ class ReplicatedStore:
             if all(self._expiry.propose(command, now) for command in commands):
                 self._limited_term = raft.term
 
-    def _restore(self, task: Restore) -> None:
+    def _restore(self, task: object) -> Iterator[None]:
+        assert type(task) is Restore
         self._snapshots.cancel(self.machine)
-        replica, self._covered = self.replica, task.snapshot.index
+        replica = self.replica
         try:
             if replica.halted is None:
-                replica.restore(bytes(task.snapshot.data))
+                yield from replica.prepare_restore(data := bytes(task.snapshot.data))
+                replica.restore(data)
         except CannotApply as error:
             replica.halt(self.machine.applied_index + 1, error)
         self.watches.reset(self.replica.store)
@@ -473,6 +531,9 @@ class ReplicatedStore:
         The expiry timer runs only on the leader.
         """
         raft, expiry = self.raft, self._expiry
+        if self._applier.is_deleting:
+            expiry.due, self._has_applied = None, True
+            return
         if raft.role is not _LEADER:
             expiry.due = None
         elif self._has_applied or raft.term != expiry.rebased_term:
@@ -485,3 +546,9 @@ class ReplicatedStore:
             if value is not None:
                 self.replica.pending_digest = None
                 self.machine.report_digest(STORE, digest.index, value, self.machine.now)
+
+
+def _later(function: Callable[[Any], None], argument: object) -> Iterator[None]:
+    """Return a task of one step."""
+    function(argument)
+    yield from ()

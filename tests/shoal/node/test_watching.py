@@ -20,7 +20,7 @@ def heard(store: Store, place: Cursor) -> list[WatchResponse]:
     while True:
         watches = Watches(store)
         spec = WatchSpec(start="a/", end="a0", from_revision=place.revision)
-        news = next_response(watches, watches.watch(spec, 0.0), place)
+        news, _ = next_response(watches, watches.watch(spec, 0.0), place, place.seen)
         if news is None:
             return answers
         answers.append(news)
