@@ -49,7 +49,7 @@ from kvstore.state.invariants import check_invariants
 from kvstore.state.sessions import Session
 from kvstore.state.state import State
 
-CommandT = TypeVar("CommandT")
+CommandT = TypeVar("CommandT", bound=Command)
 ResultT = TypeVar("ResultT")
 _Handler: TypeAlias = Callable[[State, Any], Result]
 
@@ -813,7 +813,9 @@ class Store:
 
         If `read` returns a `Refusal`, raise the corresponding exception.
         """
-        state = self.state
+        state = self._state
+        if state.backlog is not None and self.delays(command):
+            state.finish()
         guarded, state.guarded = state.guarded, False
         try:
             result = read(state, command)

@@ -73,7 +73,8 @@ def test_a_large_deletion_is_atomic_and_costs_no_lock_or_leadership(longest, way
             assert cluster.now - began > 3  # several election timeouts
             assert not await client.keys("old/")
             await asyncio.sleep(1)
-            assert all(task.cancel() for task in tasks)
+            for task in tasks:
+                assert task.cancel(), repr(task.exception())
             assert hold.is_held
         assert counts == {KEYS, 0}
         assert leader.machine.store.raft.term == term
