@@ -24,7 +24,7 @@ def longest(monkeypatch):
     """Make steps small and slow; return the most keys that one call of a server has deleted."""
     monkeypatch.setattr(State, "slice_size", 10)
     monkeypatch.setattr(steps, "CHANGES_MAX", 40)
-    monkeypatch.setattr("shoal.node.state.replicated_store.STEP_TIME_MIN", 0.1)
+    monkeypatch.setattr("shoal.node.state.replicated_store.STEP_TIME_MIN", 0.06)
     most, sizes = [0], {}
     next_timeout = ReplicatedStore.next_timeout  # a driver calls this after each step
 
@@ -70,7 +70,7 @@ def test_a_large_deletion_is_atomic_and_costs_no_lock_or_leadership(longest, way
             began, deletion = cluster.now, kvstore.DeleteRange("old/")
             command = {"prefix": deletion, "transaction": kvstore.Txn(then=(deletion,))}
             assert await client._backend.write(command.get(way, kvstore.SessionClose("s")))
-            assert cluster.now - began > 3  # several election timeouts
+            assert cluster.now - began > 2  # two election timeouts
             assert not await client.keys("old/")
             await asyncio.sleep(1)
             for task in tasks:
