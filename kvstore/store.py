@@ -172,8 +172,7 @@ class Store:
             ValueError: `index`, `now` or `answer_max` is out of range.
         """
         state = self._state
-        handler = _HANDLERS.get(type(command))
-        if handler is None:
+        if (handler := _HANDLERS.get(type(command))) is None:
             raise _command_error(command)
         if state.backlog is not None:
             state.finish()
@@ -216,9 +215,8 @@ class Store:
                 state.backlog = self._completing(state.backlog)
                 return Applied(index, True, result, ())
             state.finish()
-        changed = history.sequence - sequence
         changes: tuple[Any, ...] = ()
-        if changed:
+        if changed := history.sequence - sequence:
             # The history has not freed any of this command's changes yet.
             made: list[Any] = history.changes
             changes = (made[-1],) if changed == 1 else tuple(made[-changed:])
