@@ -7,18 +7,18 @@ from collections.abc import Sequence
 
 from shoal.process.arguments import Parser
 from shoal.process.menu import choose
-from shoal.remote.postgresql.schema import create_sql, grant_sql
+from shoal.remote.postgresql.schema import grant_sql, install_sql
 from shoal.remote.postgresql.url import DEFAULT_SCHEMA, PostgresqlUrl
 from shoal.remote.url import parse_url
 
 COMMANDS = {
-    "sql": "print the SQL that creates the store's schema",
+    "sql": "print the SQL that creates or upgrades the store's schema",
     "mark-restored": "revoke holds and advance fencing tokens after a restore",
 }
 
 ABOUT = {
-    "sql": "Print the SQL that creates the store's schema, for an administrator to run with psql. "
-    "Clients whose role may create the schema do so on first use.",
+    "sql": "Print the SQL that creates or upgrades the store's schema, for an administrator to run "
+    "with psql. Clients may keep running. Those whose role has the privileges do this themselves.",
     "mark-restored": "Run this after restoring the database from a backup, before clients "
     "reconnect. Holds are lost, watches raise WatchLost, and revisions and fencing tokens continue "
     "above those that the backup lacks. Running it twice is harmless.",
@@ -44,7 +44,8 @@ def _print_sql(parser: Parser, arguments: Sequence[str]) -> int:
     options = parser.parse_args(arguments)
     try:
         grants = "".join(grant_sql(options.schema, role) for role in options.role)
-        print(f"BEGIN;\n\n{create_sql(options.schema)}\n{grants}COMMIT;")
+        script = install_sql(options.schema)
+        print(f"BEGIN ISOLATION LEVEL READ COMMITTED;\n\n{script}\n{grants}COMMIT;")
     except ValueError as error:
         parser.error(str(error))
     return 0

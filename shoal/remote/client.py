@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
+from collections.abc import Callable
+from inspect import iscoroutinefunction
 from math import isfinite
 from typing import TYPE_CHECKING, TypeVar
 
@@ -144,7 +146,7 @@ def connect(
     key: str | bytes | None = None,
     tls: Tls = None,
     user: str | None = None,
-    password: str | None = None,
+    password: str | Callable[[], str] | None = None,
 ) -> Client:
     """Return a client of a store, for use with `async with`. The client opens no listening port.
 
@@ -170,7 +172,8 @@ def connect(
             is omitted.
         user: For etcd and PostgreSQL: the user's name. The URL may contain the credentials
             instead: `etcd://USER:PASSWORD@...`.
-        password: For etcd and PostgreSQL: the user's password.
+        password: For etcd and PostgreSQL: the user's password. For PostgreSQL, also a function
+            that returns it, which is called in a worker thread for each new connection.
 
     Raises:
         TypeError, ValueError: An argument is invalid, or does not apply to the URL's scheme.
@@ -186,9 +189,15 @@ def connect(
                 "sslmode and sslrootcert, in the URL"
             )
         given = {k: v for k, v in (("user", user), ("password", password)) if v is not None}
-        if not all(isinstance(each, str) for each in given.values()):
-            raise TypeError("user and password must be strings")
+        if iscoroutinefunction(password):
+            raise TypeError("the password function runs in a thread, and must not be async")
+        if not all(
+            isinstance(v, str) or (k == "password" and callable(v)) for k, v in given.items()
+        ):
+            raise TypeError("user and password must be strings; password may also be a function")
         return Client(target, backend.core(BackendFactory)().create(name, target, timeout, given))
+    if callable(password):
+        raise TypeError("password may be a function only with postgresql://")
     login = _login(target, user, password)
     # Import lazily, because importing a backend takes longer than running a short command.
     if target.scheme == "shoal":

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from shoal.remote import client
@@ -64,7 +64,7 @@ def connect(
     key: str | bytes | None = None,
     tls: Tls = None,
     user: str | None = None,
-    password: str | None = None,
+    password: str | Callable[[], str] | None = None,
 ) -> Client:
     """Return a blocking client of a store, for use in a `with` block.
 

@@ -25,6 +25,8 @@ from tests.support.ports import free_place
 
 PASSWORD = "s3cret-word"
 
+ISOLATION_LEVELS = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"]
+
 _FOUND = sorted(Path("/usr/lib/postgresql").glob("*/bin"))
 PROGRAMS = os.environ.get("SHOAL_POSTGRESQL") or (str(_FOUND[-1]) if _FOUND else None)
 PGBOUNCER = shutil.which("pgbouncer") or shutil.which("pgbouncer", path="/usr/sbin")

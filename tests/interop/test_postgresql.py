@@ -13,12 +13,14 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from attrs import evolve
 
 import shoal
 import shoal.sync
 from kvstore import (
     KEEP,
     Check,
+    ClaimFirst,
     Count,
     Create,
     Delete,
@@ -27,6 +29,7 @@ from kvstore import (
     Keys,
     Put,
     Range,
+    SessionOpen,
     Store,
     Txn,
 )
@@ -201,6 +204,50 @@ def test_random_commands_give_the_results_and_events_of_kvstore(store, seed):
         found = next(watch)
         assert (found.key, found.revision, found.entry) == (event.key, event.revision, event.entry)
         assert found.cause == event.cause
+
+
+def test_claims_give_the_results_of_kvstore(server, schema, seed):
+    rng, model, keys = random.Random(seed), Store(evolve(LIMITS, feature_level=4)), []
+
+    def new_key(number):
+        name = f"{rng.randrange(50):02d}-{number}"
+        delayed = f"q/jobs.delayed/{rng.randrange(20):016d}"
+        foreign = f"q/jobs/20/jobs/{name}", f"{delayed}/x/{name}", f"q/jobs.delayed/0/{name}"
+        return rng.choice([f"q/jobs/{name}", f"{delayed}/0/{name}", rng.choice(foreign)])
+
+    def outline(result):
+        if not isinstance(result, TxnOk):
+            return [type(each.refusal) for each in result.errors]
+        return [(it.key, it.entry.value, it.entry.version, it.created) for it in result.results]
+
+    async def step(store, sessions, number):
+        key = rng.choice(keys or ["q/none"])
+        release = Delete(f"q/claims/{key.rpartition('/')[2]}")
+        if rng.random() < 0.6:
+            keys.append(new_key(number))
+            put = Put(keys[-1], b"%d" % number)
+            each = rng.choice([put, put, release, Txn(then=(Delete(key), release))])
+            model.apply(each, now=0)
+            await store.write(each)
+            return
+        ours, theirs = sessions if rng.random() < 0.9 else ("gone", "gone")
+        claim = ClaimFirst("q/jobs/", "q/claims/", ours, b"t", "q/jobs.delayed/", rng.randrange(20))
+        expected = outline(model.apply(evolve(claim, session=theirs), now=0).result)
+        assert outline(await store.claim(claim)) == expected
+
+    async def use():
+        async with shoal.connect(server.url(schema)) as client:
+            store = client._backend
+            theirs = model.apply(SessionOpen(ttl=60_000), now=0).result.session.id
+            sessions = await store.open_session(600, ""), theirs
+
+            async def batch(first):  # on the I/O thread, the steps share a statement, in order
+                await asyncio.gather(*(step(store, sessions, first + n) for n in range(5)))
+
+            for first in range(0, 600, 5):
+                await store.run(batch(first))
+
+    asyncio.run(use())
 
 
 @pytest.mark.parametrize("key", ["", "a\0b", "\udcff", "\0", "é" * 1025])

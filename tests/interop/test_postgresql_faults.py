@@ -333,7 +333,7 @@ def test_a_publication_of_all_tables_stops_no_write(server, keep):
     store = keep(shoal.sync.connect(server.url()))
     assert store.put("a", b"").version == 1
 
-    server.sql("ALTER TABLE shoal.head REPLICA IDENTITY DEFAULT")
+    server.sql("ALTER TABLE shoal.head REPLICA IDENTITY NOTHING")
     with pytest.raises(shoal.StoreRefused, match="replica identity"):
         store.put("b", b"")
 

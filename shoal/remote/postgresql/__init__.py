@@ -4,10 +4,14 @@
 |---|---|
 | factory.py | creates the backend, or the simulator's replacement |
 | backend.py | `PostgresqlBackend`: reads, writes, watches and leases |
-| schema.sql, schema.py | the tables, and the routines that execute commands |
+| schema.sql, schema.py | the tables, and their upgrade |
+| routines.sql, queues.sql | the routines that execute commands |
+| application.sql | `enqueue` and `guard`, for the application's transactions |
 | requests.py, results.py | conversion between `kvstore` objects and the routines' JSON |
+| pool.py | a client's connections |
+| setup.py | checks, creates or upgrades the schema |
 | sender.py | batches and retries on one connection |
 | hints.py | wakes watches, by notifications and polling |
-| connection.py | the only module that uses psycopg |
+| link.py, connection.py | a connection's interface, and its implementation with psycopg |
 | url.py | libpq's URLs, with the additional parameter `schema` |
 """

@@ -1,11 +1,11 @@
-"""`PostgresqlBackend`: the interface of `shoal.coordination`, on the routines of schema.sql."""
+"""`PostgresqlBackend`: the interface of `shoal.coordination`, on the routines of the schema."""
 
 from __future__ import annotations
 
 import asyncio
 import select
 from collections.abc import Sequence
-from functools import partial
+from contextlib import suppress
 from math import ceil
 from typing import Any, Final
 from uuid import uuid4
@@ -13,21 +13,23 @@ from uuid import uuid4
 from attrs import evolve
 
 from kvstore.change import Event
-from kvstore.commands import Command, Operation, Range
+from kvstore.commands import ClaimFirst, Command, Operation, Put, Range, Txn
 from kvstore.config import TIME_MAX
 from kvstore.entry import Entry
+from kvstore.lanes import common_prefix
 from kvstore.refusals import Refusal
-from kvstore.results import RangeOk, Result
-from shoal.coordination.backend import Position, expect
+from kvstore.results import PutOk, RangeOk, Result, TxnOk
+from shoal.coordination.backend import Position, expect, now_ms
 from shoal.coordination.errors import StoreRefused, WatchLost
 from shoal.errors import Unreachable
 from shoal.remote.base import RemoteStore
 from shoal.remote.inline import is_inline, move_to_loop
-from shoal.remote.postgresql import requests, results
-from shoal.remote.postgresql.connection import Connection, Failure, read_options
-from shoal.remote.postgresql.hints import Hints
-from shoal.remote.postgresql.sender import PAUSES, Sender
-from shoal.remote.postgresql.url import PostgresqlUrl
+from shoal.remote.postgresql import requests, results, schema
+from shoal.remote.postgresql.connection import read_options
+from shoal.remote.postgresql.link import Failure
+from shoal.remote.postgresql.pool import Pool
+from shoal.remote.postgresql.sender import PAUSES
+from shoal.remote.postgresql.url import Login, PostgresqlUrl
 
 #: Seconds after which `open` starts no new attempt to connect.
 CONNECT_TIME = 10.0
@@ -39,66 +41,49 @@ PAGE_BYTES: Final = 1 << 20
 PAGE_KEYS: Final = 5000
 
 
-class PostgresqlBackend(RemoteStore):
-    """A client with up to three connections, each opened on first use.
+def _accepted(op: requests.Op | Refusal) -> requests.Op:
+    if isinstance(op, Refusal):
+        raise StoreRefused(str(op), op)
+    return op
 
-    The application's threads use the first when it is free. The background I/O thread uses the
-    second for all other requests. The third carries leases and hints, so that no request delays a
-    renewal.
-    """
+
+class PostgresqlBackend(RemoteStore):
+    """A client of one schema."""
 
     runs_inline = hasattr(select, "poll")  # on Windows, no event loop of the caller's will do
     creates_schema = True
 
-    def __init__(
-        self, name: str, url: PostgresqlUrl, timeout: float, login: dict[str, str]
-    ) -> None:
+    def __init__(self, name: str, url: PostgresqlUrl, timeout: float, login: Login) -> None:
         super().__init__(name)
         self._timeout = timeout
-        self._open = partial(Connection.open, read_options(url, login), url.schema)
-        connect = partial(self._open, create=False)
-        self._direct = Sender(self, connect, url.schema, timeout)
-        self._shared = Sender(self, connect, url.schema, timeout)
-        self._leases = Sender(self, self._connect_and_listen, url.schema, timeout)
-        self._hints = Hints(self, self._leases)
+        self._pool = pool = Pool(self, read_options(url, login), url.schema, timeout)
+        self._direct, self._shared, self._leases = pool.direct, pool.shared, pool.leases
+        self._hints = pool.hints
 
     async def open(self) -> None:
-        """Connect to the primary, and create the schema if it is missing."""
+        """Connect to the primary, and create or upgrade the schema."""
         loop, problem = asyncio.get_running_loop(), "no response in time"
+        deadline = loop.time() + self._timeout
         last_attempt = loop.time() + min(self._timeout, CONNECT_TIME) - PAUSES[1]
-        try:
-            async with asyncio.timeout(self._timeout):
-                while True:
+        with suppress(TimeoutError):
+            async with asyncio.timeout_at(deadline):
+                while not self._pool.level:
                     try:
-                        connection = await self._open(create=self.creates_schema)
+                        await self._pool.open(create=self.creates_schema)
                     except Failure as error:
                         problem = str(error)
-                    else:
-                        (self._direct if self.runs_inline else self._shared).connection = connection
-                        return
-                    if loop.time() > last_attempt:
-                        break
-                    await asyncio.sleep(PAUSES[1])
-        except TimeoutError:
-            pass
-        raise Unreachable(f"cannot reach a PostgreSQL primary: {problem}")
-
-    async def _connect_and_listen(self) -> Connection:
-        connection = await self._open(create=False)
-        try:
-            await connection.listen(self._hints.on_notification)
-        except BaseException:
-            connection.close()
-            raise
-        self._hints.on_notification(None)  # poll for what was missed
-        return connection
+                        if loop.time() > last_attempt:
+                            break
+                        await asyncio.sleep(PAUSES[1])
+        if not self._pool.level:
+            raise Unreachable(f"cannot reach a PostgreSQL primary: {problem}")
+        if self.creates_schema:
+            await self._pool.upgrade(deadline - loop.time())
 
     async def disconnect(self) -> None:
         """Close the connections, once the cancelled background tasks have stopped using them."""
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        for sender in (self._direct, self._shared, self._leases):
-            sender.close()
-        self._hints.wake_all()
+        self._pool.close()
 
     async def _call(self, op: requests.Op, *, is_write: bool) -> Any:
         self.check_running()
@@ -137,8 +122,7 @@ class PostgresqlBackend(RemoteStore):
         entries: list[Entry] = []
         page = selection
         while True:
-            if isinstance(op := requests.encode(page), Refusal):
-                raise StoreRefused(str(op), op)
+            op = _accepted(requests.encode(page))
             op["count"] = False
             if is_paged:
                 wanted = PAGE_KEYS if selection.limit is None else selection.limit - len(entries)
@@ -149,12 +133,63 @@ class PostgresqlBackend(RemoteStore):
                 return entries, found.revision
             page = evolve(page, after=found.next, revision=found.revision)
 
+    async def select_many(
+        self, selections: Sequence[Range]
+    ) -> tuple[Sequence[Sequence[Entry]], int]:
+        """Read selections at one revision, without counting their keys."""
+        command = Txn(then=tuple(selections))
+        op = _accepted(requests.encode(command))
+        for step in op["steps"]:
+            step["count"] = False
+        done = expect(results.decode(command, await self._call(op, is_write=False)), TxnOk)
+        found = [expect(each, RangeOk) for each in done.results]
+        return [each.entries for each in found], found[0].revision
+
+    async def append(self, prefix: str, value: bytes) -> str:
+        """Add a key in one request, in which the database fills in the revision."""
+        if self._pool.level < schema.LEVEL:
+            return await super().append(prefix, value)
+        suffix = f"-{now_ms():012x}7{uuid4().hex[13:]}"
+        put = Put(f"{prefix}{0:020d}{suffix}", value)
+        op = _accepted(requests.encode(put))
+        op |= {"low": prefix.encode().hex(), "append": suffix.encode().hex()}
+        return expect(results.decode(put, await self._call(op, is_write=True)), PutOk).entry.key
+
+    async def claim(self, command: ClaimFirst) -> Result:
+        """Apply `ClaimFirst` in one request."""
+        if self._pool.level < schema.LEVEL:
+            return await super().claim(command)
+        if isinstance(op := requests.claim(command), Refusal):
+            return op
+        return results.claimed(command, await self._call(op, is_write=True))
+
+    async def wait_for_free_keys(self, command: ClaimFirst, limit: int, timeout: float) -> int:
+        """Count the free keys after each hint; see `Backend.wait_for_free_keys`."""
+        if self._pool.level < schema.LEVEL:
+            return await super().wait_for_free_keys(command, limit, timeout)
+        return await self.run(self._wait_for_free_keys(command, limit, timeout))
+
+    async def _wait_for_free_keys(self, command: ClaimFirst, limit: int, timeout: float) -> int:
+        now = asyncio.get_running_loop().time
+        began, keys = now(), requests.bounds(Range(common_prefix(command)))
+        while True:
+            self.check_running()
+            current = evolve(command, until=command.until + int((now() - began) * 1000))
+            op = _accepted(requests.claim(current)) | {"op": "free", "limit": limit}
+            with self._hints.subscribe(keys["low"], keys["high"]) as changed:
+                free, due = (await self._shared.call(op, is_write=False))[1]
+                if free or now() >= began + timeout:
+                    return int(free)
+                wait = timeout if due is None else min(timeout, (due + 1 - command.until) / 1000)
+                await asyncio.wait([changed], timeout=began + wait - now())
+                if not changed.done() and wait == timeout:
+                    return 0
+
     async def changes(
         self, selection: Range, after: Position, timeout: float
     ) -> tuple[Sequence[Event], Position]:
         """Wait for changes; see `Backend.changes`."""
-        if isinstance(op := requests.events(selection, after.revision), Refusal):
-            raise StoreRefused(str(op), op)
+        op = _accepted(requests.events(selection, after.revision))
         return await self.run(self._changes(op, timeout))
 
     async def _changes(self, op: requests.Op, timeout: float) -> tuple[Sequence[Event], Position]:

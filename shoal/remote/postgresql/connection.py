@@ -11,10 +11,10 @@ import asyncio
 import os
 import re
 import select
-import shlex
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 from typing import Any, Final
 
 import psycopg
@@ -24,8 +24,8 @@ from psycopg.conninfo import conninfo_to_dict
 from shoal.engine.mailbox import resolve
 from shoal.errors import Refused
 from shoal.remote.inline import is_inline
-from shoal.remote.postgresql import schema
-from shoal.remote.postgresql.url import PostgresqlUrl
+from shoal.remote.postgresql.link import Failure, Unfinished
+from shoal.remote.postgresql.url import Login, PostgresqlUrl
 
 #: The default of libpq's `connect_timeout`, in seconds for each host.
 CONNECT_TIMEOUT: Final = 3
@@ -33,12 +33,11 @@ CONNECT_TIMEOUT: Final = 3
 #: Seconds to wait for a statement that prepares a new connection.
 SETUP_TIME: Final = 10.0
 
-#: SQLSTATE prefixes of errors that a retry may overcome: connection failures, a read-only server,
-#: rollbacks, lack of resources, lock timeouts, shutdowns and I/O errors.
-_TRANSIENT: Final = ("08", "25006", "40", "53", "55006", "55P03", "57", "58")
-
-#: The errors for a missing schema or table.
-_MISSING: Final = ("3F000", "42P01")
+# The lock timeout keeps abandoned connections from piling up behind a table lock.
+_SCRIPT_SETTINGS: Final = (
+    "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '2s'; "
+    "SET LOCAL statement_timeout = 0; "
+)
 
 # libpq reports no SQLSTATE for a failed login.
 _LOGIN_FAILED: Final = re.compile(
@@ -49,24 +48,14 @@ _LOGIN_FAILED: Final = re.compile(
 _FIELD: Final = pq.DiagnosticField
 
 
-class Failure(Exception):
-    """A statement failed, or got no response.
-
-    Attributes:
-        state: The SQLSTATE, or "" if the server sent none.
-    """
-
-    def __init__(self, text: str, state: str = "") -> None:
-        super().__init__(" ".join(text.split()))
-        self.state = state
-
-    @property
-    def is_transient(self) -> bool:
-        """Whether a retry may succeed."""
-        return not self.state or self.state.startswith(_TRANSIENT)
+def check_login(text: str) -> str:
+    """Return a user or a password, unless libpq would cut it or an error would show it."""
+    if re.search("[\0\ud800-\udfff]", text):
+        raise ValueError("the user and the password must be valid UTF-8 without NUL")
+    return text
 
 
-def read_options(url: PostgresqlUrl, login: dict[str, str]) -> dict[str, Any]:
+def read_options(url: PostgresqlUrl, login: Login) -> dict[str, Any]:
     """Return libpq's connection parameters."""
     try:
         options: dict[str, Any] = conninfo_to_dict(url.conninfo)
@@ -79,9 +68,9 @@ def read_options(url: PostgresqlUrl, login: dict[str, str]) -> dict[str, Any]:
         problem = ""
     if problem:  # outside the handler, so that the exception has no context
         raise ValueError(problem)
-    # libpq would ignore the parameters after a NUL, and a `UnicodeError` would show the password.
-    if any(re.search("[\0\ud800-\udfff]", each) for each in login.values()):
-        raise ValueError("the user and the password must be valid UTF-8 without NUL")
+    for each in login.values():
+        if isinstance(each, str):
+            check_login(each)
     if login.keys() & options.keys():
         raise ValueError("pass the user and the password in the URL or as arguments, not both")
     if options.get("target_session_attrs", "any") not in {"any", "primary", "read-write"}:
@@ -89,11 +78,13 @@ def read_options(url: PostgresqlUrl, login: dict[str, str]) -> dict[str, Any]:
     if "PGCONNECT_TIMEOUT" not in os.environ:
         options.setdefault("connect_timeout", CONNECT_TIMEOUT)
     options.setdefault("fallback_application_name", "shoal")
-    return options | login | {"target_session_attrs": "read-write"}
+    return options | dict(login) | {"target_session_attrs": "read-write"}
 
 
 class Connection:
-    """Runs one statement at a time, on any event loop or inline (see `shoal.remote.inline`).
+    """A `Link` that runs on any event loop or inline (see `shoal.remote.inline`).
+
+    Tasks of one event loop may share it, and then take turns.
 
     Attributes:
         is_direct: Whether the connection has its own server process. Behind a pooler it does not,
@@ -107,129 +98,94 @@ class Connection:
         self._pq = connection.pgconn
         self._socket = self._pq.socket
         self._pq.notice_handler = self._on_notice
-        self._channel = ""
+        self.advice = ""
+        self.pid, self.user = self._pq.backend_pid, self._pq.user.decode(errors="replace")
         self._prepared: dict[bytes, bytes] = {}
+        self._turn = asyncio.Lock()
+        self._deadline = 0.0  # of the running statement
+        self._give_up = inf  # when the current caller stops waiting
         self._is_busy = self._is_unreplicated = False
         self._failure: Failure | None = None
         self._notify: Callable[[bytes | None], None] = lambda _: None
 
     @classmethod
-    async def open(cls, options: dict[str, Any], name: str, *, create: bool) -> Connection:
-        """Connect and check the schema `name`. If `create` is true, create a missing schema.
+    async def open(cls, options: dict[str, Any]) -> Connection:
+        """Connect.
 
         Raises:
             Failure: No primary is available.
-            Refused: The login or the schema is unusable.
+            Refused: The login is rejected, or the server is too old.
         """
         try:
             self = cls(await psycopg.AsyncConnection.connect(autocommit=True, **options))
         except psycopg.Error as error:  # which refers to the password, so it must not be chained
             text, is_invalid = " ".join(str(error).split()), type(error) is psycopg.ProgrammingError
         else:
-            try:
-                await self._check_schema(name, create)
-            except BaseException:
+            if self._pq.server_version < 140000:
                 self.close()
-                raise
+                raise Refused("the PostgreSQL backend needs PostgreSQL 14 or later")
             return self
         if is_invalid or _LOGIN_FAILED.search(text):
             raise Refused(f"PostgreSQL refuses the connection: {text}")
         raise Failure(text)
 
-    async def _check_schema(self, name: str, create: bool) -> None:
-        if self._pq.server_version < 140000:
-            raise Refused("the PostgreSQL backend needs PostgreSQL 14 or later")
-        query = f"SELECT concat_ws(' ', version, channel, pg_backend_pid()) FROM \"{name}\".head"  # noqa: S608
-        try:
-            try:
-                found = await self._run(query)
-            except Failure as error:
-                if not create or error.state not in _MISSING:
-                    raise
-                found = await self._create_schema(name, query)
-        except Failure as error:
-            if error.is_transient:
-                raise
-            role = shlex.quote(self._pq.user.decode(errors="replace"))
-            raise Refused(
-                f"cannot use the schema {name!r}: {error}. `shoal postgresql sql --schema {name} "
-                f"--role {role}` prints the SQL with which an "
-                "administrator can create it"
-            ) from None
-        if not found:
-            raise Refused(f"the schema {name!r} has lost its data: the table `head` is empty")
-        version, self._channel, pid = found.decode().split()
-        if int(version) != schema.VERSION:
-            raise Refused(
-                f"the schema {name!r} has version {version}, but this release of Shoal supports "
-                f"only version {schema.VERSION}"
-            )
-        self.is_direct = int(pid) == self._pq.backend_pid
-        if self.is_direct:  # the timeout would cancel a commit's wait for a standby
-            await self._run("SET statement_timeout = 0")
+    async def run(self, script: str) -> bytes | None:
+        """Run statements in one transaction, and return the last value."""
+        async with self._turn:
+            await self._begin(inf)
+            text = (_SCRIPT_SETTINGS + script).encode()
+            return await self._exchange(SETUP_TIME, self._pq.send_query, text)
 
-    async def _create_schema(self, name: str, query: str) -> bytes | None:
-        try:
-            await self._run(schema.create_sql(name))
-        except Failure:
-            # If another client has created the schema, its transaction has committed by now.
-            with suppress(Failure):
-                return await self._run(query)
-            raise
-        return await self._run(query)
-
-    async def _run(self, script: str) -> bytes | None:
-        # The timeout keeps abandoned connections from piling up behind a table lock.
-        script = f"SET LOCAL lock_timeout = '2s'; {script}"
-        return await self._exchange(SETUP_TIME, self._pq.send_query, script.encode())
-
-    async def listen(self, notify: Callable[[bytes | None], None]) -> None:
+    async def listen(self, channel: str, notify: Callable[[bytes | None], None]) -> None:
         """Pass each notification to `notify`, and None when the connection closes.
 
         The connection must then stay on this event loop. Behind a pooler, this method does nothing.
         """
         if self.is_direct:
             # The timeout disconnects a paused client, which would hold up the notification queue.
-            await self._run(f'SET tcp_user_timeout = 30000; LISTEN "{self._channel}"')
+            await self.run(f'SET tcp_user_timeout = 30000; LISTEN "{channel}"')
             self._notify, self.is_listening = notify, True
-            self._receive()
             self._watch_idle()
+            self.check()
 
     async def execute(
-        self, statement: bytes, parameters: list[bytes | None], timeout: float
+        self, statement: bytes, parameters: list[bytes | None], timeout: float, wait: float = inf
     ) -> bytes | None:
-        """Run a statement that returns one value.
+        """Run a statement that returns one value; see `Link.execute`."""
+        async with self._turn:
+            await self._begin(wait)
+            if not self.is_direct:
+                send = self._pq.send_query_params
+                return await self._exchange(timeout, send, statement, parameters)
+            if (name := self._prepared.get(statement)) is None:
+                name = os.urandom(8).hex().encode()
+                await self._exchange(timeout, self._pq.send_prepare, name, statement)
+                self._prepared[statement] = name
+            return await self._exchange(timeout, self._pq.send_query_prepared, name, parameters)
 
-        Raises:
-            Failure: The statement may or may not have taken effect.
-        """
-        if self._is_busy:  # the previous caller was cancelled
-            try:
-                await self._exchange(timeout, lambda: None)
-            except Failure as error:  # not this statement's error, so make it transient
-                raise Failure(str(error)) from None
-        if not self.is_direct:
-            return await self._exchange(timeout, self._pq.send_query_params, statement, parameters)
-        if (name := self._prepared.get(statement)) is None:
-            name = os.urandom(8).hex().encode()
-            await self._exchange(timeout, self._pq.send_prepare, name, statement)
-            self._prepared[statement] = name
-        return await self._exchange(timeout, self._pq.send_query_prepared, name, parameters)
+    async def _begin(self, wait: float) -> None:
+        """Finish the statement of a caller that has stopped waiting."""
+        self._give_up = time.monotonic() + wait
+        if self._is_busy:
+            with suppress(Failure):
+                await self._exchange(self._deadline - time.monotonic(), lambda: None)
+        if self.is_closed:
+            raise Failure("PostgreSQL has not responded")
 
     async def _exchange(
         self, timeout: float, send: Callable[..., None], *args: Any
     ) -> bytes | None:
-        deadline = time.monotonic() + timeout
+        self._deadline = time.monotonic() + timeout
         is_sent, self._is_busy, self._is_unreplicated, self._failure = False, True, False, None
         try:
             send(*args)
             while self._pq.flush():
-                await self._wait(deadline, is_writing=True)
+                await self._wait(is_writing=True)
                 self._receive()
             is_sent = True
-            value = await self._read_results(deadline)
+            value = await self._read_results()
         except BaseException as error:
-            if not (is_sent and isinstance(error, asyncio.CancelledError)):
+            if not (is_sent and isinstance(error, asyncio.CancelledError | Unfinished)):
                 self.close()
             if isinstance(error, psycopg.Error | OSError):
                 raise Failure(str(self._failure or error)) from None
@@ -244,11 +200,11 @@ class Connection:
             raise self._failure
         return value
 
-    async def _read_results(self, deadline: float) -> bytes | None:
+    async def _read_results(self) -> bytes | None:
         value = None
         while True:
             while self._pq.is_busy():
-                await self._wait(deadline, is_writing=False)
+                await self._wait(is_writing=False)
                 self._receive()
             if (result := self._pq.get_result()) is None:
                 return value
@@ -259,9 +215,9 @@ class Connection:
             elif result.ntuples:
                 value = result.get_value(0, 0)
 
-    async def _wait(self, deadline: float, *, is_writing: bool) -> None:
+    async def _wait(self, *, is_writing: bool) -> None:
         """Wait for the socket. Data that has arrived counts even if this process was paused."""
-        seconds = max(deadline - time.monotonic(), 0.0)
+        seconds = max(min(self._deadline, self._give_up) - time.monotonic(), 0.0)
         if is_inline():
             poll = select.poll()
             poll.register(self._socket, select.POLLIN | (select.POLLOUT if is_writing else 0))
@@ -280,6 +236,8 @@ class Connection:
                 loop.remove_reader(self._socket)
                 if is_writing:
                     loop.remove_writer(self._socket)
+        if not is_ready and self._give_up < self._deadline:
+            raise Unfinished
         if not is_ready:
             raise Failure("PostgreSQL has not responded")
 
@@ -296,6 +254,8 @@ class Connection:
 
     def check(self) -> None:
         """Read what the server has sent, and close the connection if the server has closed it."""
+        if self._turn.locked():  # the running statement waits for the socket
+            return
         try:
             self._receive()
             self._receive()  # an error message may precede the end of the stream

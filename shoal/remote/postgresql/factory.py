@@ -8,16 +8,14 @@ from shoal.remote.base import needs_extra
 
 if TYPE_CHECKING:
     from shoal.remote.base import RemoteStore
-    from shoal.remote.postgresql.url import PostgresqlUrl
+    from shoal.remote.postgresql.url import Login, PostgresqlUrl
 
 
 class BackendFactory:
     """Creates the backend. `shoal.testing` replaces this class, and needs no psycopg."""
 
-    def create(
-        self, name: str, url: PostgresqlUrl, timeout: float, login: dict[str, str]
-    ) -> RemoteStore:
-        """Return an unopened backend. `login` holds libpq's `user` and `password`, if given."""
+    def create(self, name: str, url: PostgresqlUrl, timeout: float, login: Login) -> RemoteStore:
+        """Return an unopened backend."""
         with needs_extra("postgresql://", "postgresql"):
             from shoal.remote.postgresql.backend import PostgresqlBackend  # noqa: PLC0415
 

@@ -28,14 +28,14 @@ POLL_MIN, POLL_MAX = 0.005, 1.25
 #: Seconds from an expiry to the poll, in which another client's call may do the work.
 EXPIRY_DELAY: Final = 0.05
 
-#: The number of hexadecimal digits to which `hint` in schema.sql cuts a key.
+#: The number of hexadecimal digits to which `hint` in routines.sql cuts a key.
 _DIGITS: Final = 200
 
 
 class Hints:
     """The waiting watches of one client. Use it on the background I/O thread."""
 
-    def __init__(self, backend: RemoteStore, sender: Sender) -> None:
+    def __init__(self, backend: RemoteStore, sender: Sender[Any]) -> None:
         self._backend, self._sender = backend, sender
         self._watches: dict[asyncio.Future[None], tuple[str, str]] = {}
         self._revision = 0  # the hints up to this revision have been delivered

@@ -1,4 +1,4 @@
-"""Validates the commands of `kvstore`, and turns them into the operations of schema.sql.
+"""Validates the commands of `kvstore`, and turns them into the operations of routines.sql.
 
 An invalid operation would fail its whole batch, so everything is checked here.
 """
@@ -9,11 +9,25 @@ import re
 from typing import Any, Final, TypeAlias
 
 from kvstore.applying import fields
+from kvstore.applying.claims import claim_fault
 from kvstore.applying.mistakes import check_types
 from kvstore.change import Cause
-from kvstore.commands import KEEP, Check, Count, Delete, DeleteRange, Get, Keys, Put, Range, Txn
+from kvstore.commands import (
+    KEEP,
+    Check,
+    ClaimFirst,
+    Count,
+    Delete,
+    DeleteRange,
+    Get,
+    Keys,
+    Put,
+    Range,
+    Txn,
+)
 from kvstore.config import INTEGER_MAX, KEY_SIZE_LIMIT, TIME_MAX, Config
 from kvstore.keys import first_of
+from kvstore.lanes import lanes
 from kvstore.refusals import Malformed, Refusal, TooDeep, TooLarge, TooManyOperations
 from shoal.errors import Refused
 
@@ -120,6 +134,26 @@ def events(selection: Range, after: int) -> Op | Refusal:
     except _Invalid as error:
         refusal: Refusal = error.args[0]
         return refusal
+
+
+def claim(command: ClaimFirst) -> Op | Refusal:
+    """Return the operation for `ClaimFirst`, which needs level 2 of the schema."""
+    fault = fields.first_refusal(
+        claim_fault(command),
+        fields.new_key_fault(command.claims, LIMITS),
+        fields.value_fault(command.value, LIMITS),
+    )
+    if fault is not None:
+        return fault
+    op = bounds(Range(command.prefix)) | {
+        "op": "claim",
+        "claims": command.claims.encode().hex(),
+        "owner": command.session.encode().hex(),
+        "value": command.value.hex(),
+    }
+    for lane in lanes(command)[1:]:
+        op |= {"scheduled": lane.prefix.encode().hex(), "until": str(lane.end).encode().hex()}
+    return op
 
 
 def _numbers(op: Op, minimum: int = 0, **numbers: int | None) -> Op:
@@ -250,7 +284,7 @@ def _check(check: Check) -> Op:
 
 
 def _transaction(root: Txn) -> Op:
-    """Flatten a transaction. See `branches` in schema.sql for the numbering."""
+    """Flatten a transaction. See `branches` in routines.sql for the numbering."""
     txns: list[Op] = []
     steps: list[Op] = []
     size = 0

@@ -1,4 +1,4 @@
-"""Turns the JSON that schema.sql returns into the results of `kvstore`."""
+"""Turns the JSON that routines.sql returns into the results of `kvstore`."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from itertools import count
 from typing import Any
 
 from kvstore.change import Cause, Event
-from kvstore.commands import Check, Count, Get, Keys, Put, Range, Txn
+from kvstore.commands import Check, ClaimFirst, Count, Get, Keys, Put, Range, Txn
 from kvstore.entry import Entry, Record, make_entry
+from kvstore.lanes import NOTHING_FREE
 from kvstore.refusals import (
     CasMismatch,
     CheckFailed,
@@ -81,6 +82,15 @@ def decode(command: Any, output: Any) -> Result:  # noqa: PLR0911
         case Check():
             return CheckOk(None if found is None or command.key is None else _record(found))
     return DeleteOk(found, tuple(map(_record, output[2] or ())))
+
+
+def claimed(command: ClaimFirst, output: Any) -> Result:
+    """Return the result of the operation `claim`."""
+    status, *rows = output
+    if status != "ok":
+        return TxnFailed((TxnError(("then", 0), NoSession(command.session)),))
+    puts = (PutOk(_record(row), None, at == 0, None) for at, row in enumerate(rows))
+    return TxnOk(True, tuple(puts)) if rows else NOTHING_FREE
 
 
 def _range(read: Range, found: Any, revision: int, is_past: bool) -> RangeOk:

@@ -11,7 +11,8 @@ import json
 import threading
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Any, Final
+from math import inf
+from typing import Any, Final, Generic, TypeVar
 from uuid import uuid4
 
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
@@ -20,11 +21,11 @@ from shoal.engine.mailbox import resolve
 from shoal.errors import NotRunning, Refused
 from shoal.remote.base import CLOSED, RemoteStore
 from shoal.remote.inline import move_to_loop
-from shoal.remote.postgresql.connection import Connection, Failure
+from shoal.remote.postgresql.link import Failure, Link, Unfinished
 from shoal.remote.postgresql.requests import Op
 
 #: Seconds after which the client abandons a connection that has not responded. This exceeds
-#: `lock_timeout` in schema.sql, so that abandoned statements do not pile up. A timeout doubles it.
+#: two waits of `lock_timeout`, so that abandoned statements do not pile up. A timeout doubles it.
 ATTEMPT_TIME = 3.0
 
 #: Seconds for which a write is retried at most. The database keeps a receipt for an hour.
@@ -38,6 +39,8 @@ PAUSES: Final = (0.01, 0.5)
 BATCH_SIZE, BATCH_BYTES = 32, 1 << 20
 
 _dumps: Final = json.JSONEncoder(separators=(",", ":"), check_circular=False).encode
+
+_L = TypeVar("_L", bound=Link)
 
 
 @dataclass(eq=False)
@@ -61,7 +64,7 @@ class _Batch:
             resolve(request.outcome, output)
 
 
-class Sender:
+class Sender(Generic[_L]):
     """One connection and the requests that wait for it.
 
     Attributes:
@@ -72,19 +75,23 @@ class Sender:
     def __init__(
         self,
         backend: RemoteStore,
-        connect: Callable[[], Awaitable[Connection]],
+        connect: Callable[[], Awaitable[_L]],
         schema: str,
         timeout: float,
     ) -> None:
-        self.connection: Connection | None = None
+        self.connection: _L | None = None
         self.problem = ""
         self._backend, self._connect, self._timeout = backend, connect, timeout
-        self._read = f'SELECT "{schema}".read($1)'.encode()
+        # At level 1 of the schema, `read` sets no timeout itself.
+        settings = "set_config('lock_timeout', '1250ms', true)"
+        self._read = f'SELECT "{schema}".read($1) FROM {settings}'.encode()  # noqa: S608
         self._write = f'CALL "{schema}".write($1, $2, $3, NULL)'.encode()
         self._id, self._number = uuid4().hex.encode(), 0
         self._queue: dict[_Request, None] = {}
         self._worker: asyncio.Task[None] | None = None
+        self._connecting: asyncio.Task[_L] | None = None
         self._in_use = threading.Lock()
+        self._is_retired = False
 
     async def call(self, op: Op, *, is_write: bool) -> Any:
         """Queue an operation, and return its output. Call this on the background I/O thread."""
@@ -100,7 +107,17 @@ class Sender:
 
     def try_acquire(self) -> bool:
         """Reserve this sender for one `call_here`, from any thread. Never mix this with `call`."""
-        return self._in_use.acquire(blocking=False)
+        if not self._in_use.acquire(blocking=False):
+            return False
+        if self._is_retired:
+            self._in_use.release()
+            return False
+        return True
+
+    def retire(self) -> bool:
+        """Make `try_acquire` fail from now on, and return whether the last caller has finished."""
+        self._is_retired = True
+        return not self._in_use.locked()
 
     async def call_here(self, op: Op, *, is_write: bool) -> Any:
         """Make the first attempt on the caller's thread, which saves two thread switches."""
@@ -110,7 +127,10 @@ class Sender:
         try:
             batch = self._batch([_Request(_dumps(op), is_write)])
             if (connection := self._connected(batch)) is not None:
-                outputs = await self._attempt(connection, batch, min(ATTEMPT_TIME, self._timeout))
+                try:
+                    outputs = await self._attempt(connection, batch, ATTEMPT_TIME, self._timeout)
+                except Unfinished:
+                    raise self._error(batch.requests[0]) from None
                 if outputs is not None:
                     return outputs[0]
             await move_to_loop()
@@ -201,7 +221,7 @@ class Sender:
             for request in batch.requests:
                 self._fail(request, refusal)
 
-    def _connected(self, batch: _Batch) -> Connection | None:
+    def _connected(self, batch: _Batch) -> _L | None:
         """Return the open connection. A write to one that the server has closed is in doubt."""
         if (connection := self.connection) is None or connection.is_closed:
             return None
@@ -209,15 +229,32 @@ class Sender:
             connection.check()
         return None if connection.is_closed else connection
 
+    async def connect(self) -> _L:
+        """Return an open connection. Call this on the background I/O thread.
+
+        The attempt outlives its caller, or callers with short timeouts would pile up connections.
+        """
+        if self.connection is not None and not self.connection.is_closed:
+            return self.connection
+        if self._connecting is None or self._connecting.done():
+            self._connecting = self._backend.spawn(self._replace_connection())
+        return await asyncio.shield(self._connecting)
+
+    async def _replace_connection(self) -> _L:
+        self.connection = await self._connect()
+        return self.connection
+
     async def _reconnect(self) -> bool:
         try:
-            self.connection = await self._connect()
+            await self.connect()
         except Failure as error:
             self.problem = str(error)
             return False
         return True
 
-    async def _attempt(self, connection: Connection, batch: _Batch, timeout: float) -> Any:
+    async def _attempt(
+        self, connection: Link, batch: _Batch, timeout: float, wait: float = inf
+    ) -> Any:
         """Return the batch's outputs, or None after a transient failure.
 
         Raises:
@@ -226,18 +263,21 @@ class Sender:
         ops = f"[{','.join([request.text for request in batch.requests])}]".encode()
         for request in batch.requests:
             request.is_sent = True
+        limits = timeout, wait
         try:
             if batch.number is not None:
                 receipt = self._id, b"%d" % batch.number
-                response = await connection.execute(self._write, [ops, *receipt], timeout)
-            elif (response := await connection.execute(self._read, [ops], timeout)) is None:
-                response = await connection.execute(self._write, [ops, None, None], timeout)
+                response = await connection.execute(self._write, [ops, *receipt], *limits)
+            elif (response := await connection.execute(self._read, [ops], *limits)) is None:
+                response = await connection.execute(self._write, [ops, None, None], *limits)
         except Failure as error:
-            if not error.is_transient:
-                raise StoreRefused(f"PostgreSQL rejects the request: {error}") from None
-            self.problem, batch.is_in_doubt = str(error), batch.number is not None
-            if error.state != "55P03":  # after a lock timeout, the server is still the primary
+            # After any other error, the server may be a standby, or its schema another one.
+            if error.state != "55P03":
                 connection.close()
+            if not error.is_transient:
+                text = f"PostgreSQL rejects the request: {error}"
+                raise StoreRefused(". ".join(filter(None, (text, connection.advice)))) from None
+            self.problem, batch.is_in_doubt = str(error), batch.number is not None
             return None
         assert response is not None
         self.problem = ""
@@ -247,7 +287,7 @@ class Sender:
         """Fail the queued requests, and close the connection unless `call_here` is using it."""
         for request in self._queue:
             self._fail(request)
-        if self.try_acquire():
+        if self._in_use.acquire(blocking=False):
             if self.connection is not None:
                 self.connection.close()
             self._in_use.release()

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 import re
-from typing import Final, NamedTuple
+from collections.abc import Callable, Mapping
+from typing import Final, NamedTuple, TypeAlias
 from urllib.parse import unquote
 
 SCHEMES: Final = ("postgresql", "postgres")
 
 DEFAULT_SCHEMA: Final = "shoal"
+
+#: libpq's `user` and `password`, if given as arguments.
+Login: TypeAlias = Mapping[str, str | Callable[[], str]]
 
 # As in libpq, the credentials end at the first "@" unless a "/" precedes it.
 _PARTS: Final = re.compile(r"(?s)(?:([^@/]*)@)?([^?]*)(?:\?(.*))?")

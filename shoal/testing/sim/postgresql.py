@@ -37,7 +37,7 @@ from shoal.errors import Unreachable
 from shoal.remote.base import RemoteStore
 from shoal.remote.postgresql import requests
 from shoal.remote.postgresql.factory import BackendFactory
-from shoal.remote.postgresql.url import PostgresqlUrl
+from shoal.remote.postgresql.url import Login, PostgresqlUrl
 from shoal.testing.sim.host import current
 from shoal.testing.sim.network import RETRANSMISSION
 from shoal.testing.sim.nodes import TIMEOUT_MAX
@@ -315,9 +315,7 @@ class SimulatedPostgresql(RemoteStore):
 class SimulatedFactory(BackendFactory):
     """Creates `SimulatedPostgresql`."""
 
-    def create(
-        self, name: str, url: PostgresqlUrl, timeout: float, login: dict[str, str]
-    ) -> RemoteStore:
+    def create(self, name: str, url: PostgresqlUrl, timeout: float, login: Login) -> RemoteStore:
         """Return an unopened backend."""
         del login
         return SimulatedPostgresql(name, url, timeout)

@@ -6,14 +6,14 @@ import json
 import pytest
 
 import shoal
-from shoal.remote.postgresql.connection import Failure
+from shoal.remote.postgresql.link import Failure
 from shoal.remote.postgresql.sender import Sender
 
 
 class Database:
     """The backend and the connection of a `Sender`."""
 
-    stopped, is_closed = "", False
+    stopped, is_closed, advice = "", False, ""
     spawn = staticmethod(asyncio.create_task)
 
     def __init__(self, *failures):
@@ -28,7 +28,7 @@ class Database:
         await self.is_up.wait()
         return self
 
-    async def execute(self, statement, arguments, timeout):
+    async def execute(self, statement, arguments, timeout, wait):
         self.received += (ops := json.loads(arguments[0]))
         if self.failures:
             raise self.failures.pop(0)

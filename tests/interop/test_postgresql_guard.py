@@ -1,0 +1,270 @@
+"""The SQL function `guard`, in an application's transactions."""
+
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+
+import psycopg
+import pytest
+from psycopg.errors import FeatureNotSupported, LockNotAvailable, SerializationFailure
+
+import shoal
+import shoal.sync
+from tests.interop.postgresql import ISOLATION_LEVELS, Postgres
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.interop
+
+NOT_HELD = "SH002"
+WAITING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
+
+
+@pytest.fixture(scope="module")
+def server():
+    with closing(Postgres(fsync="off")) as server:
+        yield server
+
+
+@pytest.fixture
+def store(server):
+    with shoal.sync.connect(server.url()) as store:
+        yield store
+
+
+@pytest.fixture
+def name():
+    return f"é'\\%/{uuid.uuid4().hex}"
+
+
+@pytest.fixture
+def pool():
+    with ThreadPoolExecutor(2) as pool:
+        yield pool
+
+
+@pytest.fixture
+def begin(server, pool):
+    """Open a transaction and take its snapshot."""
+    with ExitStack() as stack:
+
+        def begin(level="READ COMMITTED"):
+            connection = stack.enter_context(closing(server.connect("app")))
+            connection.execute(f"BEGIN ISOLATION LEVEL {level}; SELECT 1")
+            return connection
+
+        yield begin
+
+
+def guard(connection, name, token):
+    """Return the SQLSTATE of the refusal, or None."""
+    try:
+        connection.execute("SELECT shoal.guard(%s, %s)", [name, token])
+    except psycopg.Error as error:
+        return error.sqlstate
+    return None
+
+
+def acquire(store, name):
+    (lock := store.lock(name, ttl=600)).acquire()
+    return lock
+
+
+def take_over(store, name, lock):
+    lock.release()
+    return acquire(store, name)
+
+
+@pytest.mark.parametrize("level", ISOLATION_LEVELS)
+@pytest.mark.parametrize("kind", ["lock", "election"])
+def test_only_the_holder_passes(store, begin, name, level, kind):
+    with store.lock(name) if kind == "lock" else store.election(name).lead() as hold:
+        token = hold.fencing
+        for _ in range(2):
+            assert guard(app := begin(level), name, token) is None
+            app.execute("COMMIT")
+        for wrong in (
+            (name, token - 1),
+            (name, 0),
+            (name, None),
+            (name[:-1], token),
+            (None, token),
+        ):
+            assert guard(begin(level), *wrong) == NOT_HELD
+
+    assert guard(begin(level), name, token) == NOT_HELD
+
+
+def test_a_waiter_does_not_pass(server, store, begin, pool, name):
+    with store.lock(name) as hold:
+        waiter = pool.submit(lambda: acquire(store, name).release())
+        token = wait_until(
+            lambda: server.sql(
+                "SELECT created FROM shoal.keys WHERE owner IS NOT NULL AND created > %s",
+                [hold.fencing],
+            )
+        )
+        assert guard(begin(), name, token) == NOT_HELD
+    waiter.result()
+
+
+def test_shared_locks_and_semaphores_are_refused(store, begin, name):
+    for hold in (store.lock(name, shared=True), store.semaphore(name, 1)):
+        with hold, pytest.raises(FeatureNotSupported, match="needs an exclusive lock"):
+            begin().execute("SELECT shoal.guard(%s, %s)", [name, hold.fencing])
+
+
+@pytest.mark.parametrize("level", ISOLATION_LEVELS)
+def test_an_expired_lease_does_not_pass_before_it_is_deleted(server, store, begin, name, level):
+    lock = acquire(store, name)
+    expire = "UPDATE shoal.leases SET expires = expires + %s"
+    server.sql(expire, [-(10**7)])
+
+    assert guard(begin(level), name, lock.fencing) == NOT_HELD
+    server.sql(expire, [10**7])
+
+
+@pytest.mark.parametrize("level", ISOLATION_LEVELS)
+@pytest.mark.parametrize("has_passed_before", [False, True])
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
+def test_a_later_holder_waits_for_a_transaction_that_has_passed(
+    server, store, begin, pool, name, level, has_passed_before, end
+):
+    token = (lock := acquire(store, name)).fencing
+    if has_passed_before:
+        server.sql("SELECT shoal.guard(%s, %s)", [name, token])
+    assert guard(former := begin(level), name, token) is None
+    successor = take_over(store, name, lock).fencing
+
+    later = pool.submit(guard, begin(level), name, successor)
+    wait_until(lambda: later.done() or server.sql(WAITING))
+    assert not later.done()
+    former.execute(end)
+
+    if later.result() is not None:
+        assert (later.result(), level != "READ COMMITTED") == (SerializationFailure.sqlstate, True)
+        assert guard(begin(level), name, successor) is None
+
+
+@pytest.mark.parametrize("level", ISOLATION_LEVELS)
+@pytest.mark.parametrize("has_passed_before", [False, True])
+@pytest.mark.parametrize("is_successor_open", [False, True])
+def test_an_old_snapshot_does_not_pass_after_a_later_holder(
+    server, store, begin, pool, name, level, has_passed_before, is_successor_open
+):
+    token = (lock := acquire(store, name)).fencing
+    if has_passed_before:
+        server.sql("SELECT shoal.guard(%s, %s)", [name, token])
+    former = begin(level)
+    successor = take_over(store, name, lock).fencing
+    assert guard(later := begin(), name, successor) is None
+
+    if not is_successor_open:
+        later.execute("COMMIT")
+    attempt = pool.submit(guard, former, name, token)
+    if is_successor_open:
+        wait_until(lambda: attempt.done() or server.sql(WAITING))
+        later.execute("COMMIT")
+
+    expected = NOT_HELD if level == "READ COMMITTED" else SerializationFailure.sqlstate
+    assert attempt.result() == expected
+
+
+def test_a_hold_that_ends_during_the_wait_does_not_pass(server, store, begin, pool, name):
+    lock = acquire(store, name)
+    assert guard(first := begin(), name, lock.fencing) is None
+    lock = take_over(store, name, lock)
+    second = pool.submit(guard, begin(), name, lock.fencing)
+    wait_until(lambda: server.sql(WAITING))
+
+    lock.release()
+    first.execute("COMMIT")
+
+    assert second.result() == NOT_HELD
+
+
+@pytest.mark.parametrize("level", ISOLATION_LEVELS[1:])
+def test_a_snapshot_from_before_the_hold_asks_for_a_retry(store, begin, name, level):
+    app = begin(level)
+
+    assert guard(app, name, acquire(store, name).fencing) == SerializationFailure.sqlstate
+
+
+@pytest.mark.parametrize("level", ISOLATION_LEVELS)
+def test_the_later_transactions_of_a_holder_run_concurrently(server, store, begin, name, level):
+    token = acquire(store, name).fencing
+    server.sql("SELECT shoal.guard(%s, %s)", [name, token])
+    apps = [begin(level) for _ in range(3)]
+
+    for app in apps:
+        app.execute("SET LOCAL lock_timeout = '1s'")
+        assert guard(app, name, token) is None
+    for app in apps:
+        app.execute("COMMIT")
+
+
+def test_timeouts_bound_the_wait_for_a_paused_holder(store, begin, name):
+    lock = acquire(store, name)
+    assert guard(paused := begin(), name, lock.fencing) is None
+    token = take_over(store, name, lock).fencing
+
+    (later := begin()).execute("SET LOCAL lock_timeout = '10ms'")
+    assert guard(later, name, token) == LockNotAvailable.sqlstate
+
+    paused.execute("SET LOCAL idle_in_transaction_session_timeout = '10ms'")
+    assert guard(begin(), name, token) is None
+
+
+@pytest.mark.parametrize("level", ISOLATION_LEVELS)
+def test_an_open_transaction_delays_nothing_in_the_store(server, store, begin, name, level):
+    with shoal.sync.connect(server.url()) as holder:
+        token = acquire(holder, name).fencing
+        server.sql("SELECT shoal.guard(%s, %s)", [name, token])
+        server.sql("UPDATE shoal.guards SET at = 0")
+        assert guard(app := begin(level), name, token) is None
+        app.execute("SELECT shoal.enqueue(%s, 'open', deduplication_key => 'k')", [name])
+
+        assert server.sql("SELECT shoal.apply(%s, NULL, NULL)", [renewal(server)]) == [True]
+        server.sql("UPDATE shoal.leases SET expires = 1; UPDATE shoal.head SET due = 1, swept = 0")
+        with store.lock(name, timeout=60):
+            store.queue(name).put(b"job", deduplication_key="k")
+            with store.queue(name).take(timeout=0) as job:
+                assert job.value == b"job"
+        assert server.sql("SELECT count(*) FROM shoal.guards WHERE fencing = %s", [token]) == 1
+
+
+def renewal(server):
+    return server.sql(
+        "SELECT json_build_array(json_build_object('op', 'renew', 'id', encode(owner, 'hex')))::text"
+        " FROM shoal.keys WHERE owner IS NOT NULL ORDER BY created DESC"
+    )
+
+
+def test_a_hold_passes_after_a_restart_but_not_after_a_failover():
+    def attempt(server, token):
+        with server.connect("app") as app:
+            return guard(app, "lock", token)
+
+    with closing(Postgres(fsync="off")) as primary, ExitStack() as stack:
+        with shoal.sync.connect(primary.url()) as store:
+            kept = acquire(store, "lock").fencing
+            assert attempt(primary, kept) is None
+            primary.restart()
+            assert attempt(primary, kept) is None
+            standby = stack.enter_context(closing(Postgres(primary, fsync="off")))
+            assert attempt(standby, kept) is not None
+            standby.kill()
+        with shoal.sync.connect(primary.url()) as store:
+            store.delete(*store.keys("lock.lock/"))
+            lost = acquire(store, "lock").fencing
+            assert attempt(primary, lost) is None
+        primary.kill()
+        standby.start()
+        standby.promote()
+
+        assert attempt(standby, kept) == attempt(standby, lost) == NOT_HELD
+        with shoal.sync.connect(standby.url()) as store:
+            (ticket,) = store.get_all("lock.lock/")
+            for token in (kept, lost, ticket.create_revision):
+                assert attempt(standby, token) == NOT_HELD
+            store.delete(ticket.key)
+            assert attempt(standby, acquire(store, "lock").fencing) is None

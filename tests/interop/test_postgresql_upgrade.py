@@ -1,0 +1,199 @@
+"""The upgrade of a schema that the clients of 0.4.0 have created, and keep using."""
+
+import os
+import subprocess
+import sys
+import uuid
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+
+import psycopg
+import pytest
+
+import shoal
+import shoal.sync
+from shoal.remote.postgresql import pool
+from shoal.remote.postgresql.schema import grant_sql, install_sql
+from tests.interop.postgresql import PASSWORD, PgBouncer, Postgres
+from tests.support.releases import unpack
+from tests.support.waiting import wait_until
+
+pytestmark = pytest.mark.interop
+
+#: One client keeps running, and another restarts. Any exception ends the process.
+OLD_CLIENTS = """
+import os, select, sys, threading, shoal.sync
+
+def step(store):
+    with store.lock("lock", ttl=60):
+        seen = store.get("n")
+        store.put("n", b"%d" % (int(seen.value if seen else 0) + 1))
+    store.queue("mail", ttl=60).put(b"job")
+    with store.queue("mail", ttl=60).take():
+        os.write(1, b".")
+
+def runs():
+    return not select.select([sys.stdin], [], [], 0)[0]
+
+def restart():
+    while runs():
+        with shoal.sync.connect(sys.argv[1]) as store:
+            step(store)
+
+threading.excepthook = lambda it: (print(repr(it.exc_value), file=sys.stderr), os._exit(1))
+with shoal.sync.connect(sys.argv[1]) as store:
+    (thread := threading.Thread(target=restart)).start()
+    while runs():
+        step(store)
+    thread.join()
+"""
+
+
+@pytest.fixture(scope="module")
+def server():
+    with closing(Postgres(fsync="off")) as server:
+        server.sql(f"CREATE ROLE guest LOGIN PASSWORD '{PASSWORD}'")
+        yield server
+
+
+@pytest.fixture(scope="module")
+def old(tmp_path_factory):
+    """The options that make a Python process run 0.4.0."""
+    folder = unpack(tmp_path_factory.mktemp("release"), "0.4.0")
+    return {"cwd": folder, "env": os.environ | {"PYTHONPATH": str(folder)}}
+
+
+@pytest.fixture(scope="module")
+def old_sql(old):
+    command = [sys.executable, "-m", "shoal", "postgresql", "sql", "--role", "guest"]
+    return subprocess.check_output(command, text=True, **old)
+
+
+@pytest.fixture
+def schema(server, old_sql):
+    """An old schema that `app` owns, and that `guest` may use."""
+    name = f"s{uuid.uuid4().hex}"
+    with server.connect("app") as connection:
+        connection.execute(old_sql.replace('"shoal"', f'"{name}"'))
+    return name
+
+
+def level(server, schema):
+    return server.sql(f"SELECT coalesce(to_jsonb(h) -> 'level', '1') FROM {schema}.head h")
+
+
+@pytest.mark.parametrize("is_pooled", [False, True])
+def test_old_clients_keep_running_and_restarting(server, schema, old, tmp_path, is_pooled):
+    log = tmp_path / "log"
+
+    def progress():
+        goal = log.stat().st_size + 10
+        wait_until(lambda: clients.poll() is not None or log.stat().st_size > goal)
+
+    with closing(PgBouncer(server)) as pooler, log.open("wb") as output:
+        url = (pooler if is_pooled else server).url(schema)
+        command = [sys.executable, "-c", OLD_CLIENTS, url]
+        with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, **old) as clients:
+            progress()
+            assert level(server, schema) == 1
+            with shoal.sync.connect(url) as store:
+                wait_until(lambda: level(server, schema) == 2)
+                for _ in range(10):
+                    with store.lock("lock", ttl=60):
+                        store.put("n", b"%d" % (int(store.get("n").value) + 1))
+                    server.sql(f"SELECT {schema}.enqueue('mail', 'job')")
+                    with store.queue("mail").take():
+                        pass
+                progress()
+                clients.stdin.close()
+
+                assert clients.wait() == 0
+                assert int(store.get("n").value) == log.stat().st_size + 10
+                assert store.queue("mail").size() == 0
+
+
+def test_calls_that_wait_during_the_upgrade_are_retried(server, schema):
+    waiting = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
+    with (
+        shoal.sync.connect(server.url(schema, "guest")) as writer,
+        shoal.sync.connect(server.url(schema, "guest")) as reader,
+        server.connect() as admin,
+        ThreadPoolExecutor(2) as threads,
+    ):
+        assert writer.put("a", b"1") == reader.get("a")
+        with admin.transaction():
+            admin.execute(install_sql(schema))
+            put, get = threads.submit(writer.put, "b", b""), threads.submit(reader.get, "a")
+            wait_until(lambda: server.sql(waiting) >= 2)
+
+        assert (put.result().version, get.result().value) == (1, b"1")
+
+
+def test_many_clients_upgrade_at_once(server, schema, caplog):
+    def use(_):
+        url = f"{server.url(schema)}&options=-cdefault_transaction_isolation%3Dserializable"
+        with shoal.sync.connect(url) as store:
+            return store.increment("n")
+
+    with ThreadPoolExecutor(6) as threads:
+        assert sorted(threads.map(use, range(6))) == [1, 2, 3, 4, 5, 6]
+    assert level(server, schema) == 2
+    assert "deadlock" not in caplog.text
+
+
+def test_a_restricted_role_works_before_and_after_the_upgrade(server, schema, caplog, monkeypatch):
+    monkeypatch.setattr(pool, "UPGRADE_PAUSES", (0.05, 0.05))
+    server.sql(f"REVOKE EXECUTE ON ALL ROUTINES IN SCHEMA {schema} FROM PUBLIC")
+    server.sql("ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON ROUTINES FROM PUBLIC")
+    with (
+        shoal.sync.connect(server.url(schema, "guest")) as store,
+        store.lock("lock", ttl=60) as hold,
+    ):
+        queue = store.queue("mail")
+        for value in (b"first", b"second"):
+            queue.put(value)
+        with queue.take() as job:
+            assert job.value == b"first"
+        assert level(server, schema) == 1
+        assert f"shoal postgresql sql --schema {schema}" in caplog.text
+
+        for _ in range(2):
+            server.sql(install_sql(schema))
+
+        wait_until(lambda: store._original._backend._pool.level == 2)
+        with server.connect("guest") as connection:
+            connection.execute(f"SELECT {schema}.guard('lock', %s)", [hold.fencing])
+            connection.execute(f"SELECT {schema}.enqueue('mail', 'third')")
+        for value in (b"second", b"third"):
+            with queue.take() as job:
+                assert job.value == value
+    with shoal.sync.connect(server.url(schema)) as owner:
+        assert owner.put("a", b"").version == 1
+    with server.connect("app") as connection:
+        connection.execute(grant_sql(schema, "guest"))
+
+
+def test_a_permanent_error_of_the_old_schema_says_what_to_run(server, schema):
+    server.sql(f"CREATE PUBLICATION {schema} FOR TABLE {schema}.head")
+    with shoal.sync.connect(server.url(schema, "guest")) as store:
+        with pytest.raises(shoal.StoreRefused, match=r"replica identity.*shoal postgresql sql"):
+            store.put("a", b"")
+
+        server.sql(install_sql(schema))
+
+        assert store.put("a", b"").version == 1
+
+
+def test_the_upgrade_waits_for_a_backup_without_blocking_requests(server, schema, caplog):
+    with server.connect() as backup:
+        backup.execute(f"BEGIN; LOCK {schema}.history IN ACCESS SHARE MODE")
+        with pytest.raises(psycopg.errors.LockNotAvailable, match="pg_dump"):
+            server.sql(install_sql(schema))
+        with shoal.sync.connect(server.url(schema)) as store:
+            store.put("a", b"1")
+            assert "pg_dump" in caplog.text
+
+            backup.execute("COMMIT")
+
+            wait_until(lambda: level(server, schema) == 2)
+            assert store.get("a").value == b"1"
