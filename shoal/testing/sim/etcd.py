@@ -31,6 +31,7 @@ TICK: Final = 0.5
 ELECTION: Final = (1.0, 2.0)
 
 _NO_LEADER: Final = "etcdserver: no leader"
+_TIMED_OUT: Final = "etcdserver: request timed out"
 _RESET: Final = "Connection reset by peer"
 
 
@@ -244,17 +245,30 @@ class _Call(_Exchange):
         self._method = path.rpartition("/")[2]
 
     def serve(self, message: bytes) -> None:
-        cluster, world = self.cluster, self._world
+        cluster = self.cluster
         if not cluster.has_leader(self.server):
             self.respond(RpcError("UNAVAILABLE", _NO_LEADER))
             return
+        is_write = self._method in {"Put", "DeleteRange"} or (
+            self._method == "Txn" and _has_writes(pb.TxnRequest.FromString(message))
+        )
+        if is_write and cluster.loses_write(self.server):
+            self.respond(RpcError("UNAVAILABLE", _TIMED_OUT))
+            return
         before = cluster.etcd.revision
         response = cluster.execute(self._method, message)
-        if cluster.etcd.revision != before and world.on_write(self.server):
-            world.record(self.server, Kind.NOTE, "applies a write, and loses the response")
-            world.injected["answer"] += 1
-            response = RpcError("UNAVAILABLE", "etcdserver: request timed out")
+        if cluster.etcd.revision != before and cluster.loses_response(self.server):
+            response = RpcError("UNAVAILABLE", _TIMED_OUT)
         self.respond(response)
+
+
+def _has_writes(txn: Any) -> bool:
+    return any(
+        _has_writes(op.request_txn)
+        if op.HasField("request_txn")
+        else not op.HasField("request_range")
+        for op in (*txn.success, *txn.failure)
+    )
 
 
 class _Watches(_Exchange):

@@ -336,8 +336,7 @@ def _answer(world: World, _: Host, seconds: float, __: Start) -> bool:
     """Inject a fault that loses the next write's response.
 
     If a Shoal server handles the write, a network partition isolates the server before the response
-    is sent. If an etcd member handles the write, the member returns a timeout error instead of the
-    response.
+    is sent. The simulated etcd and PostgreSQL lose either the response or the write itself.
     """
 
     def lose(server: str) -> bool:

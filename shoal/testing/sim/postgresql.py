@@ -1,22 +1,28 @@
 """A simulated PostgreSQL store, at the backend interface: a primary and two synchronous standbys.
 
 A `kvstore.Store` holds the data; the tests compare it with the real backend. If the primary stays
-unavailable for a few seconds, a standby is promoted. No write is lost, but the timeline changes.
+unavailable for a few seconds, a standby is promoted, which keeps every commit but changes the
+timeline. Requests go through the production `Sender`, as references to Python functions.
 """
 
 from __future__ import annotations
 
 import asyncio
+import json
+from collections import Counter
 from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
-from math import ceil
-from typing import Any, Final, TypeVar
+from itertools import count
+from math import ceil, inf
+from typing import Any, Final, TypeVar, cast
 
 from attrs import evolve
 
 from kvstore import Store
 from kvstore.change import Event
 from kvstore.commands import (
+    ClaimFirst,
     Command,
     Delete,
     Operation,
@@ -31,14 +37,16 @@ from kvstore.keys import first_of
 from kvstore.refusals import NoSession, Refusal
 from kvstore.results import RenewOk, Result, SessionOk
 from shoal.coordination.backend import Position, expect
-from shoal.coordination.errors import NoAnswer, OutcomeUnknown, WatchLost
+from shoal.coordination.errors import NoAnswer, WatchLost
 from shoal.engine.mailbox import resolve
 from shoal.errors import Unreachable
 from shoal.remote.base import RemoteStore
 from shoal.remote.postgresql import requests
 from shoal.remote.postgresql.factory import BackendFactory
+from shoal.remote.postgresql.link import Failure
+from shoal.remote.postgresql.sender import ATTEMPT_TIME, Sender
 from shoal.remote.postgresql.url import Login, PostgresqlUrl
-from shoal.testing.sim.host import current
+from shoal.testing.sim.host import Host, current
 from shoal.testing.sim.network import RETRANSMISSION
 from shoal.testing.sim.nodes import TIMEOUT_MAX
 from shoal.testing.sim.remote import ExternalStore
@@ -54,7 +62,11 @@ FAILOVER: Final = (3.0, 8.0)
 JUMP: Final = 10**7
 
 _CONFIG: Final = evolve(
-    requests.LIMITS, session_ttl_max=2**40, session_keys_max=2**30, history_changes=100_000
+    requests.LIMITS,
+    session_ttl_max=2**40,
+    session_keys_max=2**30,
+    history_changes=100_000,
+    feature_level=4,
 )
 
 _T = TypeVar("_T")
@@ -66,6 +78,7 @@ class Schema:
     def __init__(self) -> None:
         self.store = Store(_CONFIG)
         self.revoked: set[str] = set()
+        self.receipts: dict[bytes | None, int] = {}
         self.compacted = 0
         self.watchers: list[asyncio.Future[None]] = []
 
@@ -84,7 +97,7 @@ class Schema:
         self.compacted = self.store.applied_index
 
     def change_timeline(self, now: int) -> None:
-        """Do what `recover` in schema.sql does."""
+        """Do what `recover` in routines.sql does."""
         store = self.store
         store.skip_to(store.applied_index + JUMP)
         self.revoked.update(session.id for session in store.sessions())
@@ -103,13 +116,18 @@ class Schema:
         if isinstance(command, Txn):
             owners = map(self._revoked_owner, (*command.then, *command.otherwise))
             return next(filter(None, owners), None)
+        if isinstance(command, ClaimFirst):
+            return command.session if command.session in self.revoked else None
         owner = command.owner if isinstance(command, Put) else None
         return owner if isinstance(owner, str) and owner in self.revoked else None
 
-    def changes(self, low: str, high: str | None, after: int) -> tuple[list[Event], Position]:
+    def changes(
+        self, low: str, high: str | None, after: int
+    ) -> tuple[list[Event], Position] | None:
+        """Return None if the changes are compacted."""
         store = self.store
         if not max(self.compacted, store.floor) <= after <= store.applied_index:
-            raise WatchLost(requests.watch_lost(after))
+            return None
         events = [
             evolve(event, previous=None)
             for event in store.changes_since(after)
@@ -131,6 +149,8 @@ class PostgresqlCluster(ExternalStore):
         self.schemas: dict[tuple[str, str], Schema] = {}
         self._until = dict.fromkeys(self.names, 0.0)
         self._failover: float | None = None
+        self._killed_until = dict.fromkeys(self.names, 0.0)
+        self._resets: Counter[str] = Counter()
         self._tick()
 
     @property
@@ -148,8 +168,22 @@ class PostgresqlCluster(ExternalStore):
         return is_up and network.reaches(source, target) and not network.loses()
 
     def _strike(self, effect: str, name: str, seconds: float) -> None:
-        del effect
         self._until[name] = max(self._until[name], self.world.network.now + seconds)
+        if effect == "kill":
+            self._killed_until[name] = self._until[name]
+            self._resets[name] += 1
+
+    def share_fault(self, kind: str, at: float, host: str, seconds: float) -> None:
+        """Also break the connections of `host` after a "reset" fault."""
+        super().share_fault(kind, at, host, seconds)
+        self._resets[host] += kind == "reset"
+
+    def is_killed(self, name: str) -> bool:
+        return bool(self._killed_until[name] > self.world.network.now)
+
+    def resets(self, host: str, server: str) -> int:
+        """Return a number that grows whenever the connections between the two break."""
+        return self._resets[host] + self._resets[server]
 
     def keys(self) -> list[str]:
         """Return the keys of all schemas."""
@@ -162,6 +196,7 @@ class PostgresqlCluster(ExternalStore):
         elif self._failover is None:
             self._failover = network.now + network.rng.uniform(*FAILOVER)
         elif network.now >= self._failover and len(healthy) > 1:
+            self._resets[self.primary] += 1  # it is fenced
             self.primary = healthy[0]
             self.world.record(self.primary, Kind.NOTE, "is promoted, which ends holds and watches")
             for schema in self.schemas.values():
@@ -170,6 +205,105 @@ class PostgresqlCluster(ExternalStore):
             if schema.store.next_deadline is not None:
                 schema.apply(Tick(), self.now)
         self.world.later(TICK, self._tick)
+
+
+@dataclass
+class _Call:
+    work: Callable[[], object]
+    is_data: bool
+    result: object = None
+
+
+@dataclass
+class _Route:
+    """What the successive connections of one sender share."""
+
+    host: Host
+    cluster: PostgresqlCluster
+    schema: Schema
+    calls: dict[int, _Call]
+    timeout: float
+    refused_until: float = 0.0
+
+    async def connect(self) -> _Link:
+        cluster = self.cluster
+        if cluster.is_killed(cluster.primary) or cluster.world.network.now < self.refused_until:
+            raise Failure("connection refused")
+        link = _Link(self)
+        await link.exchange(lambda: None, ATTEMPT_TIME)
+        return link
+
+
+class _Link:
+    """A `Link` to the server that was the primary when the connection was opened."""
+
+    is_listening, advice = False, ""
+
+    def __init__(self, route: _Route) -> None:
+        self.is_closed = False
+        self._route, self._cluster, self._world = route, route.cluster, route.cluster.world
+        self._host, self._server = route.host.name, route.cluster.primary
+        self._resets = route.cluster.resets(self._host, self._server)
+
+    async def execute(
+        self, statement: bytes, parameters: list[bytes | None], timeout: float, wait: float = inf
+    ) -> bytes | None:
+        del statement, wait
+        ops, *receipt = parameters
+        calls = [self._route.calls[op["call"]] for op in json.loads(ops or b"")]
+        await self.exchange(partial(self._serve, calls, receipt), timeout)
+        return ops
+
+    async def exchange(self, serve: Callable[[], None], timeout: float) -> None:
+        try:
+            async with asyncio.timeout(timeout):
+                await self._travel(self._host, self._server)
+                serve()
+                await self._travel(self._server, self._host)
+        except TimeoutError:
+            self.close()
+            raise Failure("PostgreSQL has not responded") from None
+
+    async def _travel(self, source: str, target: str) -> None:
+        while True:
+            await asyncio.sleep(self._world.network.lag(source, target))
+            self.check()
+            if self.is_closed:
+                raise Failure("the server closed the connection unexpectedly")
+            if self._cluster.serves(source, target):
+                return
+            await asyncio.sleep(RETRANSMISSION)
+
+    def _serve(self, calls: list[_Call], receipt: list[bytes | None]) -> None:
+        """Do what `read` or `write` in routines.sql does."""
+        schema, is_data = self._route.schema, bool(receipt) and calls[0].is_data
+        before = schema.store.revision
+        if receipt:
+            sender, number = receipt[0], int(receipt[1] or 0)
+            if schema.receipts.get(sender, 0) >= number:
+                return
+            if is_data and self._cluster.loses_write(self._server):
+                self._disconnect()
+                return
+            schema.receipts[sender] = number
+        for call in calls:
+            call.result = call.work()
+        if schema.store.revision != before and self._cluster.loses_response(self._server):
+            self._disconnect()
+        elif is_data:
+            self._world.on_applied(self._route.host)
+
+    def _disconnect(self) -> None:
+        """Keep the sender from retrying until its callers have given up."""
+        self.close()
+        self._route.refused_until = self._world.network.now + self._route.timeout
+        self._world.healed = max(self._world.healed, self._route.refused_until)
+
+    def check(self) -> None:
+        self.is_closed |= self._cluster.resets(self._host, self._server) != self._resets
+
+    def close(self) -> None:
+        self.is_closed = True
 
 
 class SimulatedPostgresql(RemoteStore):
@@ -184,38 +318,22 @@ class SimulatedPostgresql(RemoteStore):
         self._cluster: PostgresqlCluster = host.world.stores["postgresql"]
         database = url.location.partition("/")[2]
         self._schema = self._cluster.schemas.setdefault((database, url.schema), Schema())
+        self._calls: dict[int, _Call] = {}
+        self._numbers = count()
+        self._shared, self._leases = (self._new_sender(url.schema) for _ in range(2))
 
-    async def _travel(self, *, is_request: bool) -> None:
-        while True:
-            ends = self._host.name, self._cluster.primary
-            source, target = ends if is_request else ends[::-1]
-            await asyncio.sleep(self._host.world.network.lag(source, target))
-            if self._cluster.serves(source, target):
-                return
-            await asyncio.sleep(RETRANSMISSION)
+    def _new_sender(self, name: str) -> Sender[_Link]:
+        route = _Route(self._host, self._cluster, self._schema, self._calls, self._timeout)
+        return Sender(self, route.connect, name, self._timeout)
 
-    async def _call(self, work: Callable[[], _T], *, is_write: bool = False) -> _T:
-        self.check_running()
-        world, is_applied = self._host.world, False
-        try:
-            async with asyncio.timeout(self._timeout):
-                await self._travel(is_request=True)
-                before = self._schema.store.revision
-                result, is_applied = work(), is_write
-                if self._schema.store.revision != before and world.on_write(self._cluster.primary):
-                    note = "applies a write, and loses the response"
-                    world.record(self._cluster.primary, Kind.NOTE, note)
-                    world.injected["answer"] += 1
-                    await asyncio.sleep(self._timeout + 1)  # the retries fail too
-                elif is_write:
-                    world.on_applied(self._host)
-                await self._travel(is_request=False)
-                return result
-        except TimeoutError:
-            why = "PostgreSQL has not responded"
-            if is_applied:
-                raise OutcomeUnknown(f"the write may or may not have been applied: {why}") from None
-            raise NoAnswer(why, sent=False) from None
+    async def _call(
+        self, work: Callable[[], _T], sender: Sender[_Link] | None = None, *, is_write: bool = False
+    ) -> _T:
+        number = next(self._numbers)
+        self._calls[number] = call = _Call(work, is_data=sender is None)
+        await (sender or self._shared).call({"call": number}, is_write=is_write)
+        del self._calls[number]  # after an error, the batch may still be retried for other callers
+        return cast("_T", call.result)
 
     async def open(self) -> None:
         """Wait for the primary."""
@@ -225,7 +343,9 @@ class SimulatedPostgresql(RemoteStore):
             raise Unreachable("cannot reach a PostgreSQL primary: no response in time") from None
 
     async def disconnect(self) -> None:
-        """Wake the watches, which then raise `NotRunning`."""
+        """Close the connections, and wake the watches, which then raise `NotRunning`."""
+        self._shared.close()
+        self._leases.close()
         for watcher in self._schema.watchers:
             resolve(watcher)
 
@@ -245,6 +365,12 @@ class SimulatedPostgresql(RemoteStore):
     async def write(self, command: Command, *, actor: str | None = None) -> Result:
         """Apply a command at most once; see `Backend.write`."""
         if isinstance(refusal := requests.encode(command, actor), Refusal):
+            return refusal
+        return await self.run(self._write(command))
+
+    async def claim(self, command: ClaimFirst) -> Result:
+        """Apply `ClaimFirst` in one request."""
+        if isinstance(refusal := requests.claim(command), Refusal):
             return refusal
         return await self.run(self._write(command))
 
@@ -274,7 +400,9 @@ class SimulatedPostgresql(RemoteStore):
                 schema.compact()
         while True:
             read = partial(schema.changes, selection.start or "", selection.end, after.revision)
-            events, after = await self._call(read)
+            if (found := await self._call(read)) is None:
+                raise WatchLost(requests.watch_lost(after.revision))
+            events, after = found
             if events or loop.time() >= deadline:
                 return events, after
             if schema.store.revision <= after.revision and schema.compacted <= after.revision:
@@ -298,7 +426,10 @@ class SimulatedPostgresql(RemoteStore):
         """Grant a lease."""
         del name
         command = SessionOpen(ttl=ceil(ttl * 1000), lock_delay=0)
-        return expect(await self._write(command), SessionOk).session.id
+        result = await self._call(
+            lambda: self._schema.apply(command, self._cluster.now), self._leases, is_write=True
+        )
+        return expect(result, SessionOk).session.id
 
     async def renew_session(self, session: str) -> bool:
         """Renew a lease; return False if it has expired or is from an earlier timeline."""
@@ -309,7 +440,7 @@ class SimulatedPostgresql(RemoteStore):
             result = self._schema.apply(SessionRenew((session,)), self._cluster.now)
             return not expect(result, RenewOk).missing
 
-        return await self._call(renew)
+        return await self._call(renew, self._leases, is_write=True)
 
 
 class SimulatedFactory(BackendFactory):

@@ -92,6 +92,25 @@ class ExternalStore(ABC):
     @abstractmethod
     def _strike(self, effect: str, name: str, seconds: float) -> None: ...
 
+    def loses_write(self, server: str) -> bool:
+        """Return whether an "answer" fault drops a write before `server` applies it.
+
+        The time decides whether such a fault takes effect here or in `loses_response`.
+        """
+        is_early = round(self.world.network.now * 1e6) % 2 == 1
+        return is_early and self._loses(server, "loses a write, and does not respond")
+
+    def loses_response(self, server: str) -> bool:
+        """Return whether an "answer" fault drops the response to a write that `server` applied."""
+        return self._loses(server, "applies a write, and loses the response")
+
+    def _loses(self, server: str, note: str) -> bool:
+        if not self.world.on_write(server):
+            return False
+        self.world.record(server, Kind.NOTE, note)
+        self.world.injected["answer"] += 1
+        return True
+
     def keys(self) -> list[str] | None:
         """Return the store's keys, or None if Shoal servers hold the store's data.
 

@@ -164,18 +164,64 @@ async def repeats_blindly(name, url):
 
 @pytest.mark.parametrize("url", [URLS[0], URLS[2]])
 def test_a_lost_response_exposes_a_blind_retry(url):
-    def run(*faults):
+    def run(*faults, **options):
         simulate(
             repeats_blindly,
             *faults,
+            **options,
             arguments=lambda host: (host.name, url),
             then=lambda cluster: cluster.check_once(r"does (\S+)"),
         )
 
     run()
     with pytest.raises(Failed) as failed:
-        run(*(Fault(at, "answer", "n1", 2.0) for at in (5.0, 9.3, 13.6)))
+        run(
+            *(Fault(0.7 + 4.3 * number, "answer", "n1", 2.0) for number in range(1, 13)), seconds=60
+        )
     assert "more than once" in str(failed.value.__cause__)
+
+
+async def trusts_a_write_in_doubt(name, url):
+    async with shoal.connect(url) as store:
+        for number in itertools.count():
+            try:
+                await store.put(key := f"{name}/{number}", b"")
+            except shoal.OutcomeUnknown:
+                print("in doubt", key)
+            await asyncio.sleep(0.5)
+
+
+@pytest.mark.parametrize("url", [URLS[0], URLS[2]])
+def test_a_write_in_doubt_is_either_applied_or_lost(url):
+    async def check(cluster):
+        async with shoal.connect(url) as store:
+            in_doubt = set(cluster.found(r"in doubt (\S+)"))
+            assert set() < in_doubt & set(await store.keys("")) < in_doubt
+
+    faults = (Fault(5.0 * number, "answer", "n1", 2.0) for number in range(1, 11))
+    simulate(
+        trusts_a_write_in_doubt,
+        *faults,
+        seconds=60,
+        arguments=lambda host: (host.name, url),
+        then=check,
+    )
+
+
+def test_postgresql_applies_a_retried_write_once():
+    async def idle():
+        await asyncio.Event().wait()
+
+    async def run(cluster):
+        async with shoal.connect(URLS[2]) as store:
+            world = cluster._world
+            servers, began = world.stores["postgresql"], world.network.now
+            world.on_applied = lambda _: servers.strike("kill", servers.primary, 1)
+
+            assert (await store.put("a", b"", if_revision=0)).version == 1
+            assert world.network.now > began + 1
+
+    simulate(idle, seconds=0, then=run)
 
 
 def blocking_watcher():
