@@ -80,7 +80,8 @@ def test_only_the_holder_passes(store, begin, name, level, kind):
     with store.lock(name) if kind == "lock" else store.election(name).lead() as hold:
         token = hold.fencing
         for _ in range(2):
-            assert guard(app := begin(level), name, token) is None
+            app = begin(level)
+            assert guard(app, name, token) is None
             app.execute("COMMIT")
         for wrong in (
             (name, token - 1),
@@ -132,7 +133,8 @@ def test_a_later_holder_waits_for_a_transaction_that_has_passed(
     token = (lock := acquire(store, name)).fencing
     if has_passed_before:
         server.sql("SELECT shoal.guard(%s, %s)", [name, token])
-    assert guard(former := begin(level), name, token) is None
+    former = begin(level)
+    assert guard(former, name, token) is None
     successor = take_over(store, name, lock).fencing
 
     later = pool.submit(guard, begin(level), name, successor)
@@ -156,7 +158,8 @@ def test_an_old_snapshot_does_not_pass_after_a_later_holder(
         server.sql("SELECT shoal.guard(%s, %s)", [name, token])
     former = begin(level)
     successor = take_over(store, name, lock).fencing
-    assert guard(later := begin(), name, successor) is None
+    later = begin()
+    assert guard(later, name, successor) is None
 
     if not is_successor_open:
         later.execute("COMMIT")
@@ -171,7 +174,8 @@ def test_an_old_snapshot_does_not_pass_after_a_later_holder(
 
 def test_a_hold_that_ends_during_the_wait_does_not_pass(server, store, begin, pool, name):
     lock = acquire(store, name)
-    assert guard(first := begin(), name, lock.fencing) is None
+    first = begin()
+    assert guard(first, name, lock.fencing) is None
     lock = take_over(store, name, lock)
     second = pool.submit(guard, begin(), name, lock.fencing)
     wait_until(lambda: server.sql(WAITING))
@@ -204,7 +208,8 @@ def test_the_later_transactions_of_a_holder_run_concurrently(server, store, begi
 
 def test_timeouts_bound_the_wait_for_a_paused_holder(store, begin, name):
     lock = acquire(store, name)
-    assert guard(paused := begin(), name, lock.fencing) is None
+    paused = begin()
+    assert guard(paused, name, lock.fencing) is None
     token = take_over(store, name, lock).fencing
 
     (later := begin()).execute("SET LOCAL lock_timeout = '10ms'")
@@ -220,7 +225,8 @@ def test_an_open_transaction_delays_nothing_in_the_store(server, store, begin, n
         token = acquire(holder, name).fencing
         server.sql("SELECT shoal.guard(%s, %s)", [name, token])
         server.sql("UPDATE shoal.guards SET at = 0")
-        assert guard(app := begin(level), name, token) is None
+        app = begin(level)
+        assert guard(app, name, token) is None
         app.execute("SELECT shoal.enqueue(%s, 'open', deduplication_key => 'k')", [name])
 
         assert server.sql("SELECT shoal.apply(%s, NULL, NULL)", [renewal(server)]) == [True]
@@ -234,8 +240,8 @@ def test_an_open_transaction_delays_nothing_in_the_store(server, store, begin, n
 
 def renewal(server):
     return server.sql(
-        "SELECT json_build_array(json_build_object('op', 'renew', 'id', encode(owner, 'hex')))::text"
-        " FROM shoal.keys WHERE owner IS NOT NULL ORDER BY created DESC"
+        "SELECT json_build_array(json_build_object('op', 'renew', 'id', encode(owner, 'hex')))"
+        "::text FROM shoal.keys WHERE owner IS NOT NULL ORDER BY created DESC"
     )
 
 
@@ -263,7 +269,7 @@ def test_a_hold_passes_after_a_restart_but_not_after_a_failover():
 
         assert attempt(standby, kept) == attempt(standby, lost) == NOT_HELD
         with shoal.sync.connect(standby.url()) as store:
-            (ticket,) = store.get_all("lock.lock/")
+            (ticket,) = map(store.get, store.keys("lock.lock/"))
             for token in (kept, lost, ticket.create_revision):
                 assert attempt(standby, token) == NOT_HELD
             store.delete(ticket.key)
