@@ -67,6 +67,11 @@ class ClientSession:
         """The serial numbers of the commands in flight, in order."""
         return tuple(self._outstanding)
 
+    @property
+    def is_full(self) -> bool:
+        """Whether `command` would raise `SessionFull`."""
+        return self._next >= self._acknowledged + self._outstanding_max
+
     def command(self, payload: bytes) -> tuple[int, bytes]:
         """Start a new command; return its serial number and the encoded request to propose.
 

@@ -21,6 +21,7 @@ from shoal.node.platform import NodePlatform
 from shoal.node.server.log_writer import InlineLogWriter
 from shoal.node.server.metrics import Timings
 from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.wire.batches import Batching
 
 #: Seconds to wait for all initial servers to appear. After this time, a majority of the initial
 #: servers may bootstrap a new cluster. The delay also lets servers with empty disks find a server
@@ -156,7 +157,13 @@ class FrontendNode(EmbeddedNode):
         self.core.running_server().service.schedule_flush()
         await self.wait_until(lambda: not self.leads)
 
-    def begin_write(self, request: bytes, read: Decode[T], source: Hashable = None) -> Pending[T]:
+    def begin_write(
+        self,
+        request: bytes,
+        read: Decode[T],
+        source: Hashable = None,
+        batching: Batching = Batching.NEVER,
+    ) -> Pending[T]:
         """Start a write, which is replicated and applied at most once.
 
         Args:
@@ -166,8 +173,10 @@ class FrontendNode(EmbeddedNode):
                 `StoreClient.write`). The function's return value becomes the result of the returned
                 `Pending`, a future-like object.
             source: Whose share of the write capacity the write uses; None for the server's own.
+            batching: Where the write may stand in a batch.
         """
-        return self.core.running_server().local_client.write(request, read, None, source)
+        client = self.core.running_server().local_client
+        return client.write(request, read, None, source, batching)
 
     def begin_read(self, request: bytes, read: Decode[T]) -> Awaitable[T]:
         """Start a linearizable read.

@@ -13,9 +13,8 @@ from typing import Final
 from kvstore.codec.codec import encode_result, read_command
 from kvstore.config import TIME_MAX, Config
 from kvstore.store import Store
-from raft.sessions import Command as SessionCommand
-from raft.sessions import decode_request
 from shoal.node.state.replica import Replica
+from shoal.node.wire.batches import commands_in
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Refused
 
@@ -75,15 +74,9 @@ class FrontendReplica(Replica):
         This server implements etcd's or ZooKeeper's protocol, and a request through Shoal's store
         API would bypass that protocol's access control.
         """
-        payload = data
-        if kind == RequestKind.WRITE:
-            try:
-                request = decode_request(data)
-            except ValueError:
-                return None  # the sender gets the usual malformed-request error
-            payload = request.payload if isinstance(request, SessionCommand) else b""
-        if kind in (RequestKind.WAIT, RequestKind.WATCH) or (
-            payload and not payload.startswith(REQUEST)
+        payloads = commands_in(data) if kind == RequestKind.WRITE else [data]
+        if kind in (RequestKind.WAIT, RequestKind.WATCH) or any(
+            payload[:1] not in {REQUEST, b""} for payload in payloads
         ):
             return Refused(
                 "this server serves another protocol (etcd or ZooKeeper), not Shoal's store API: "

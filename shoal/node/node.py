@@ -37,6 +37,7 @@ from shoal.node.objects.replica import ObjectReplica
 from shoal.node.platform import NodePlatform
 from shoal.node.settings import REQUEST_TIMEOUT
 from shoal.node.state.replica import Replica
+from shoal.node.wire.batches import Batching
 from shoal.node.wire.certificates import Files
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import ClusterStatus
@@ -269,13 +270,13 @@ class _NodeStore(ShoalBackend):
                     return found
         return await engine.call(self._begin_read, request, kind, wait)
 
-    async def send_write(self, request: bytes) -> bytes:
+    async def send_write(self, request: bytes, batching: Batching = Batching.NEVER) -> bytes:
         """Send an encoded write command to the store, and return the encoded response."""
         if (own := self._client_here()) is not None:
-            return await own.write(request)
+            return await own.write(request, batching=batching)
         if (engine := self._engine()) is not None:
-            return await engine.call(self._begin_write, request)
-        return await self._node._run(super().send_write(request))  # raises `NotRunning`
+            return await engine.call(self._begin_write, request, batching)
+        return await self._node._run(super().send_write(request, batching))  # raises `NotRunning`
 
     def _store_version(self) -> int | None:
         return (self._client_here() or self._client()).store_version
@@ -287,8 +288,8 @@ class _NodeStore(ShoalBackend):
         client = self._client()
         return client.begin_read(request, plain, kind, wait + client.timeout)
 
-    def _begin_write(self, request: bytes) -> Pending[bytes]:
-        return self._client().begin_write(request, plain)
+    def _begin_write(self, request: bytes, batching: Batching) -> Pending[bytes]:
+        return self._client().begin_write(request, plain, batching=batching)
 
     def _client_here(self) -> StoreClient | None:
         """Return the store client that runs on the caller's event loop, or None if there is none.

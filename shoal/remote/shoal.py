@@ -22,6 +22,7 @@ from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.server_tag import ServerInfo, Stage, known_servers
 from shoal.node.revisions import above_lost_numbers
+from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.skip import encode_skip
 from shoal.node.wire.tls import TlsStream
@@ -112,12 +113,12 @@ class ShoalServers(ShoalBackend, RemoteStore):
         """Send an encoded read request, using the background I/O thread; return the response."""
         return await self.run(super().send_read(request, kind, wait))
 
-    async def send_write(self, request: bytes) -> bytes:
+    async def send_write(self, request: bytes, batching: Batching = Batching.NEVER) -> bytes:
         """Send an encoded write command to a server, and return the response.
 
         The request runs on the background I/O thread.
         """
-        return await self.run(super().send_write(request))
+        return await self.run(super().send_write(request, batching))
 
     async def skip_lost_revisions(self) -> None:
         """Advance the store's revision past the revisions that a previous cluster may have issued.

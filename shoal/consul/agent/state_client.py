@@ -18,6 +18,7 @@ from typing import Any, Concatenate, Final, ParamSpec, Protocol, TypeVar, cast
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Count, Get
+from shoal.consul.agent.batching import batching_of
 from shoal.consul.agent.read_barrier import LeaseReads, SharedCall
 from shoal.consul.agent.telemetry import Telemetry
 from shoal.consul.errors import ConsulError
@@ -123,7 +124,9 @@ class StateClient:
                 if (refused := acl_precheck.refusal(replica, call)) is not None:
                     return cast("T", refused)
             # An HTTP/1.1 connection has one request at a time, so each write is its own source.
-            answer = await self._node.requests.write(CALL + encode_call(call), source=object())
+            answer = await self._node.requests.write(
+                CALL + encode_call(call), source=object(), batching=batching_of(call)
+            )
         except (NoAnswer, OutcomeUnknown):
             self._telemetry.count("consul.client.rpc.failed")
             raise ConsulError(500, NO_LEADER) from None

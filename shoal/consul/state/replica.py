@@ -24,8 +24,6 @@ from kvstore.refusals import TooLarge, TxnError, TxnFailed
 from kvstore.results import AnswerTooLarge, Result
 from kvstore.snapshots.snapshot import SnapshotWriter
 from kvstore.store import Store
-from raft.sessions import Command as SessionCommand
-from raft.sessions import decode_request
 from shoal.consul import cache
 from shoal.consul.errors import ConsulError, denied
 from shoal.consul.state import queries
@@ -38,6 +36,7 @@ from shoal.consul.state.reader import Found, Reader, Shown
 from shoal.consul.state.rights import ACL, Rights
 from shoal.consul.state.tree import Record, path
 from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica
+from shoal.node.wire.batches import commands_in
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Refused, Retry
 
@@ -213,22 +212,13 @@ class ConsulReplica(Replica):
         those requests carry no ACL token. The response is `Retry` for a Consul request (`Call`)
         that must wait until the ACL settings are in effect; see `admits`.
         """
-        if kind in _CALLED:
-            is_call = not data or data.startswith(CALL)
-            call = data
-        elif kind == RequestKind.WRITE:
-            try:
-                request = decode_request(data)
-            except ValueError:
-                return None  # the response reports a malformed request
-            is_call = not isinstance(request, SessionCommand) or request.payload.startswith(CALL)
-            call = request.payload if isinstance(request, SessionCommand) else b""
+        if kind == RequestKind.WRITE:
+            calls = commands_in(data)
         else:
-            call = b""
-            is_call = kind != RequestKind.WATCH
-        if not is_call:
+            calls = [data] if data and kind in _CALLED else []
+        if kind == RequestKind.WATCH or not all(call.startswith(CALL) for call in calls):
             return Refused("this is a Consul server: use its HTTP interface")
-        return None if not call or self._admits_encoded(call) else Retry(NOT_IN_EFFECT)
+        return None if all(map(self._admits_encoded, calls)) else Retry(NOT_IN_EFFECT)
 
     def _admits_encoded(self, data: bytes) -> bool:
         if self.enforces_acls(writes=True):

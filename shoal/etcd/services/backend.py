@@ -17,6 +17,7 @@ from shoal.errors import ShoalError
 from shoal.etcd.gossip import KeyedNode
 from shoal.etcd.messages import pb
 from shoal.etcd.messages.methods import classes_of
+from shoal.etcd.services.batching import batching_of
 from shoal.etcd.services.tokens import Tokens, user_of
 from shoal.etcd.settings import Settings
 from shoal.etcd.state.operations import LARGE
@@ -181,7 +182,7 @@ class Backend:
         if is_near and method in _GROWING and self.quota < self.size + len(message):
             return self._change_beyond(request, caller)
         source = caller.connection, method == "LeaseKeepAlive"  # renewals overtake other writes
-        return self.node.begin_write(request, self._answer, source)
+        return self.node.begin_write(request, self._answer, source, batching_of(method, message))
 
     async def _change_beyond(self, request: bytes, caller: Caller) -> bytes:
         """Handle a request that exceeds the storage quota.

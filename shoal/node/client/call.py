@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from math import inf
-from typing import Protocol, TypeVar
+from typing import Any, Protocol, TypeVar
 
 from shoal.engine.deadlines import DeadlineClock, Timer
 from shoal.errors import ShoalError
 from shoal.node.client.connection import Channel
 from shoal.node.client.leader import LeaderTracker
 from shoal.node.client.pending import Decode, PendingRequest
-from shoal.node.client.request import Request
+from shoal.node.client.request import Outcome, Request
 from shoal.node.wire.responses import Answer
 
 T = TypeVar("T")
@@ -30,6 +30,15 @@ class Client(Protocol):
     def forget(self, call: Call[T]) -> None: ...
 
 
+class Carrier(Protocol):
+    """What a `Call` needs of its `Batch`."""
+
+    problem: str
+    server: str
+
+    def withdraw(self, write: Call[Any]) -> bool: ...
+
+
 class Call(PendingRequest[T]):
     """A request in progress. It ends with a final response, its deadline or `cancel`.
 
@@ -39,6 +48,7 @@ class Call(PendingRequest[T]):
         began: The time of the latest attempt.
         failing_since: The time of the first attempt that failed; infinity if none has.
         problem: Why the latest attempt failed, or "".
+        batch: The call that makes this write's attempts, or None.
     """
 
     __slots__ = (
@@ -47,6 +57,7 @@ class Call(PendingRequest[T]):
         "_number",
         "_pause",
         "_timer",
+        "batch",
         "began",
         "failing_since",
         "problem",
@@ -59,10 +70,11 @@ class Call(PendingRequest[T]):
         self.request = request
         self.server = self.problem = ""
         self.began, self.failing_since = now, inf
+        self.batch: Carrier | None = None
         self._client = client
         self._channel: Channel | None = None  # set while an attempt is in progress
         self._number = 0
-        self._pause: asyncio.TimerHandle | None = None
+        self._pause: asyncio.Handle | None = None
         self._timer = Timer(request.deadline, self._expire)
         client.clock.begin(self._timer)
 
@@ -81,6 +93,18 @@ class Call(PendingRequest[T]):
                 self._channel = channel
         except Exception as error:  # noqa: BLE001 - the caller of the request receives it
             self.abort(error)
+
+    def recall(self) -> bool:
+        """Replace an attempt that is still unsent; return whether any attempt may be executed."""
+        if self._channel is not None and not self._channel.is_sent(self._number):
+            self._channel.cancel(self._number)
+            self._channel, self._pause = None, asyncio.get_running_loop().call_soon(self._resume)
+        return self._channel is not None or self.request.may_have_run
+
+    def finish(self, outcome: Outcome) -> None:
+        """End the call with its final response."""
+        self._stop()
+        self.settle(outcome)
 
     def fail(self, why: str) -> None:
         """End the call without a final response; `why` is part of the error message."""
@@ -115,8 +139,7 @@ class Call(PendingRequest[T]):
         if outcome is None:
             self._retry(response)
         else:
-            self._stop()
-            self.settle(outcome)
+            self.finish(outcome)
 
     def _retry(self, response: Answer | ConnectionError | None) -> None:
         self.failing_since = min(self.failing_since, self.began)
@@ -135,6 +158,8 @@ class Call(PendingRequest[T]):
         """Free everything that the call holds; return whether an attempt was in flight."""
         channel, self._channel = self._channel, None
         was_sent = channel is not None and channel.cancel(self._number)
+        if self.batch is not None:
+            was_sent, self.batch = self.batch.withdraw(self), None
         if self._pause is not None:
             self._pause.cancel()
         self._client.clock.forget(self._timer)

@@ -1,7 +1,8 @@
 """`StoreClient` routes requests to the servers, and retries them until their deadline.
 
 Every request takes the same path, whether its server is in this process or remote: a `Call` sends
-the attempts over a `Channel`, and a `Request` decides what each response means.
+the attempts over a `Channel`, and a `Request` decides what each response means. A write that starts
+while others are in flight waits until the end of the event loop's iteration, to join a `Batch`.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import OrderedDict
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
 from math import inf
@@ -19,11 +20,13 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from kvstore.codec.codec import encode_command
 from kvstore.commands import SessionRenew
 from raft.sessions import Close, encode_request
+from raft.sessions.requests import OUTSTANDING_MAX
 from shoal.coordination.errors import NoAnswer, StoreRefused
 from shoal.engine.deadlines import DeadlineClock
 from shoal.errors import describe_os_error
 from shoal.net.addresses import format_address
 from shoal.node.admission import Admission
+from shoal.node.client.batch import Batch, next_batch
 from shoal.node.client.call import Call
 from shoal.node.client.connection import Channel, ConnectionPool, Dial, resolve
 from shoal.node.client.leader import LeaderTracker
@@ -39,6 +42,8 @@ from shoal.node.client.request import (
 )
 from shoal.node.client.watch_failover import NO_HISTORY, find_history
 from shoal.node.cluster.server_tag import ServerInfo, Stage
+from shoal.node.state.versions import VERSIONS
+from shoal.node.wire.batches import BYTES_MAX, COMMAND_BYTES_MAX, COMMANDS_MAX, Batching
 from shoal.node.wire.capabilities import encode_greeting
 from shoal.node.wire.framing import ENTRY_BYTES_MAX, ENTRY_HEAD_MAX
 from shoal.node.wire.messages import Hello, RequestKind
@@ -69,6 +74,8 @@ _BOOTSTRAPPING: Final = (Stage.NEW, Stage.PROMISED)
 #: How a renewal begins: the array's header, the format and the kind of the command.
 _RENEWAL: Final = encode_command(SessionRenew(()))[:3]
 
+_BATCHES_SINCE: Final = min(number for number, row in VERSIONS.items() if row.has_batches)
+
 LOGGER = logging.getLogger("shoal.node")
 
 T = TypeVar("T")
@@ -84,6 +91,9 @@ class LocalChannel:
     def cancel(self, number: int) -> bool:
         """Abandon a request, which the server has always received."""
         self.server.forget(number)
+        return True
+
+    def is_sent(self, number: int) -> bool:  # noqa: ARG002 - as in `Channel`
         return True
 
 
@@ -140,8 +150,10 @@ class StoreClient:
         self._calls: dict[Call[Any], None] = {}
         self._waiting: OrderedDict[Call[Any], None] = OrderedDict()
         self._attempts: dict[asyncio.Future[Answer], None] = {}
-        self._is_admitting = False
         self._admission: Admission[Call[Any]] = Admission(self._start, self.clock.time)
+        self._is_admitting = self._will_admit = False
+        # The number of writes that may still join batches. It bounds the responses to cache.
+        self._batch_room = self._sessions_max * OUTSTANDING_MAX
         self._told_at = -inf  # when a waiting request was last logged
         # The error message for all requests once the client is closed; "" until then.
         self._over = ""
@@ -176,6 +188,7 @@ class StoreClient:
         decode: Decode[T],
         timeout: float | None = None,
         source: Hashable = None,
+        batching: Batching = Batching.NEVER,
     ) -> PendingRequest[T]:
         """Start a write, which is applied at most once. A cancelled write may still be applied.
 
@@ -189,7 +202,8 @@ class StoreClient:
         self.check_size(request)
         now = self.clock.time()
         deadline = now + (self.timeout if timeout is None else timeout)
-        call = Call(self, Write(self._sessions, request, deadline), decode, now)
+        batching = batching if len(request) <= COMMAND_BYTES_MAX else Batching.NEVER
+        call = Call(self, Write(self._sessions, request, deadline, batching), decode, now)
         self._calls[call] = None
         source = request.startswith(_RENEWAL) if source is None else source
         self._admission.submit(call, len(request), source)
@@ -212,7 +226,12 @@ class StoreClient:
         return call
 
     async def write(
-        self, request: bytes, *, timeout: float | None = None, source: Hashable = None
+        self,
+        request: bytes,
+        *,
+        timeout: float | None = None,
+        source: Hashable = None,
+        batching: Batching = Batching.NEVER,
     ) -> bytes:
         """Send a write, and return the response. Retries never apply the write a second time.
 
@@ -222,7 +241,7 @@ class StoreClient:
             StoreRefused: The request was rejected. The subclass `OversizedResponse` means instead
                 that the request was applied, but its response was too large.
         """
-        return await self.begin_write(request, plain, timeout, source)
+        return await self.begin_write(request, plain, timeout, source, batching)
 
     async def read(
         self,
@@ -311,6 +330,12 @@ class StoreClient:
     def _start(self, call: Call[Any]) -> None:
         if self._over:
             call.fail(self._over)
+        elif call.request.batching and (self._sessions.in_flight or self._waiting):
+            self._waiting[call] = None
+            if not self._will_admit:
+                self._admit_soon()
+        elif self._waiting and type(call.request) is Write:
+            self._waiting[call] = None  # keeps the order of its source
         else:
             call.attempt()
 
@@ -347,13 +372,23 @@ class StoreClient:
         self._waiting[call] = None
         self._register(call)
 
+    def requeue(self, writes: Sequence[Call[Any]]) -> None:
+        """Send the writes that their batch did not execute, before all that are waiting."""
+        for write in reversed(writes):
+            self._waiting[write] = None
+            self._waiting.move_to_end(write, last=False)
+        self._admit()
+
     def forget(self, call: Call[Any]) -> None:
         """Drop a call that is ending, and pass its place in a session to a waiting write."""
         del self._calls[call]
+        if type(call) is Batch:
+            self._batch_room += call.size
         if self._waiting:
             self._waiting.pop(call, None)
             if self._waiting:
-                self._admit()
+                if not self._will_admit:
+                    self._admit()
             elif not self._sessions.open and self._registration is not None:
                 registration, self._registration = self._registration, None
                 registration.cancel()
@@ -389,13 +424,14 @@ class StoreClient:
         """Return why a call has no outcome yet, with a likely cause if gossip suggests one."""
         if self._admission.is_waiting(call):  # the oldest call shows why
             call = next(it for it in self._calls if isinstance(it.request, Write))
-            if not call.problem and self._sessions.open:
+            if not (call.batch or call).problem and self._sessions.open:
                 return "too many commands are in flight"
-        if call in self._waiting:
+        if (call.batch or call) in self._waiting:
             if self._sessions.open or self._registration is None:
                 return "too many commands are in flight"
             call = self._registration
-        why = call.problem or f"the server {call.server} did not respond"
+        sender = call.batch or call
+        why = sender.problem or f"the server {sender.server} did not respond"
         live = [known.server for known in self._servers().values() if known.is_alive]
         if not live:
             return f"{why} ({cause})" if (cause := self.why_alone()) else why
@@ -429,6 +465,17 @@ class StoreClient:
             for call in tuple(self._waiting):
                 call.abort(error)
 
+    def _admit_soon(self) -> None:
+        self._will_admit = True
+        if self._local is None or self._local.server.is_over:
+            asyncio.get_running_loop().call_soon(self._admit_gathered)
+        else:  # in time for the server's next append and sync
+            self._local.server.defer(self._admit_gathered)
+
+    def _admit_gathered(self) -> None:
+        self._will_admit = False
+        self._admit()
+
     def _admit(self) -> None:
         """Attempt the waiting writes in order, while a session has room."""
         if self._is_admitting:
@@ -437,14 +484,31 @@ class StoreClient:
         try:
             while self._waiting and not self._over:
                 call = next(iter(self._waiting))
-                if not call.request.prepare():
+                if not self._sessions.has_room:
                     self._register(call)
                     return
-                del self._waiting[call]
+                if call.request.batching and (self.store_version or 0) >= _BATCHES_SINCE:
+                    if not self._batch_room:
+                        return
+                    call = self._batch() or call
+                self._waiting.pop(call, None)
                 call.began = self.clock.time()
                 call.attempt()
         finally:
             self._is_admitting = False
+
+    def _batch(self) -> Batch | None:
+        """Move the first waiting writes into a batch, unless the first must go alone."""
+        count, size = min(COMMANDS_MAX, self._batch_room), min(BYTES_MAX, self._size_max)
+        writes = next_batch(self._waiting, count, size)
+        if len(writes) < 2:
+            return None
+        for write in writes:
+            del self._waiting[write]
+        self._batch_room -= len(writes)
+        batch = Batch(self, self._sessions, writes, self.clock.time())
+        self._calls[batch] = None
+        return batch
 
 
 def data_of(answer: Answer) -> bytes:

@@ -49,6 +49,9 @@ class Channel(Protocol):
     def cancel(self, number: int) -> bool:
         """Abandon a request that has no response yet; return whether it may have been sent."""
 
+    def is_sent(self, number: int) -> bool:
+        """Return whether a request that has no response yet may have been sent."""
+
 
 class ClientConnection(FramedConnection):
     """A connection to a server, with multiple requests in flight.
@@ -183,6 +186,9 @@ class ClientConnection(FramedConnection):
         if is_pending:
             self.write_soon(encode_request(RequestKind.CANCEL, number))
         return True
+
+    def is_sent(self, number: int) -> bool:
+        return number not in self._unsent and number not in self._held
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Start the handshake (called by asyncio)."""

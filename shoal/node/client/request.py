@@ -11,16 +11,19 @@ Source: Raft dissertation 6.3 (sessions).
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from raft.sessions import ClientSession, Register, SessionFull, encode_request
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown, StoreRefused
 from shoal.errors import ShoalError
+from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused, Retry
 
 #: The outcome of a request: the encoded response, or an error.
 Outcome: TypeAlias = bytes | ShoalError
+
+_WRITE: Final = RequestKind.WRITE
 
 
 class Unsent(ConnectionError):
@@ -52,13 +55,18 @@ class Request:
         data: The bytes to send.
         deadline: The time at which the caller gives up.
         may_have_run: Whether a server may have executed an attempt whose result is unknown.
+        payload: The request without its session and serial number.
+        batching: Where the request may stand in a batch.
     """
 
-    __slots__ = ("data", "deadline", "kind", "may_have_run")
+    __slots__ = ("batching", "data", "deadline", "kind", "may_have_run", "payload")
 
-    def __init__(self, kind: RequestKind, data: bytes, deadline: float) -> None:
+    def __init__(
+        self, kind: RequestKind, data: bytes, deadline: float, batching: Batching = Batching.NEVER
+    ) -> None:
         self.kind = kind
-        self.data = data
+        self.data = self.payload = data
+        self.batching = batching
         self.deadline = deadline
         self.may_have_run = False
 
@@ -107,19 +115,24 @@ class Registration(Request):
 class Write(Request):
     """A request that is applied at most once."""
 
-    __slots__ = ("_payload", "_serial", "_session", "_sessions")
+    __slots__ = ("_serial", "_session", "_sessions")
 
-    def __init__(self, sessions: ClientSessions, payload: bytes, deadline: float) -> None:
-        super().__init__(RequestKind.WRITE, b"", deadline)
+    def __init__(
+        self,
+        sessions: ClientSessions,
+        payload: bytes,
+        deadline: float,
+        batching: Batching = Batching.NEVER,
+    ) -> None:
+        Request.__init__(self, _WRITE, payload, deadline, batching)
         self._sessions = sessions
-        self._payload = payload
         self._session: ClientSession | None = None
         self._serial = 0
 
     def prepare(self) -> bool:
         """Take a serial number, unless the write has one; return False if none is available."""
         if self._session is None:
-            if (assigned := self._sessions.assign(self._payload)) is None:
+            if (assigned := self._sessions.assign(self.payload)) is None:
                 return False
             self._session, self._serial, self.data = assigned
         return True
@@ -158,17 +171,22 @@ class ClientSessions:
 
     Attributes:
         open: The sessions that are not known to have ended.
+        in_flight: The number of serial numbers in use.
     """
 
     def __init__(self) -> None:
         self.open: list[ClientSession] = []
-        self._in_flight = 0
+        self.in_flight = 0
         self._current = 0  # the index of the session that most recently had room
+
+    @property
+    def has_room(self) -> bool:
+        return not all(session.is_full for session in self.open)
 
     def assign(self, payload: bytes) -> tuple[ClientSession, int, bytes] | None:
         """Return a session, a serial number and the encoded write; None if no session has room."""
         sessions = self.open
-        first = self._current if self._in_flight else 0
+        first = self._current if self.in_flight else 0
         for at in range(first, first + len(sessions)):
             session = sessions[at % len(sessions)]
             try:
@@ -176,13 +194,13 @@ class ClientSessions:
             except SessionFull:
                 continue
             self._current = at % len(sessions)
-            self._in_flight += 1
+            self.in_flight += 1
             return session, serial, data
         return None
 
     def release(self, session: ClientSession, serial: int) -> None:
         """Free a serial number that `assign` returned."""
-        self._in_flight -= 1
+        self.in_flight -= 1
         session.answered(serial)
 
     def discard(self, session: ClientSession | None) -> None:

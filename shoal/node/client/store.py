@@ -17,12 +17,17 @@ from kvstore.commands import (
     Command,
     Count,
     Create,
+    DeleteRange,
     Get,
+    Invalidate,
     Keys,
     Operation,
     Range,
+    SessionClose,
     SessionOpen,
     SessionRenew,
+    Tick,
+    Txn,
 )
 from kvstore.refusals import Unsupported
 from kvstore.results import PutOk, RenewOk, Result, SessionOk
@@ -30,6 +35,7 @@ from shoal.coordination.backend import Backend, Position, expect, now_ms
 from shoal.coordination.errors import ResponseTooLarge, WatchLost
 from shoal.errors import Refused
 from shoal.node.client.client import OversizedResponse, StoreClient
+from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.results import read_result
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
@@ -50,6 +56,21 @@ LOCK_DELAY: Final = 0.25
 _NAME_MAX: Final = 200
 
 _REPLACED: Final = "the store was replaced by a store with a different history"
+
+_ANYWHERE: Final = Batching.ANYWHERE
+_BATCHING: Final[dict[type, Batching]] = {
+    SessionRenew: Batching.NEVER,  # the leader keeps room for small writes
+    **dict.fromkeys((DeleteRange, SessionClose, Invalidate, Tick), Batching.LAST),
+}
+
+
+def _batching(command: Command) -> Batching:
+    if type(command) is not Txn:
+        return _BATCHING.get(type(command), _ANYWHERE)
+    for operation in command.then + command.otherwise:
+        if type(operation) in (Txn, DeleteRange) and _batching(operation) is not _ANYWHERE:
+            return Batching.LAST
+    return _ANYWHERE
 
 
 class ShoalBackend(Backend):
@@ -83,9 +104,9 @@ class ShoalBackend(Backend):
         client = self._client()
         return await client.read(request, kind=kind, timeout=wait + client.timeout)
 
-    async def send_write(self, request: bytes) -> bytes:
+    async def send_write(self, request: bytes, batching: Batching = Batching.NEVER) -> bytes:
         """Send an encoded command, which is applied at most once."""
-        return await self._client().write(request)
+        return await self._client().write(request, batching=batching)
 
     async def has_store_version(self, version: int) -> bool:
         """Return whether a server has reported that `version`, 3 or later, is active.
@@ -110,8 +131,9 @@ class ShoalBackend(Backend):
 
     async def write(self, command: Command, *, actor: str | None = None) -> Result:
         """Apply a command; see `Backend.write`."""
+        request = encode_command(command, actor=actor)
         try:
-            response = await self.send_write(encode_command(command, actor=actor))
+            response = await self.send_write(request, _batching(command))
         except OversizedResponse:
             text = (
                 "the command was applied, but its response is too large: read the keys separately"

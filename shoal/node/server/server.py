@@ -144,7 +144,7 @@ class StoreServer:
         self._watches = PendingWatches(
             self._store.watches,
             self.schedule_flush,
-            lambda: self._store.machine.applied_index,
+            lambda: max(self._store.machine.applied_index, self._store.replica.store.applied_index),
             lambda: self._store.raft.leader is not None,
         )
         self._server: asyncio.Server | None = None

@@ -116,7 +116,7 @@ class PendingWatches:
         watches: The replica's watches.
         schedule: A function that schedules a call of this object's `answer` method, which responds
             to the requests that are ready.
-        revision: Returns the replica's applied log index.
+        revision: Returns the applied index of the log or of the store, whichever is higher.
         has_leader: Returns whether the server knows a leader.
 
     Attributes:

@@ -25,6 +25,7 @@ from kvstore.errors import DecodeError
 from kvstore.results import AnswerTooLarge, Result
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
+from raft.sessions import Command as SessionCommand
 from raft.sessions import (
     Duplicate,
     Execute,
@@ -35,11 +36,13 @@ from raft.sessions import (
     SessionExpired,
     SessionRegistered,
     Sessions,
+    decode_request,
 )
 from raft.statemachine.control import Control
 from raft.statemachine.state import (
     CONTROL_APPLIED,
     FORMATS,
+    REQUEST_OFFSET,
     CannotApply,
     SessionState,
     entry_time,
@@ -52,6 +55,7 @@ from shoal.node.state.cached_responses import LARGE, completed, shortened
 from shoal.node.state.digests import PendingDigest
 from shoal.node.state.versions import VERSIONS as VERSIONS  # noqa: PLC0414
 from shoal.node.state.versions import upgraded
+from shoal.node.wire.batches import RESULT_BYTES, decode_batch, encode_batch
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
 from shoal.node.wire.skip import SKIP, SKIP_EVERYWHERE, decode_skip
 
@@ -143,20 +147,14 @@ class Replica(SessionState):
         """
         outcome = self.begin(index, payload)
         if isinstance(outcome, Execute):
-            response = self._apply_write(index, outcome.payload, entry_time(payload))
-            if self.is_bounded and (size_max := self.rules.response_bytes) is not None:
-                cached = response if len(response) < LARGE else shortened(response, outcome.payload)
-                self.sessions.executed(cached, size_max=size_max)
-            else:
-                self.sessions.executed(response)
-            return _done(response)
+            return _done(self._execute(index, outcome.payload, entry_time(payload)))
         if isinstance(outcome, bytes):
             self._apply_write(index, outcome, None)
             return None
         if outcome is CONTROL_APPLIED:
             return Done(b"")
         if isinstance(outcome, Duplicate):
-            return _done(completed(outcome.response, payload))
+            return _done(self._repeat(outcome.response, payload))
         return _answer(outcome)
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002 - for subclasses
@@ -315,6 +313,39 @@ class Replica(SessionState):
 
     # --- internals
 
+    def _execute(self, index: int, data: bytes, milliseconds: int) -> bytes:
+        """Execute a client's command or batch, and cache the response for retries."""
+        size_max = self.rules.response_bytes if self.is_bounded else None
+        if (commands := decode_batch(data) if self.rules.has_batches else None) is None:
+            cached = response = self._apply_write(index, data, milliseconds)
+            if size_max is not None and len(response) >= LARGE:
+                cached = shortened(response, data)
+        else:
+            results = self._apply_batch(index, commands, milliseconds)
+            cached = response = encode_batch(results)
+            if size_max is not None and max(map(len, results)) >= LARGE:
+                cached = encode_batch(list(map(shortened, results, commands)))
+        self.sessions.executed(cached, size_max=size_max)
+        return response
+
+    def _apply_batch(self, index: int, commands: list[bytes], milliseconds: int) -> list[bytes]:
+        results, room = [], RESULT_BYTES
+        for command in commands:
+            result = command and self._apply_write(index, command, milliseconds)
+            results.append(result)
+            room -= len(result)
+            if room <= 0 or (command and not result):  # an empty result was too large
+                break
+        return results
+
+    def _repeat(self, cached: bytes, entry: bytes) -> bytes:
+        """Return the response to the retry in `entry`."""
+        if self.is_bounded and (results := decode_batch(cached)) is not None:
+            retry = decode_request(entry[REQUEST_OFFSET:])
+            assert type(retry) is SessionCommand
+            return encode_batch(list(map(completed, results, decode_batch(retry.payload) or ())))
+        return completed(cached, entry)
+
     def _apply_write(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         """Execute a command, and return the encoded result, or b"" if the result is too large.
 
@@ -324,7 +355,7 @@ class Replica(SessionState):
         chosen timestamp exceeds `TIME_MAX`, the store's clock stays unchanged.
         """
         store = self.store
-        # After `skip_to` the store's index is ahead of the log index.
+        # After a batch or `skip_to`, the store's index is ahead of the log index.
         if index <= store.applied_index:
             index = store.applied_index + 1
         if data.startswith(SKIP):

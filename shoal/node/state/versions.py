@@ -37,6 +37,8 @@ class Version:
     deletes_objects: bool = False
     #: Whether a server's manifest describes each class only once, which Shoal 0.4 cannot read.
     has_compact_manifests: bool = False
+    #: Whether a log entry may hold a batch of commands.
+    has_batches: bool = False
     #: Consul: whether a restore keeps indexes increasing, and the blocking indexes cover records.
     consul_covers_records: bool = False
     #: Consul: whether a prepared query that drops its session outlives that session.
@@ -65,6 +67,7 @@ _V3: Final = evolve(
     defaults={},
     deletes_objects=True,
     has_compact_manifests=True,
+    has_batches=True,
 )
 
 #: The store versions that this release supports.

@@ -39,7 +39,9 @@ def test_a_client_waits_for_the_oldest_command() -> None:
     with pytest.raises(SessionFull, match="command 1 is still in flight") as full:
         session.command(b"z")
     assert full.value.oldest == 1
+    assert session.is_full
     session.answered(1)
+    assert not session.is_full
     assert session.command(b"z")[0] == 3
 
 

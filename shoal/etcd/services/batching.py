@@ -1,0 +1,41 @@
+"""Which etcd requests may share a log entry."""
+
+from __future__ import annotations
+
+from typing import Any, Final
+
+from google.protobuf.message import DecodeError
+
+from shoal.etcd.messages import pb
+from shoal.etcd.state.operations import LARGE
+from shoal.node.wire.batches import Batching
+
+_METHODS: Final = {
+    **dict.fromkeys(("Put", "LeaseGrant", "LeaseKeepAlive", "LeaseTimeToLive"), Batching.ANYWHERE),
+    "LeaseRevoke": Batching.LAST,
+}
+
+
+def batching_of(method: str, message: bytes) -> Batching:
+    """Return where a request may stand in a batch."""
+    if (batching := _METHODS.get(method)) is not None:
+        return batching
+    try:
+        match method.removeprefix(LARGE):
+            case "DeleteRange":
+                is_last = bool(pb.DeleteRangeRequest.FromString(message).range_end)
+            case "Txn":
+                is_last = _deletes_range(pb.TxnRequest.FromString(message))
+            case _:
+                return Batching.NEVER
+    except DecodeError:
+        return Batching.NEVER
+    return Batching.LAST if is_last else Batching.ANYWHERE
+
+
+def _deletes_range(txn: Any) -> bool:
+    return any(
+        each.request_delete_range.range_end
+        or (each.HasField("request_txn") and _deletes_range(each.request_txn))
+        for each in (*txn.success, *txn.failure)
+    )
