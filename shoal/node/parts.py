@@ -78,7 +78,7 @@ class Server:
     @property
     def object_problem(self) -> str:
         """Why this server does not serve one of its replicated objects, or ""."""
-        return "" if self.service.objects is None else self.service.objects.problem
+        return self.service.objects.problem
 
     @property
     def is_caught_up(self) -> bool:
@@ -86,16 +86,13 @@ class Server:
         return self.admin.is_caught_up and not self.object_problem
 
     def metrics(self) -> str:
-        objects = self.service.objects
-        figures = "" if objects is None else render(objects.metrics())
-        figures += render(self.admin.metrics())
-        return figures + render(store_metrics(self.store, self.service.timings))
+        store = store_metrics(self.store, self.service.timings)
+        return render([*self.service.objects.metrics(), *self.admin.metrics(), *store])
 
     async def prepare_stop(self) -> None:
         """Save the replicated objects, and transfer leadership."""
         try:
-            if self.service.objects is not None:
-                await self.service.objects.stop()
+            await self.service.objects.stop()
         finally:
             if not self.service.is_over:
                 self.service.hand_over()

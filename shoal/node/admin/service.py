@@ -36,8 +36,11 @@ LOGGER = logging.getLogger("shoal.node")
 #: Seconds for which a server waits for another server's report.
 REPORT_TIMEOUT: Final = 2.0
 
-#: Seconds between checks of the contact with the leader, before and after catching up.
-STARTUP_INTERVAL, INTERVAL = 0.1, 1.0
+#: Seconds between checks for a silent leader.
+INTERVAL: Final = 1.0
+
+#: Seconds before a failed attempt to catch up is repeated.
+RETRY_PAUSE: Final = 0.1
 
 #: Seconds without a leader after which a server asks the others whether it was removed.
 REMOVAL_INTERVAL: Final = 2.0
@@ -149,11 +152,7 @@ class AdminService:
             start(self._loop.time()),
             lambda answer: None if done.done() else done.set_result(answer),
         )
-        match await done:
-            case Retry(reason):
-                raise TryAgain(reason)
-            case responses.Refused(reason):
-                raise Refused(reason)
+        _check(await done)
 
     async def _catch_up(self) -> None:
         """Wait until this server has applied every write that was acknowledged before the call."""
@@ -186,20 +185,25 @@ class AdminService:
             raise Refused("back up an etcd or ZooKeeper server with that system's own commands")
         if catch_up:
             await self._catch_up()
-        # A snapshot that is already under way may cover `index`, and finish sooner.
-        taking = None
-        try:
-            while (snapshot := self._raft.snapshot) is None or snapshot.index < index:
-                if taking is not None and taking.done():
-                    taking.result()
-                    raise TryAgain(f"{self._machine.name} has not reached index {index}")
-                taking = taking or self._loop.create_task(self._take_snapshot())
-                await asyncio.wait([taking], timeout=STARTUP_INTERVAL)
-        finally:
-            if taking is not None and not taking.cancel() and not taking.cancelled():
-                taking.exception()  # a failure no longer matters
+        snapshot = await self._snapshot_from(index)
         self._check_agreement()
         return self._backups.begin(backup, self._machine.cluster, snapshot)
+
+    async def _snapshot_from(self, index: int) -> Snapshot:
+        """Return a snapshot that covers `index`. One that is under way may finish soonest."""
+        answers: list[Answer] = []
+
+        def is_covered() -> bool:
+            return self._raft.snapshot is not None and self._raft.snapshot.index >= index
+
+        if not is_covered():
+            self._server.track(self._store.take_snapshot(self._loop.time()), answers.append)
+            await self._server.until(lambda: bool(answers) or is_covered())
+        if self._raft.snapshot is not None and is_covered():
+            return self._raft.snapshot
+        if answers:
+            _check(answers[0])
+        raise TryAgain(f"{self._machine.name} has not reached index {index}")
 
     def _check_member(self) -> None:
         if not self._raft.configuration.voters:
@@ -217,7 +221,6 @@ class AdminService:
         problem = "" if self.is_caught_up else "is catching up"
         if status.leader is None:
             problem = "has no leader"
-        objects = self._server.objects
         return Report(
             release=release(),
             term=status.term,
@@ -227,7 +230,7 @@ class AdminService:
             voters=tuple(status.configuration.all_voters),
             learners=tuple(status.configuration.learners),
             problem=self._store.machine.problem or problem,
-            object_problem="" if objects is None else objects.status,
+            object_problem=self._server.objects.status,
             sizes=messages.Sizes(sizes.data, sizes.quota, sizes.history, sizes.log, sizes.snapshot),
             active_versions=dict(control.active),
             versions_held=control.is_held,
@@ -263,21 +266,17 @@ class AdminService:
     # --- catching up
 
     async def _monitor_forever(self) -> None:
-        raft, ask_at = self._raft, self._loop.time() + REMOVAL_INTERVAL
-        while True:
-            await asyncio.sleep(INTERVAL if self.is_caught_up else STARTUP_INTERVAL)
+        ask_at = self._loop.time() + REMOVAL_INTERVAL
+        while not self._server.is_over:
+            if self.is_caught_up:
+                await asyncio.sleep(INTERVAL)
+            elif await self._server.until(self._can_catch_up, INTERVAL):
+                await self._try_catch_up()
             now = self._loop.time()
-            is_recent = now - raft.leader_heard_at < 2 * raft.config.election_timeout
-            if raft.role is Role.LEADER or (raft.leader is not None and is_recent):
+            if self._has_leader():
                 ask_at = now + REMOVAL_INTERVAL
-                if raft.role is Role.LEADER:
+                if self._raft.role is Role.LEADER:
                     self._leader.forget_removed()
-                if not self.is_caught_up and self._machine.takes_part:
-                    with suppress(TryAgain, Refused):
-                        await self._catch_up()
-                        if self._server.objects is not None:
-                            await self._server.objects.wait_applied()
-                        self.is_caught_up = True
                 continue
             self.is_caught_up = False
             if now >= ask_at and self._machine.cluster and not self._machine.has_roster:
@@ -286,6 +285,23 @@ class AdminService:
                     self._server.retire()
                     return
                 ask_at = self._loop.time() + REMOVAL_INTERVAL
+
+    def _has_leader(self) -> bool:
+        raft = self._raft
+        is_recent = self._loop.time() - raft.leader_heard_at < 2 * raft.config.election_timeout
+        return raft.role is Role.LEADER or (raft.leader is not None and is_recent)
+
+    def _can_catch_up(self) -> bool:
+        return self._machine.takes_part and self._has_leader()
+
+    async def _try_catch_up(self) -> None:
+        try:
+            await self._catch_up()
+        except (TryAgain, Refused):
+            await asyncio.sleep(RETRY_PAUSE)
+        else:
+            await self._server.objects.wait_applied()
+            self.is_caught_up = True
 
     async def _was_removed(self) -> bool:
         """Ask the other servers, because the leader sends nothing to a removed server."""
@@ -296,3 +312,11 @@ class AdminService:
                     if id_ != own and await self._peers.ask(id_, messages.IsRemoved(own), bool):
                         return True
         return False
+
+
+def _check(answer: Answer) -> None:
+    match answer:
+        case Retry(reason):
+            raise TryAgain(reason)
+        case responses.Refused(reason):
+            raise Refused(reason)

@@ -15,7 +15,7 @@ import socket
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 from itertools import count
-from typing import TYPE_CHECKING, Final, Protocol
+from typing import Final, Protocol
 
 from kvstore.codec.codec import read_command
 from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
@@ -25,6 +25,7 @@ from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.outputs import SaveBootstrapState
 from shoal.node.cluster.server_tag import name_in
 from shoal.node.server.bootstrap_file import BootstrapFile
+from shoal.node.server.extensions import Administrator, NoObjects, Objects
 from shoal.node.server.inbound import InboundConnection
 from shoal.node.server.limiter import ConnectionLimiter
 from shoal.node.server.log_messages import RateLimitedLog, level_of, narrate
@@ -43,9 +44,6 @@ from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, encode_status
 from shoal.storage.log_directory import LogDirectory
 
-if TYPE_CHECKING:
-    from shoal.node.objects.service import ObjectService
-
 #: The first request number for writes and for tasks; above the request numbers of the store.
 _RELAYED: Final = 1 << 62
 
@@ -59,14 +57,6 @@ class Answering(Protocol):
 
     def write_frames(self) -> None:
         """Write the queued responses."""
-
-
-class Administrator(Protocol):
-    """Runs operator commands; see `AdminService`."""
-
-    async def handle(self, data: bytes) -> Answer: ...
-
-    def close(self) -> None: ...
 
 
 class StoreServer:
@@ -93,10 +83,11 @@ class StoreServer:
         handlers: By `RequestKind`, the coroutine functions that serve requests outside the store.
         limiter: Limits the resources that inbound connections may use.
         warnings: Logs why connections were closed, at most once a minute for each reason.
-        objects: Serves the replicated objects; None if this server does not support replicated
-            objects.
-        admin: Runs operator commands; None until the node has started.
+        objects: Serves the replicated objects.
+        admin: Runs operator commands. `Server` sets it before the first request.
     """
+
+    admin: Administrator
 
     def __init__(
         self,
@@ -148,8 +139,7 @@ class StoreServer:
             lambda: self._store.raft.leader is not None,
         )
         self._server: asyncio.Server | None = None
-        self.objects: ObjectService | None = None
-        self.admin: Administrator | None = None
+        self.objects: Objects = NoObjects()
 
     async def listen(self, listener: socket.socket) -> None:
         """Accept connections from now on."""
@@ -180,10 +170,8 @@ class StoreServer:
         self.is_over = True
         self._watches.close()
         self._check_conditions()
-        if self.objects is not None:
-            self.objects.close()
-        if self.admin is not None:
-            self.admin.close()
+        self.objects.close()
+        self.admin.close()
         for task in self._relayed.values():
             task.cancel()
         self._peers.end()
@@ -235,8 +223,7 @@ class StoreServer:
             self._delayed[number := next(self._relay_numbers)] = kind, data, reply
             return number
         self.schedule_flush()
-        if self.objects is not None:
-            data, reply = self.objects.intercept(kind, data, reply)
+        data, reply = self.objects.intercept(kind, data, reply)
         if kind == RequestKind.WRITE:
             self._writes.submit(number := next(self._relay_numbers), data, reply, source)
         elif kind == RequestKind.READ:
@@ -246,7 +233,7 @@ class StoreServer:
         elif kind == RequestKind.WATCH:
             number = -self._watches.watch(data, reply)
         elif kind in self.handlers or (kind == RequestKind.STALE and data.startswith(ADMIN_PREFIX)):
-            return self._spawn(self.handlers.get(kind, self._administer), data, reply)
+            return self._spawn(self.handlers.get(kind, self.admin.handle), data, reply)
         else:
             answer = self._read_stale(data) if kind == RequestKind.STALE else Done(b"")
             self._loop.call_soon(reply, answer)
@@ -291,11 +278,6 @@ class StoreServer:
         task = self._relayed[number] = self._loop.create_task(respond())
         task.add_done_callback(lambda _: self._relayed.pop(number))
         return number
-
-    async def _administer(self, data: bytes) -> Answer:
-        return (
-            Retry("the server is starting") if self.admin is None else await self.admin.handle(data)
-        )
 
     def _read_stale(self, data: bytes) -> Answer:
         if data == STATUS_REQUEST:
@@ -447,8 +429,7 @@ class StoreServer:
                 self._pump()
             if store.has_advanced or not self._watches.is_idle or self._delayed:
                 self._answer_waiting()
-            if self.objects is not None:
-                self.objects.flush()
+            self.objects.flush()
         finally:
             self._is_scheduled = False
         if self._deferred:  # handling the gossip outputs has applied more entries
