@@ -23,6 +23,7 @@ from shoal.node.admin.membership import LeaderCommands
 from shoal.node.admin.messages import ANY, LEADER, AnyCommand, Overview, Report
 from shoal.node.admin.overview import combine, followers
 from shoal.node.cluster.server_tag import Stage, name_in
+from shoal.node.state.versions import COMPLETE
 from shoal.node.wire import responses
 from shoal.node.wire.responses import Answer, Done, Retry
 
@@ -234,7 +235,10 @@ class AdminService:
             sizes=messages.Sizes(sizes.data, sizes.quota, sizes.history, sizes.log, sizes.snapshot),
             active_versions=dict(control.active),
             versions_held=control.is_held,
-            supported_versions={id_: dict(ranges) for id_, ranges in control.ranges.items()},
+            supported_versions={
+                id_: {name: each for name, each in ranges.items() if name != COMPLETE}
+                for id_, ranges in control.ranges.items()
+            },
             followers=followers(status, self._raft.config.election_timeout),
         )
 

@@ -194,8 +194,8 @@ class StoreServer:
 
     @property
     def store_version(self) -> int:
-        """The store version that is active on this server."""
-        return self._store.replica.version
+        """The store version whose requests clients may send."""
+        return self._store.replica.usable_version
 
     @property
     def capabilities(self) -> Capabilities:
@@ -410,6 +410,8 @@ class StoreServer:
             self._send_outputs()
             if self._log_writer.pending:
                 self.schedule_flush()
+        if self._store.replica.usable_version != self._stated.store_version:
+            self._restate()
         self._wake_by(self._store.next_timeout())
         if self._conditions:
             self._check_conditions()

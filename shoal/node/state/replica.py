@@ -53,8 +53,8 @@ from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0
 from shoal.errors import ShoalError
 from shoal.node.state.cached_responses import LARGE, completed, shortened
 from shoal.node.state.digests import PendingDigest
+from shoal.node.state.versions import COMPLETE, is_early_build, upgraded, usable_version
 from shoal.node.state.versions import VERSIONS as VERSIONS  # noqa: PLC0414
-from shoal.node.state.versions import upgraded
 from shoal.node.wire.batches import RESULT_BYTES, decode_batch, encode_batch
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
 from shoal.node.wire.skip import SKIP, SKIP_EVERYWHERE, decode_skip
@@ -109,6 +109,7 @@ class Replica(SessionState):
         index: The index of the last applied entry.
         version: The store version in force.
         rules: What that version means.
+        usable_version: The store version to state to clients.
         pending_digest: The digest that the last check has started, until it is complete.
 
     >>> from raft.sessions import Register, encode_request
@@ -117,7 +118,7 @@ class Replica(SessionState):
     Opened(session=1)
     """
 
-    __slots__ = ("_prepared", "pending_digest", "rules", "store", "version")
+    __slots__ = ("_prepared", "pending_digest", "rules", "store", "usable_version", "version")
 
     name = STORE
 
@@ -129,9 +130,9 @@ class Replica(SessionState):
     is_bounded = True
 
     def __init__(self) -> None:
-        super().__init__({STORE: (min(VERSIONS), max(VERSIONS))})
+        super().__init__({STORE: (min(VERSIONS), max(VERSIONS)), COMPLETE: (1, 1)})
         self.store = Store()
-        self.version = 1
+        self.version = self.usable_version = 1
         self.rules = VERSIONS[1]
         self.digested.add(STORE)
         self.pending_digest: PendingDigest | None = None
@@ -207,6 +208,8 @@ class Replica(SessionState):
         super().adopt(control)
         self.version = control.version(STORE)
         self.rules = VERSIONS[self.version]
+        is_mixed = any(map(is_early_build, control.ranges.values()))
+        self.usable_version = usable_version(self.version, with_early_build=is_mixed)
 
     def upgrade(self, name: str, version: int) -> None:  # noqa: ARG002 - for subclasses
         if name == STORE:

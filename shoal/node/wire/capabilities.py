@@ -32,19 +32,21 @@ class Capabilities(NamedTuple):
         requests: The values of `RequestKind` that the sender knows.
         store_version: The store version that is active on a server; 0 if it is not stated.
         cluster: A server's cluster ID; "" if it has none or does not state it.
+        has_batches: Whether the sender knows batches, which early builds of 0.5 do not.
     """
 
     feature_level: int = 3
     requests: tuple[int, ...] = tuple(range(RequestKind.RELAY + 1))
     store_version: int = 0
     cluster: str = ""
+    has_batches: bool = False
 
 
 #: The capabilities of a peer that states none.
 UNSTATED: Final = Capabilities()
 
 #: The capabilities of this release. A server adds its state.
-OWN: Final = Capabilities(FEATURE_LEVEL, tuple(map(int, RequestKind)))
+OWN: Final = Capabilities(FEATURE_LEVEL, tuple(map(int, RequestKind)), has_batches=True)
 
 
 def encode_capabilities(capabilities: Capabilities) -> bytes:

@@ -19,6 +19,7 @@ from raft.sessions import ClientSession, Register, encode_request
 from shoal.node.admin.messages import LEADER, HoldVersions
 from shoal.node.client.connection import ClientConnection
 from shoal.node.server import server
+from shoal.node.state import replica
 from shoal.node.state.versions import VERSIONS
 from shoal.node.wire import messages
 from shoal.node.wire.capabilities import (
@@ -101,6 +102,43 @@ def test_a_client_learns_of_an_activation_without_asking(tmp_path, monkeypatch):
                 while not await client._backend.has_store_version(3):  # noqa: ASYNC110
                     await asyncio.sleep(0.01)
             assert await one._backend.has_store_version(3)
+
+    play(story)
+
+
+@pytest.mark.slow
+def test_version_3_is_not_used_while_an_early_build_is_a_member(tmp_path, monkeypatch):
+    async def usable(expected):
+        while await client._backend.has_store_version(3) != expected:  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
+
+    async def story():
+        nonlocal client
+        async with node("n1", tmp_path) as one, shoal.connect(f"shoal://{where(one)}") as client:
+            await usable(True)
+            with monkeypatch.context() as patch:
+                patch.setattr(replica, "COMPLETE", "other")
+                async with node("n2", tmp_path, join=[where(one)], expect=1) as early:
+                    await usable(False)
+                    assert not await one._backend.has_store_version(3)
+                    await early.put("a", b"1")
+                    raft_id = early.machine.store.raft.id
+                    assert not one.machine._reconciler._may_vote(raft_id, replaces=False)
+            async with node("n2", tmp_path, join=[where(one)], expect=1):
+                await usable(True)
+
+    client = None
+    play(story)
+
+
+def test_the_statement_of_an_early_build_counts_as_version_2(tmp_path, monkeypatch):
+    monkeypatch.setattr(server, "OWN", OWN._replace(has_batches=False))
+
+    async def story():
+        async with node("n1", tmp_path) as one, shoal.connect(f"shoal://{where(one)}") as client:
+            await client.put("a", b"1")
+            assert await one._backend.has_store_version(3)
+            assert not await client._backend.has_store_version(3)
 
     play(story)
 
