@@ -8,8 +8,7 @@ import logging
 import os
 import re
 import socket
-from collections.abc import Mapping, Sequence
-from collections.abc import Set as AbstractSet
+from collections.abc import Sequence
 
 import raft
 from memberlist import Address
@@ -17,11 +16,9 @@ from shoal import metrics
 from shoal.errors import CannotStart, NotRunning, describe_os_error
 from shoal.member.options import read_address
 from shoal.net.addresses import format_address
-from shoal.node.admin.service import REMOVED
-from shoal.node.cluster.bootstrap import is_bootstrapped
-from shoal.node.cluster.server_tag import ServerInfo, name_in
 from shoal.node.core import NodeCore, is_disk_full
 from shoal.node.node import Node
+from shoal.node.readiness import why_not_ready
 from shoal.process.arguments import Parser, byte_size, natural, seconds, secret, text, utf8
 from shoal.process.garbage import collect_less_often, return_large_blocks
 from shoal.process.logs import printed_log
@@ -73,7 +70,7 @@ def main(arguments: Sequence[str], program: str) -> int:
     with printed_log(options.log_level.upper()):
         collect_less_often()
         return_large_blocks()
-        return run(serve(node, options.expect or 0, port))
+        return run(serve(node, port))
 
 
 def tls_files(options: argparse.Namespace) -> tuple[str, str, str] | None:
@@ -216,12 +213,10 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     add("--log-level", choices=levels, default="info", help="minimum log level (default info)")
 
 
-async def serve(node: Node, expect: int, port: Address | None = None) -> int:
+async def serve(node: Node, port: Address | None = None) -> int:
     """Run the server `node` until the task is cancelled or the server stops permanently.
 
-    `expect` is the number of servers needed to bootstrap a cluster (`--expect`), or 0 if the option
-    was not given. `port` is the address on which to serve metrics; None disables the metrics
-    endpoint.
+    `port` is the address on which to serve metrics, if any.
     """
     try:
         await node.start()
@@ -230,10 +225,10 @@ async def serve(node: Node, expect: int, port: Address | None = None) -> int:
     try:
         LOGGER.info("%s: %s", node.name, node.inspect(places))
         if port is not None:
-            await offer_metrics(node, expect, port)
+            await offer_metrics(node, port)
         logged = last = ""
         while True:
-            state = state_of(node, expect)
+            state = state_of(node)
             if state == last != logged:  # do not log transient states
                 LOGGER.info("%s: %s", node.name, state)
                 logged = state
@@ -246,13 +241,9 @@ async def serve(node: Node, expect: int, port: Address | None = None) -> int:
         LOGGER.info("%s: stopped", node.name)
 
 
-async def offer_metrics(node: Node, expect: int, at: Address) -> None:
-    def missing() -> str:
-        state = state_of(node, expect)
-        return "" if state.startswith(READY) else state
-
+async def offer_metrics(node: Node, at: Address) -> None:
     try:
-        await metrics.serve(node.metrics, *at, missing=missing)
+        await metrics.serve(node.metrics, *at, missing=node.why_not_ready)
     except OSError as error:
         raise CannotStart(f"--metrics {format_address(at)}: {describe_os_error(error)}") from error
 
@@ -270,20 +261,24 @@ def with_flags(text: str) -> str:
     return re.sub(r"\b([a-z_]+)=('?)", flag, text)
 
 
-def state_of(node: Node, expect: int) -> str:
+def state_of(node: Node) -> str:
     """Return a line that reports that the server is ready, or explains why it is not.
-
-    If the server has stopped because its disk is full, the line is "waiting for free disk space".
 
     Raises:
         NotRunning: The server has stopped permanently.
     """
-    try:
-        return node.inspect(lambda core: status(core, expect))
-    except NotRunning as error:
-        if is_disk_full(error):
-            return "waiting for free disk space"
-        raise
+
+    def describe(core: NodeCore) -> str:
+        try:
+            leader = core.running_server().store.raft.leader
+        except NotRunning as error:
+            if not is_disk_full(error):
+                raise
+            leader = None
+        known = core.machine.servers.get(leader) if leader else None
+        return why_not_ready(core) or f"{READY}, and {known.name if known else leader} leads"
+
+    return node.inspect(describe)
 
 
 def places(node: NodeCore) -> str:
@@ -294,69 +289,3 @@ def places(node: NodeCore) -> str:
     return (
         f"listens on {format_address(node.address)}; the store listens on {format_address(store)}"
     )
-
-
-def status(node: NodeCore, expect: int) -> str:
-    """Return a status line that says whether this server is ready, and if not, why."""
-    machine = node.machine
-    assert machine.store is not None
-    raft = machine.store.raft
-    names = {id_: known.name for id_, known in machine.servers.items()}
-    here = {id_ for id_, known in machine.servers.items() if known.is_alive}
-    if problem := (REMOVED if machine.is_removed else machine.store.machine.problem):
-        return problem
-    if not machine.cluster:
-        own = machine.servers.get(raft.id)  # without --expect the node decides
-        return describe_bootstrap_wait(
-            machine.servers, expect if own is None else own.server.expect
-        )
-    if raft.leader is None:
-        return describe_leader_wait(set(raft.configuration.voters), names, here)
-    voters = raft.configuration
-    if raft.id not in voters.voters or (voters.is_joint and raft.id not in voters.voters_outgoing):
-        return "catching up with the leader; not a voter yet"
-    if not (server := node.running_server()).is_caught_up:
-        return server.object_problem or "catching up with the leader"
-    return f"{READY}, and {names.get(raft.leader, raft.leader)} leads"
-
-
-def describe_bootstrap_wait(servers: Mapping[str, ServerInfo], expect: int) -> str:
-    """Describe what a server is waiting for before it belongs to a Raft cluster.
-
-    Args:
-        servers: The known servers by ID, including this one.
-        expect: Number of servers needed to bootstrap a cluster; 0 if this server never bootstraps,
-            and only joins an existing cluster.
-    """
-    here = [known for known in servers.values() if known.is_alive]
-    if not expect and len(here) < 2:
-        return "waiting to join a cluster: no other server is reachable"
-    if not expect or is_bootstrapped(servers):
-        return "waiting for the leader to add this server to the cluster"
-    others = [known.name for known in here if known.server.expect == expect]
-    listed = ", ".join(sorted(others))
-    if len(others) >= expect:
-        return f"bootstrapping a cluster with {listed}"
-    missing = f"{expect - len(others)} more of {expect} servers"
-    return f"waiting for {missing} to bootstrap a cluster; alive: {listed}"
-
-
-def describe_leader_wait(
-    voters: AbstractSet[str], names: Mapping[str, str], here: AbstractSet[str]
-) -> str:
-    """Describe what a cluster without a leader is waiting for.
-
-    >>> describe_leader_wait({"a.1", "b.1", "c.1"}, {"a.1": "a", "b.1": "b"}, {"a.1"})
-    'waiting for a leader; 2 of 3 servers must be reachable, and b, c are not'
-    >>> known = {"a.1": "a", "b.2": "b", "c.2": "c"}
-    >>> describe_leader_wait({"a.1", "b.1", "c.1"}, known, set(known))
-    'waiting for a leader, but b, c restarted without data: if the data is lost, see `shoal store`'
-    """
-    gone, needed = voters - here, len(voters) // 2 + 1
-    bare = {name_in(id_) for id_ in gone} & {names[id_] for id_ in here}
-    if len(voters) - len(bare) < needed:
-        lost = f"{', '.join(sorted(bare))} restarted without data"
-        return f"waiting for a leader, but {lost}: if the data is lost, see `shoal store`"
-    waits = f"waiting for a leader; {needed} of {len(voters)} servers must be reachable"
-    missing = ", ".join(sorted(names.get(id_) or name_in(id_) for id_ in gone))
-    return f"{waits}, and {missing} {'is' if len(gone) == 1 else 'are'} not" if gone else waits

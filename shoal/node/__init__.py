@@ -6,6 +6,7 @@
 | `core` | `NodeCore`, which runs on that thread |
 | `settings`, `platform`, `application` | what a core is given: arguments, I/O and hooks |
 | `parts` | `Server`, the parts of a core that has a directory |
+| `readiness` | why a node is not ready |
 | `embedded` | the base class of a server that embeds a node |
 | `client` | requests (sans-I/O), their retries, and connections to the servers |
 | `admission` | the fair sharing of write capacity, in clients and servers (sans-I/O) |

@@ -35,6 +35,7 @@ from shoal.node.objects.handle import Caller, Replicated
 from shoal.node.objects.messages import PREFIX as OBJECT_PREFIX
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.platform import NodePlatform
+from shoal.node.readiness import why_not_ready
 from shoal.node.settings import REQUEST_TIMEOUT
 from shoal.node.state.replica import Replica
 from shoal.node.wire.batches import Batching
@@ -150,6 +151,17 @@ class Node(Member, Coordinator):
     def metrics(self) -> str:
         """Return the metrics in Prometheus's text format; see `shoal.metrics.serve`."""
         return super().metrics() + self._backend.metrics.render()
+
+    def why_not_ready(self) -> str:
+        """Return why this node is not ready, or "" if it is.
+
+        A server is ready while it is a voter that has caught up with a leader, has published its
+        replicated classes, and serves their objects. A client is ready while it knows a live
+        server of a bootstrapped cluster. A node that is not running is not ready.
+
+        Pass this method to `shoal.metrics.serve` as `missing` to serve `/ready`.
+        """
+        return self.inspect(why_not_ready)
 
     async def status(self, *, timeout: float = 3.0) -> ClusterStatus:
         """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.

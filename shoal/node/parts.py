@@ -76,14 +76,11 @@ class Server:
             )
 
     @property
-    def object_problem(self) -> str:
-        """Why this server does not serve one of its replicated objects, or ""."""
+    def problem(self) -> str:
+        """Why this server is not ready although it is a voter with a leader, or ""."""
+        if not self.admin.is_caught_up:
+            return "catching up with the leader"
         return self.service.objects.problem
-
-    @property
-    def is_caught_up(self) -> bool:
-        """Whether this server has applied the writes that it missed while it had no leader."""
-        return self.admin.is_caught_up and not self.object_problem
 
     def metrics(self) -> str:
         store = store_metrics(self.store, self.service.timings)

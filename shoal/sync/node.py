@@ -132,6 +132,10 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
         """Make servers write a snapshot; see `shoal.Node.take_snapshot`."""
         return self._run(self._original.take_snapshot(server))
 
+    def why_not_ready(self) -> str:
+        """Return why this node is not ready, or "" if it is; see `shoal.Node.why_not_ready`."""
+        return self._original.why_not_ready()
+
     def status(self, *, timeout: float = 3.0) -> ClusterStatus:
         """Return the cluster's status: its `leader`, `voters`, `learners` and `has_quorum`.
 

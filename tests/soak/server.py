@@ -35,7 +35,7 @@ def main(name, directory, bind, page, expect, *seeds):
     return_large_blocks()
     options = {"bind": bind, "join": seeds, "expect": int(expect), "replicated": {"ledger": Ledger}}
     node = shoal.Node(name, directory=directory, **options)
-    return run(serve.serve(node, int(expect), ("127.0.0.1", int(page))))
+    return run(serve.serve(node, ("127.0.0.1", int(page))))
 
 
 if __name__ == "__main__":

@@ -6,14 +6,13 @@ import asyncio
 
 import pytest
 
-from shoal.command import serve
 from shoal.command.main import main
 from tests.support.nodes import leads, node, where
 from tests.support.waiting import until
 
 
 def is_ready(each):
-    return serve.state_of(each, 0).startswith(serve.READY)
+    return not each.why_not_ready()
 
 
 async def cluster(stack, path, size, **options):

@@ -64,10 +64,17 @@ class Health:
         is_lasting = (
             definition is None
             or name in self.stuck
-            or version > definition.versions[1]
-            or (version < definition.versions[0] and name in self._replica.in_use)
+            or not definition.versions[0] <= version <= definition.versions[1]
         )
-        return self.blockage(name) if is_lasting else ""
+        return self._fault(name) if is_lasting else ""
+
+    def _fault(self, name: str) -> str:
+        """Like `blockage`, but a new object may wait for its first version: the deploy goes on."""
+        definition, replica = self._definitions.get(name), self._replica
+        is_early = definition is not None and replica.version_of(name) < definition.versions[0]
+        if is_early and name not in replica.in_use:
+            return replica.instances[name].problem
+        return self.blockage(name)
 
     def overdue(self, name: str) -> str:
         instance, timeout = self._replica.instances.get(name), self._scheduler.client.timeout
@@ -89,7 +96,7 @@ class Health:
         return self.diverged(name).get(self._raft.id, disputed)
 
     def _unserved(self, name: str) -> str:
-        why = self.blockage(name) or self.divergence(name)
+        why = self._fault(name) or self.divergence(name)
         return why and f"cannot serve the object {name!r}: {why}"
 
     def _trouble(self, name: str) -> str:
@@ -130,9 +137,7 @@ class Health:
             "shoal_objects_blocked",
             "Replicated objects that this server cannot execute or save, or that are stuck.",
             sum(
-                bool(
-                    self.blockage(it) or self.overdue(it) or replica.instances[it].snapshot_problem
-                )
+                bool(self._fault(it) or self.overdue(it) or replica.instances[it].snapshot_problem)
                 for it in names
             ),
         )

@@ -119,18 +119,20 @@ class ObjectService:
 
     @property
     def problem(self) -> str:
-        """Why this server does not serve one of the objects in its `replicated=`, or ""."""
-        return self._health.problem
+        """Why the next server of a deploy must wait for this one, or ""."""
+        return self._health.problem or self._transition()
 
     @property
     def status(self) -> str:
         """Any trouble with an object, for `shoal store status`; or ""."""
-        return self._health.summary
+        return self._health.summary or self._transition()
 
-    @property
-    def is_published(self) -> bool:
-        """Whether the leader can know this server's classes."""
-        return not self._definitions or self._housekeeping.is_published
+    def _transition(self) -> str:
+        if self._scheduler.is_stopping:
+            return "stopping"
+        if self._definitions and not self._housekeeping.is_published:
+            return "publishing its replicated classes"
+        return ""
 
     def metrics(self) -> Iterator[Family]:
         return self._health.metrics()

@@ -164,12 +164,12 @@ def test_a_removed_leader_stays_out_until_its_directory_is_empty(tmp_path):
 
             await third.remove_server(first.name)
 
-            await until(lambda: serve.state_of(first, 0) == REMOVED)
+            await until(lambda: serve.state_of(first) == REMOVED)
             await second.put("key", b"new")
             assert (await first.get("key")).value == b"new"
             await first.close()
             async with node(first.name, tmp_path, join=[where(second)]) as again:
-                await until(lambda: serve.state_of(again, 0) == REMOVED)
+                await until(lambda: serve.state_of(again) == REMOVED)
                 status = await second.status()
                 assert {*status.voters, *status.learners} == {second.name, third.name}
             async with node(first.name, tmp_path / "new", join=[where(second)]) as again:

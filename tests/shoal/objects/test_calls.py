@@ -236,7 +236,7 @@ def test_a_server_with_older_code_keeps_the_commands_for_later(tmp_path, monkeyp
                 with pytest.raises(shoal.NotDeployed, match=r"`double`|not in `replicated=`"):
                     await one.replicated("shop", Shop).call(Shop.stock, "pen")
                 assert "shoal_objects_blocked 1" in one.metrics()
-                assert older is None or not one._core.is_caught_up
+                assert older is None or one.why_not_ready()
                 await one.put("key", b"")
                 index = one.machine.store.raft.last_index
                 while snapshot_of(one).index < index:

@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 import shoal
+from shoal.node.readiness import why_not_ready
 from shoal.testing.sim.nodes import SimulatedObjects
 from tests.shoal.objects.shop import Shop, eventually
 from tests.shoal.testing.support import simulate
@@ -38,7 +39,7 @@ def test_an_idle_leader_that_differs_from_a_majority_stops_serving(monkeypatch, 
                 return
             assert flags == [True, False, False]
             assert cores[0].machine.store.raft.leader != cores[0].machine.store.raft.id
-            assert [core.is_caught_up for core in cores] == [False, True, True]
+            assert ["differs" in why_not_ready(core) for core in cores] == [True, False, False]
             assert (
                 await shop.call(Shop.stock, "pen") == await shop.stale.call(Shop.stock, "pen") == 1
             )

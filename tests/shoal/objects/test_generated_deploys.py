@@ -11,7 +11,7 @@ import msgspec
 import pytest
 
 import shoal
-from shoal.command.serve import READY, status
+from shoal.node.readiness import why_not_ready
 from shoal.testing.runner.decorator import Failed, play
 from tests.support.objects.hotel import EDITS, Reference, Release, load
 
@@ -51,18 +51,7 @@ class Operator:
         return partial(serve, release=release, states=self.states)
 
     def problem(self, host):
-
-        core = self.states.get(host)
-        if core is None:
-            return "starting"
-        text = status(core, 1)
-        return (
-            text
-            if not text.startswith(READY)
-            else ""
-            if core.server.service.objects.is_published
-            else "publishing"
-        )
+        return why_not_ready(self.states[host]) if host in self.states else "starting"
 
     async def call_forever(self, node):
         rng = Random(self.rng.random())
