@@ -96,6 +96,8 @@ def encode_default(first: Any, second: Any) -> bytes:
     """Return the default of a field, given the results of two calls of its factory."""
     if first is msgspec.UNSET:
         return ABSENT
+    if type(first) is date and first is not second:  # `date.today` differs only between servers
+        return VARIABLE
     try:
         data = _encode(first)
         return data if data == _encode(second) else VARIABLE
