@@ -46,10 +46,16 @@ def main(name, directory, price, *join):
     ) as node:
         print("{}:{}".format(*node.address), flush=True)
         shop = node.replicated("shop", cls)
-        while not stopping.wait(0.02):
-            with suppress(shoal.ShoalError):
-                order = uuid4().hex
-                print(order, shop.call(cls.sell, order), flush=True)
+
+        def sell():
+            while not stopping.wait(0.02):
+                with suppress(shoal.ShoalError, RuntimeError):  # the node may have stopped
+                    order = uuid4().hex
+                    print(order, shop.call(cls.sell, order), flush=True)
+
+        # Without a quorum, a call waits until its timeout or the node's stop.
+        threading.Thread(target=sell).start()
+        stopping.wait()
 
 
 if __name__ == "__main__":
