@@ -30,7 +30,7 @@ from kvstore.commands import (
     Txn,
 )
 from kvstore.refusals import Unsupported
-from kvstore.results import PutOk, RenewOk, Result, SessionOk
+from kvstore.results import CountOk, PutOk, RenewOk, Result, SessionOk
 from shoal.coordination.backend import Backend, Position, expect, now_ms
 from shoal.coordination.errors import ResponseTooLarge, WatchLost
 from shoal.errors import Refused
@@ -242,6 +242,16 @@ class ShoalBackend(Backend):
             if not isinstance(result, Unsupported):
                 return result
         return await super().claim(command)
+
+    async def wait_for_free_keys(self, command: ClaimFirst, limit: int, timeout: float) -> int:
+        """Wait at a server, which wakes one client for each key; see `claim_waiters`."""
+        if await self.has_store_version(3):
+            request = encode_wait(limit, timeout, encode_command(command))
+            response = await self.send_read(request, RequestKind.WAIT, timeout)
+            if count := expect(read_result(response), CountOk).count:
+                return count
+            timeout = 0  # a linearizable read, because the server may lag
+        return await super().wait_for_free_keys(command, limit, timeout)
 
 
 ShoalStore = ShoalBackend  # the name in 0.3

@@ -25,6 +25,7 @@ from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.outputs import SaveBootstrapState
 from shoal.node.cluster.server_tag import name_in
 from shoal.node.server.bootstrap_file import BootstrapFile
+from shoal.node.server.claim_waiters import ClaimWaiters
 from shoal.node.server.extensions import Administrator, NoObjects, Objects
 from shoal.node.server.inbound import InboundConnection
 from shoal.node.server.limiter import ConnectionLimiter
@@ -138,6 +139,7 @@ class StoreServer:
             lambda: max(self._store.machine.applied_index, self._store.replica.store.applied_index),
             lambda: self._store.raft.leader is not None,
         )
+        self._claim_waiters = ClaimWaiters(self._watches, lambda: self._store.replica.store)
         self._server: asyncio.Server | None = None
         self.objects: Objects = NoObjects()
 
@@ -168,6 +170,7 @@ class StoreServer:
     def halt(self) -> None:
         """Close all connections, and send and receive nothing from now on."""
         self.is_over = True
+        self._claim_waiters.close()
         self._watches.close()
         self._check_conditions()
         self.objects.close()
@@ -229,7 +232,7 @@ class StoreServer:
         elif kind == RequestKind.READ:
             self._waiting[number := store.query(data, self._loop.time())] = reply
         elif kind == RequestKind.WAIT:
-            number = -self._watches.wait(data, reply)
+            number = -self._claim_waiters.wait(data, reply)
         elif kind == RequestKind.WATCH:
             number = -self._watches.watch(data, reply)
         elif kind in self.handlers or (kind == RequestKind.STALE and data.startswith(ADMIN_PREFIX)):
@@ -316,7 +319,7 @@ class StoreServer:
     def forget(self, number: int) -> None:
         """Stop waiting to respond to the request `number`, whose response is no longer needed."""
         if number < 0:
-            self._watches.forget(-number)
+            self._claim_waiters.forget(-number)
         elif number in self._relayed:
             self._relayed[number].cancel()
         elif number in self._waiting:
