@@ -12,6 +12,17 @@ from uuid import uuid4
 import shoal
 
 
+async def work(node: shoal.Node) -> None:
+    """Run up to four tasks at a time. A dead worker's tasks return to the queue after `ttl`."""
+
+    async def handle(job: shoal.Job) -> None:
+        await asyncio.sleep(random())  # the work, which must be idempotent
+        print("done", job.value.decode(), "by", node.name, flush=True)
+
+    # Ctrl-C cancels this call, which then lets the running tasks finish.
+    await node.queue("tasks", ttl=5.0).work(handle, concurrency=4)
+
+
 async def order(node: shoal.Node) -> None:
     """Put ten tasks into the queue."""
     queue = node.queue("tasks")
@@ -22,20 +33,14 @@ async def order(node: shoal.Node) -> None:
         await asyncio.sleep(2 * random())
 
 
-async def work(node: shoal.Node) -> None:
-    """Process tasks one at a time. A dead worker's task returns to the queue after `ttl`."""
-    queue = node.queue("tasks", ttl=5.0)
-    while True:
-        with suppress(shoal.LockLost):  # the claim expired, so the task is delivered again
-            async with queue.take() as job:
-                await asyncio.sleep(random())  # the work, which must be idempotent
-                print("done", job.value.decode(), "by", node.name, flush=True)
-
-
 async def main(name: str, address: str, *others: str) -> None:
     """Run one of three servers."""
-    async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
-        await asyncio.gather(order(node), work(node))
+    async with (
+        shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node,
+        asyncio.TaskGroup() as group,
+    ):
+        group.create_task(work(node))
+        group.create_task(order(node))
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@
 | `acquisition` | one acquisition of a lock, from the request until the release or loss |
 | `lock`, `election`, `queue`, `barrier`, `registration`, `view`, `watch` | the public objects |
 | `queue_keys`, `producer`, `jobs`, `retry` | a queue's keys; adding, holding and retrying jobs |
-| `free_keys`, `idle` | claiming without `ClaimFirst`, and waiting for a job |
+| `free_keys`, `idle`, `worker` | claiming without `ClaimFirst`, waiting for jobs, `Queue.work` |
 | `metrics`, `contenders` | what operators see: metrics, and the holders and waiters of a lock |
 | `counter` | atomic counters, based on compare-and-swap |
 | `txn` | operations and conditions for `transact` |

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import aclosing
 from functools import partial
 from typing import TypeVar, overload
@@ -24,6 +25,7 @@ from shoal.coordination.lock import Acquirable, Hold, HoldState
 from shoal.coordination.producer import Producer
 from shoal.coordination.queue_keys import QueueKeys, Slot
 from shoal.coordination.retry import RetryPolicy
+from shoal.coordination.worker import GRACE, Worker, check_handler
 from shoal.engine.public import PublicObject
 from shoal.parsing.arguments import check_count
 from shoal.parsing.durations import milliseconds
@@ -84,6 +86,10 @@ class JobState(HoldState):
         if self._acquisition.is_released:
             raise RuntimeError(f"job {self.id} of the queue {self.name!r} was already released")
         self._claim.verdict = verdict
+
+    def _hand_back(self) -> None:
+        if self._claim.verdict is None:
+            self._claim.verdict = 0
 
 
 class Job(JobState, Hold):
@@ -192,6 +198,47 @@ class Queue(PublicObject):
                 return result.branch
         return False
 
+    async def work(
+        self,
+        handler: Callable[[Job], Awaitable[object]],
+        *,
+        concurrency: int = 1,
+        grace: float | None = GRACE,
+        stop: asyncio.Event | None = None,
+    ) -> None:
+        """Run `handler(job)` for each job until stopped, and keep trying during outages.
+
+        A job is deleted when its handler returns. If the handler raises, the error is logged, and
+        the job is retried by the queue's `retry` policy, or else by `RetryPolicy()`.
+
+        Setting `stop` or cancelling the call stops the worker. It takes no more jobs, cancels the
+        handlers that outlast `grace`, and hands their jobs back without using an attempt. A second
+        cancellation ends the grace period.
+
+        Args:
+            handler: An async function. It is cancelled if the worker loses the job.
+            concurrency: The maximum number of jobs that run at once.
+            grace: Seconds that running jobs get after a stop; None for no limit.
+            stop: An event that stops the worker, for example from a handler of SIGTERM.
+
+        Raises:
+            Refused: The store rejects the worker's requests, for example for lack of permission.
+            NotRunning: The node or client has stopped.
+        """
+        check_handler(handler)
+        if stop is None:
+            stop = asyncio.Event()
+        elif not isinstance(stop, asyncio.Event):
+            raise TypeError(f"stop must be an asyncio.Event or None, not {stop!r}")
+        await self._worker(concurrency, grace, stop.is_set).run(handler, stop.wait)
+
+    def _worker(
+        self, concurrency: int, grace: float | None, is_stop_set: Callable[[], bool]
+    ) -> Worker[Job]:
+        take = partial(self._take, self._retry or RetryPolicy())
+        label = f"{self._store.name}: queue {self.name!r}"
+        return Worker(take, label, concurrency, grace, is_stop_set)
+
     def take(self, *, timeout: float | None = None) -> Acquirable[Job]:
         """Return a context manager that waits for the oldest available job, and yields it.
 
@@ -204,20 +251,23 @@ class Queue(PublicObject):
             timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single
                 attempt.
         """
+        return self._take(self._retry, timeout)
+
+    def _take(self, retry: RetryPolicy | None, timeout: float | None = None) -> Acquirable[Job]:
         resource = Resource(
             self._store,
             "queue",
             self.name,
-            self._make_claim,
+            partial(self._make_claim, retry),
             ttl=self._ttl,
             timeout=check_timeout(timeout),
             is_exclusive=False,
         )
         return Acquirable(resource, Job)
 
-    def _make_claim(self, session: Lease) -> JobClaim:
+    def _make_claim(self, retry: RetryPolicy | None, session: Lease) -> JobClaim:
         self._track_here()
-        return JobClaim(self._store, session, self._keys, self._retry)
+        return JobClaim(self._store, session, self._keys, retry)
 
     def _track_here(self) -> None:
         store = self._store

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Generic, Self, TypeVar, overload
@@ -11,11 +12,13 @@ from kvstore.change import Event
 from shoal.coordination import barrier, election, queue, registration, view, watch
 from shoal.coordination.arguments import check_timeout
 from shoal.coordination.election import Leader
+from shoal.coordination.worker import GRACE
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
 from shoal.member.options import check_count
 from shoal.sync.blocking import BlockingWrapper, Items
 from shoal.sync.lock import Acquirable, Hold, Lock
+from shoal.sync.worker import HandlerThreads, check_blocking
 
 _T = TypeVar("_T")
 
@@ -145,6 +148,43 @@ class Queue(_Blocking[queue.Queue]):
     def cancel(self, job_id: str) -> bool:
         """Delete a waiting or delayed job; return False if it is taken, finished or dead."""
         return self._wrapper._run(self._original.cancel(job_id))
+
+    def work(
+        self,
+        handler: Callable[[Job], object],
+        *,
+        concurrency: int = 1,
+        grace: float | None = GRACE,
+        stop: threading.Event | None = None,
+    ) -> None:
+        """Run `handler(job)` for each job until stopped, and keep trying during outages.
+
+        A job is deleted when its handler returns. If the handler raises, the error is logged, and
+        the job is retried by the queue's `retry` policy, or else by `RetryPolicy()`.
+
+        Setting `stop` or pressing Ctrl-C stops the worker. It takes no more jobs, and hands back
+        those that outlast `grace`, without using an attempt. Their handlers are not interrupted,
+        and end with the process. A second Ctrl-C ends the grace period.
+
+        Args:
+            handler: A blocking function, which runs on other threads. A long one should check
+                `job.is_held`.
+            concurrency: The maximum number of jobs that run at once.
+            grace: Seconds that running jobs get after a stop; None for no limit.
+            stop: An event that stops the worker, for example from a handler of SIGTERM.
+
+        Raises:
+            Refused: The store rejects the worker's requests, for example for lack of permission.
+            NotRunning: The node or client has stopped.
+        """
+        check_blocking(handler)
+        if stop is None:
+            stop = threading.Event()
+        elif not callable(getattr(stop, "is_set", None)):
+            raise TypeError(f"stop must be a threading.Event or None, not {stop!r}")
+        worker = self._original._worker(concurrency, grace, stop.is_set)
+        threads = HandlerThreads(worker, lambda job: handler(Job(self._wrapper, job._acquisition)))
+        threads.work(self._wrapper, stop)
 
     def take(self, *, timeout: float | None = None) -> Acquirable[Job]:
         """Return a context manager that waits for a job, and claims the oldest available one.

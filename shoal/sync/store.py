@@ -291,7 +291,7 @@ class Coordinator(BlockingWrapper[_Original]):
             ttl: Seconds after which a disconnected worker loses its job; at least 1. Another worker
                 can take the job a quarter of `ttl` later.
             retry: When to retry a job that fails in this process, and when to give up. By default,
-                the job is available again immediately, ahead of all later jobs.
+                `work` uses `RetryPolicy()`, and `take` leaves the job ahead of all later jobs.
             deduplication_window: Seconds for which `put` remembers a `deduplication_key`.
         """
         original = self._original.queue(

@@ -455,6 +455,28 @@ async def a_handler_postpones_or_dead_letters_its_job(rig, p):
 
 
 @scenario
+async def a_worker_runs_jobs_concurrently_and_hands_them_back(rig, p):
+    async def handler(job):
+        running.append(job.value)
+        if len(running) == 3:
+            stop.set()
+        await (stop if job.value == b"short" else asyncio.Event()).wait()
+
+    stop, running = asyncio.Event(), []
+    async with rig.connect() as store:
+        queue = store.queue(f"{p}queue", ttl=20, retry=shoal.RetryPolicy(max_attempts=1))
+        await queue.put_many([b"short", b"long", b"short"])
+        await queue.work(handler, concurrency=5, grace=0.2, stop=stop)
+        job = await finish_next(queue)
+        assert (job.value, job.attempt) == (b"long", 1)
+        await until(lambda: is_empty(store, p))
+
+
+async def is_empty(store, prefix):
+    return not await store.keys(prefix)
+
+
+@scenario
 async def every_hold_has_a_safety_margin(rig, p):
     now, ttl = asyncio.get_running_loop().time, 4
 

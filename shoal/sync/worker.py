@@ -1,0 +1,99 @@
+"""Runs the blocking handler of `Queue.work` on threads."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import queue
+import threading
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any, Final, TypeAlias
+
+from shoal.coordination.queue import Job
+from shoal.coordination.worker import Worker, WrongHandler, check_handler
+from shoal.engine.latch import Latch
+from shoal.sync.blocking import BlockingWrapper
+
+#: Seconds between two checks of `stop`. A signal handler that sets an `Event` can deadlock with a
+#: `wait` on the main thread.
+POLL_INTERVAL: Final = 0.1
+
+NOT_BLOCKING: Final = "handler must be a blocking function, not an async or generator function"
+
+_Call: TypeAlias = tuple[Job, Latch, list[BaseException]]
+
+
+class HandlerThreads:
+    """Daemon threads, so that a job that outlasts the grace period does not delay the exit."""
+
+    def __init__(self, worker: Worker[Job], handler: Callable[[Job], object]) -> None:
+        self._worker, self._handler = worker, handler
+        self._calls: queue.SimpleQueue[_Call | None] = queue.SimpleQueue()
+        self._stopping = Latch()
+
+    def work(self, wrapper: BlockingWrapper[Any], stop: threading.Event) -> None:
+        """Run the worker on the background thread, and wait until it has stopped."""
+        concurrency = self._worker.concurrency
+        tasks: list[asyncio.Task[None]] = []
+
+        async def run() -> None:
+            tasks.append(asyncio.create_task(self._worker.run(self._run, self._stopping.wait)))
+            while not tasks[0].done() and not stop.is_set():
+                await asyncio.wait(tasks, timeout=POLL_INTERVAL)
+
+        async def finish() -> None:
+            self._stopping.set()
+            for task in tasks:
+                await task  # a second interrupt cancels the task, which ends the grace period
+
+        try:
+            for number in range(concurrency):
+                name = f"shoal-worker-{number}"
+                threading.Thread(target=self._serve, name=name, daemon=True).start()
+            wrapper._run(run())
+        finally:
+            try:
+                if tasks and (engine := wrapper._engine) is not None:
+                    engine.wait(finish())
+            finally:
+                for _ in range(concurrency):
+                    self._calls.put(None)
+
+    async def _run(self, job: Job) -> None:
+        done, errors = Latch(), list[BaseException]()
+        self._calls.put((job, done, errors))
+        while not done.is_set:
+            with suppress(asyncio.CancelledError):  # after a loss, the thread is still occupied
+                await done.wait()
+            if self._worker.is_out_of_time and not done.is_set:
+                raise asyncio.CancelledError
+        if errors:
+            error = errors.pop()
+            if not isinstance(error, Exception):  # `SystemExit` would end the background thread
+                raise RuntimeError(f"the handler raised {error!r}") from error
+            raise error
+
+    def _serve(self) -> None:
+        while (call := self._calls.get()) is not None:
+            job, done, errors = call
+            try:
+                _check_result(self._handler(job))
+            except BaseException as error:  # noqa: BLE001 - `_run` raises it
+                errors.append(error)
+            done.set()
+            del call, job, errors  # free the job's value while this thread waits
+
+
+def check_blocking(handler: object) -> None:
+    check_handler(handler)
+    kinds = inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction
+    if any(is_kind(handler) for is_kind in kinds):
+        raise TypeError(NOT_BLOCKING)
+
+
+def _check_result(result: object) -> None:
+    if inspect.iscoroutine(result):
+        result.close()
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise WrongHandler(NOT_BLOCKING)
