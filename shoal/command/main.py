@@ -21,6 +21,7 @@ COMMANDS = {
     "cluster": "run several members with faults, and show failure detection",
     "serve": "run a server of a replicated store",
     "kv": "use the store of a running cluster: keys, watches, locks, exports",
+    "queue": "inspect a work queue, and requeue or delete its dead jobs",
     "store": "inspect, resize, back up and recover a replicated store",
     "postgresql": "administer a store in a PostgreSQL database",
     "members": "list the members of a running cluster",

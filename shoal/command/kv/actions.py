@@ -33,11 +33,16 @@ REQUEST_TIMEOUT = 15.0
 
 def prepare(name: str, options: argparse.Namespace) -> Callable[[], int]:
     """Return a function that runs the `shoal kv` subcommand `name` and returns its exit code."""
+    return with_store(WORK[name], options)
+
+
+def with_store(work: Work, options: argparse.Namespace) -> Callable[[], int]:
+    """Return a function that connects to `options.at`, and runs `work`."""
     try:
         client = connect(options.at, timeout=REQUEST_TIMEOUT, **options.credentials)
     except (ValueError, TypeError) as error:
         raise argparse.ArgumentTypeError(str(error)) from None
-    return lambda: run(_use(client, WORK[name], options))
+    return lambda: run(_use(client, work, options))
 
 
 async def _use(client: Client, work: Work, options: argparse.Namespace) -> int:

@@ -6,7 +6,7 @@ import argparse
 import gc
 import os
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 from typing import Any, NamedTuple
 
 from shoal.net.addresses import format_address
@@ -48,10 +48,10 @@ def main(arguments: Sequence[str], program: str) -> int:
         except argparse.ArgumentTypeError as error:
             parser.error(str(error))
 
-    return choose(_command_first(arguments), program, about, stories, call)
+    return choose(command_first(arguments, COMMANDS), program, about, stories, call)
 
 
-def _command_first(arguments: Sequence[str]) -> list[str]:
+def command_first(arguments: Sequence[str], commands: Container[str]) -> list[str]:
     """Return `arguments` with leading flags such as `--at` moved after the subcommand.
 
     If no known subcommand follows the leading flags, return `arguments` without those flags.
@@ -59,7 +59,7 @@ def _command_first(arguments: Sequence[str]) -> list[str]:
     at = 0
     while at < len(arguments) and arguments[at].partition("=")[0] in _STORE_FLAGS:
         at += 1 if "=" in arguments[at] else 2
-    if at >= len(arguments) or arguments[at] not in COMMANDS:
+    if at >= len(arguments) or arguments[at] not in commands:
         return list(arguments[at:])
     return [arguments[at], *arguments[:at], *arguments[at + 1 :]]
 

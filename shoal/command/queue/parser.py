@@ -1,0 +1,55 @@
+"""The command line of `shoal queue`."""
+
+from __future__ import annotations
+
+import argparse
+from collections.abc import Sequence
+
+from shoal.command.kv.parser import add_store, command_first, read_credentials
+from shoal.process.arguments import Parser, count, utf8
+from shoal.process.menu import choose
+
+COMMANDS = {
+    "show": "count the ready, taken, delayed and dead jobs",
+    "dead": "list the dead jobs",
+    "requeue": "move dead jobs to the end of the queue",
+    "delete": "delete dead jobs",
+}
+
+
+def main(arguments: Sequence[str], program: str) -> int:
+    """Run the command; return the exit code."""
+
+    def call(name: str, rest: Sequence[str]) -> int:
+        parser = _parser(name, program)
+        options = parser.parse_intermixed_args(rest)
+        if not options.name:
+            parser.error("the name of the queue must not be empty")
+        if "ids" in options and options.all == bool(options.ids):
+            parser.error("pass either the IDs of dead jobs or --all")
+        try:
+            options.credentials = read_credentials(options)
+            from shoal.command.queue.actions import prepare  # noqa: PLC0415 - `--help` stays fast
+
+            return prepare(name, options)()
+        except argparse.ArgumentTypeError as error:
+            parser.error(str(error))
+
+    about = "Inspect a work queue, and manage its dead jobs."
+    return choose(command_first(arguments, COMMANDS), program, about, COMMANDS, call)
+
+
+def _parser(name: str, program: str) -> Parser:
+    parser = Parser(prog=f"{program} {name}", description=f"{COMMANDS[name].capitalize()}.")
+    add = parser.add_argument
+    add("name", type=utf8, metavar="QUEUE", help="the name of the queue")
+    if name == "dead":
+        add("--limit", type=count, metavar="N", help="list only the first N jobs")
+    elif name != "show":
+        about = "the exit code is 1 if an ID is not that of a dead job"
+        add("ids", type=utf8, nargs="*", metavar="ID", help=about)
+        add("--all", action="store_true", help=f"{name} all dead jobs")
+    about = "print JSON, with the values in Base64" if name == "dead" else "print JSON"
+    add("--json", action="store_true", help=about)
+    add_store(parser)
+    return parser
