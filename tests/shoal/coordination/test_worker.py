@@ -195,7 +195,7 @@ def test_blocking_handlers_run_on_threads():
                 print("left", int(job.value), job.attempt, queue.size(), len(queue.dead_jobs()))
 
     printed = simulate(program, seconds=20).printed
-    assert sorted(printed) == ["done 1", "done 3", "done 4", "left 100 1 1 0", "stops after 8"]
+    assert sorted(printed) == ["done 1", "done 3", "done 4", "left 100 1 1 1", "stops after 8"]
 
 
 def test_a_blocking_worker_ends_with_its_node():
