@@ -25,6 +25,7 @@ COMMANDS = {
     "store": "inspect, resize, back up and recover a replicated store",
     "postgresql": "administer a store in a PostgreSQL database",
     "members": "list the members of a running cluster",
+    "rotate-key": "replace the encryption key of a running cluster",
     "agent": "run a member of a Serf cluster, with Serf's own flags",
     "consul": "run a Consul agent, or use one",
     "etcd": "run an etcd-compatible server, with etcd's own flags",
@@ -56,7 +57,7 @@ def call(name: str, arguments: Sequence[str]) -> int:
     atexit.register(gc.freeze)
     gc.disable()
     try:
-        command = importlib.import_module(f"shoal.command.{name}")
+        command = importlib.import_module(f"shoal.command.{name.replace('-', '_')}")
     finally:
         gc.enable()
     code: int = command.main(arguments, f"shoal {name}")

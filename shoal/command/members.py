@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from functools import partial
 
 from memberlist.node import Address, Node
+from memberlist.wire.security import Keyring
 from shoal.errors import Unreachable
 from shoal.member.list_remote import list_remote_members
 from shoal.member.remote_member import decode_member
@@ -46,11 +47,12 @@ def describe(node: Node) -> tuple[str, ...]:
     return printable(node.name), format_address(node.address), state, store, printable(tags)
 
 
-async def _list_members(name: Address, key: bytes | None) -> tuple[Node, ...]:
+async def _list_members(name: Address, keys: Sequence[bytes] | None) -> tuple[Node, ...]:
+    ring = Keyring(keys or ())
     addresses = await addresses_of(name)
     addresses = addresses if len(addresses) > 1 else [name]
     try:
-        attempts = [partial(list_remote_members, each, key=key) for each in addresses]
+        attempts = [partial(list_remote_members, each, key=ring) for each in addresses]
         return await race(attempts, Unreachable)
     except AllFailed as failed:
         raise Unreachable(str(failed)) from failed.errors[0].__cause__

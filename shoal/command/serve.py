@@ -19,7 +19,7 @@ from shoal.net.addresses import format_address
 from shoal.node.core import NodeCore, is_disk_full
 from shoal.node.node import Node
 from shoal.node.readiness import why_not_ready
-from shoal.process.arguments import Parser, byte_size, natural, seconds, secret, text, utf8
+from shoal.process.arguments import Parser, byte_size, natural, seconds, secrets, text, utf8
 from shoal.process.garbage import collect_less_often, return_large_blocks
 from shoal.process.logs import printed_log
 from shoal.process.run import run
@@ -170,7 +170,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
     )
     add(
         "--key",
-        type=secret,
+        type=secrets,
         default=os.environ.get("SHOAL_KEY") or None,  # hidden from `ps`
         metavar="BASE64",
         help="encrypt gossip and connections to the store with this key (default: $SHOAL_KEY)",

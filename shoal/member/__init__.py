@@ -7,6 +7,7 @@
 | platform.py, application.py | its sockets and files, and the hooks of a program that embeds it |
 | options.py | validation of the arguments of `Member` and its methods |
 | discovery.py, seeds.py | finding the cluster, and following changes of the host's address |
+| keys.py | choosing among several encryption keys |
 | list_remote.py, remote_member.py | fetching a cluster's member list without joining the cluster |
 | streams.py | events and query responses as asynchronous iterators |
 | ring.py | the consistent hash ring |

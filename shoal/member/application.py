@@ -20,12 +20,12 @@ class Application:
 
     driver_class: type[Driver[Any]] = Driver
 
-    def on_starting(self, key: bytes | None) -> None:
+    def on_starting(self, keys: tuple[bytes, ...]) -> None:
         """Prepare a start, before any socket is opened; raise `CannotStart` to abort it."""
 
-    def gossip_options(self, key: bytes | None) -> dict[str, Any]:
-        """Return the `SerfAgent` arguments for encryption and admission, given the `key`."""
-        return {"keyring": None if key is None else Keyring([key])}
+    def gossip_options(self, keys: tuple[bytes, ...]) -> dict[str, Any]:
+        """Return the `SerfAgent` arguments for encryption and admission, given the `keys`."""
+        return {"keyring": Keyring(keys) if keys else None}
 
     def on_listening(self, driver: Driver[Any]) -> None:
         """Configure the instance of `driver_class`, once it has bound the gossip port."""

@@ -22,7 +22,7 @@ from weakref import WeakKeyDictionary, WeakSet, WeakValueDictionary
 import memberlist
 import serfevents
 import vivaldi
-from memberlist import Address, KeyChanged, MemberlistError, MemberRestarted
+from memberlist import Address, KeyChanged, Keyring, MemberlistError, MemberRestarted
 from serfevents import Member as Peer
 from serfevents import (
     MembersChanged,
@@ -54,7 +54,6 @@ from shoal.member.options import (
     read_address,
     read_advertised,
     read_directory,
-    read_key,
 )
 from shoal.member.platform import Platform
 from shoal.member.seeds import Seeds, parse_seeds
@@ -63,6 +62,7 @@ from shoal.member.streams import Events, QueryResponses, StateEvents, Stream
 from shoal.metrics import render
 from shoal.net.addresses import format_address
 from shoal.net.local_address import reachable
+from shoal.parsing.arguments import Keys, read_keys
 from shoal.serf.agent import SerfAgent
 from shoal.serf.files import FileError
 from shoal.serf.running import Running
@@ -97,7 +97,7 @@ class MemberCore(Running):
         advertise: str | None = None,
         join: Seeds = (),
         tags: Mapping[str, str] | None = None,
-        key: str | bytes | None = None,
+        key: Keys | None = None,
         directory: str | PathLike[str] | None = None,
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,
@@ -111,7 +111,8 @@ class MemberCore(Running):
         self._bind = read_address("bind", bind)
         advertised, seeds = read_advertised(advertise), parse_seeds(join)
         self._tags = dict(check_tags(tags or {}))
-        self._key = read_key(key)
+        self._keys = read_keys(key)
+        self._keyring: Keyring | None = None  # of the latest run
         self._directory = read_directory(directory)
         self._gossip = self.platform.gossip_config(gossip_config(profile))
         check_limits(limits)
@@ -266,9 +267,11 @@ class MemberCore(Running):
         # A restart may run on another event loop.
         self._left, self._changed = asyncio.Event(), asyncio.Event()
         self._is_starting, self._is_start_aborted = True, False
+        if self._keyring:  # a rotation may have changed the keys
+            self._keys = self._keyring.keys
         try:
             try:
-                self.application.on_starting(self._key)
+                self.application.on_starting(self._keys)
                 await self._listen()
             finally:
                 self._is_starting = False
@@ -277,7 +280,7 @@ class MemberCore(Running):
             self._ended = None
             self._resume_state()
             self._handle_outputs()
-            await self._discovery.start()
+            await self._discovery.start(self._keyring)
             self._running()  # raises if the member has stopped in the meantime
         except BaseException:
             await self.close()
@@ -296,6 +299,8 @@ class MemberCore(Running):
                 self._snapshot = self.platform.open_snapshot(self._directory, self._log)
         except (OSError, FileError) as error:
             raise CannotStart(f"can't use directory={str(self._directory)!r}: {error}") from error
+        remembered = () if self._snapshot is None else self._snapshot.recovered.alive
+        self._keys = await self._discovery.order_keys(self._keys, [it.address for it in remembered])
         try:
             self._driver = await self.platform.start_driver(
                 self, self._make, self._on_output, self._bind
@@ -320,6 +325,11 @@ class MemberCore(Running):
                 return other.name
         return None
 
+    def _gossip_options(self) -> dict[str, Any]:
+        options = self.application.gossip_options(self._keys)
+        self._keyring = options["keyring"]
+        return options
+
     def _make(self, bound: Address, now: float) -> SerfAgent:
         return SerfAgent(
             self.name,
@@ -329,7 +339,7 @@ class MemberCore(Running):
             rng=Random(SystemRandom().getrandbits(64)),
             now=now,
             tags=self._tags,
-            **self.application.gossip_options(self._key),
+            **self._gossip_options(),
             coordinates=vivaldi.Config.serf(),
             recovered=None if self._snapshot is None else self._snapshot.recovered,
         )

@@ -14,10 +14,11 @@ from ipaddress import ip_address
 from random import SystemRandom
 from typing import Any, Protocol
 
-from memberlist import Address, JoinFinished
+from memberlist import Address, JoinFinished, Keyring
 from serfevents import Member as Peer
 from shoal.drivers.asyncio_driver import Driver
-from shoal.errors import OWN_ADDRESS, CannotJoin, Refused
+from shoal.errors import OWN_ADDRESS, CannotJoin, NotRunning, Refused
+from shoal.member.keys import PAUSE, find_key
 from shoal.member.log_messages import MemberLogger
 from shoal.member.options import read_advertised
 from shoal.member.platform import Platform
@@ -82,8 +83,10 @@ class Discovery:
         self._tasks: list[asyncio.Task[None]] = []
         self._first_search = asyncio.Event()  # set when the first search finishes or fails
         self._has_met = False  # whether another member was seen since the start
+        self._remembered: Sequence[Address] = ()
+        self._is_key_known = False
 
-    async def start(self) -> None:
+    async def start(self, keyring: Keyring | None = None) -> None:
         """Start the tasks that contact the seeds and that monitor the host's IP address.
 
         The host's IP address is monitored only if the member binds a wildcard address, such as
@@ -96,6 +99,8 @@ class Discovery:
         self._has_met = False
         if self.advertised is None and ip_address(self._bound[0]).is_unspecified:
             self._tasks.append(asyncio.create_task(self._follow_host()))
+        if keyring is not None and len(keyring) > 1:
+            self._tasks.append(asyncio.create_task(self._follow_key(keyring)))
         if self.seeds:
             self._tasks.append(asyncio.create_task(self._search()))
             await self._first_search.wait()
@@ -115,6 +120,40 @@ class Discovery:
             member = self._member
             self._face([each.address for each in member.members if each.name != member.name])
         self._has_met = True
+
+    # --- the cluster's key; see `keys`
+
+    async def order_keys(
+        self, keys: tuple[bytes, ...], remembered: Sequence[Address]
+    ) -> tuple[bytes, ...]:
+        """Return `keys`, beginning with the one that the seeds or the remembered peers use."""
+        self._remembered = remembered
+        found = await self._find_key(keys) if len(keys) > 1 else None
+        self._is_key_known = found is not None
+        return keys if found is None else tuple(dict.fromkeys((found[1], *keys)))
+
+    async def _find_key(
+        self, keys: Sequence[bytes], known: Iterable[Address] = (), own: Iterable[Address] = ()
+    ) -> tuple[Address, bytes] | None:
+        platform = self._member.platform
+        seeds, _ = await platform.resolve(self.seeds)
+        peers = {*seeds, *self._remembered, *known}.difference(own)
+        return await find_key(platform.probe_key, sorted(peers), keys)
+
+    async def _follow_key(self, keyring: Keyring) -> None:
+        member = self._member
+        while len(keyring) > 1:
+            await asyncio.sleep(PAUSE)
+            if member.has_ended or (self._is_key_known and len(member.members) > 1):
+                continue
+            known, before = [each.address for each in member.known], keyring.keys
+            found = await self._find_key(before, known, (member.address, self._bound))
+            self._is_key_known |= found is not None
+            # A rotation that has changed the keyring in the meantime takes precedence.
+            if found is not None and found[1] != before[0] and keyring.keys == before:
+                keyring.use(found[1])
+                with suppress(Refused, NotRunning):
+                    await member._join([found[0]], remember=False)
 
     # --- the member's own address
 

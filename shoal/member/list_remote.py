@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Final
 
 from memberlist.errors import DecodeError
@@ -36,6 +36,9 @@ LIMITS: Final = StreamLimits(
     user_message_size=20 << 20,
 )
 
+#: How an exchange can fail with a member that lacks the request's key.
+_WRONG_KEY: Final = (Unreachable, DecodeError, ConnectionResetError)
+
 
 class StateRequest:
     """A request for the member list that a peer holds, using memberlist's push/pull exchange.
@@ -43,13 +46,16 @@ class StateRequest:
     Args:
         key: The gossip encryption key, or None if the cluster does not use encryption.
         entropy: A function that returns the given number of random bytes, for encryption nonces.
+        others: Further keys that may decrypt the response.
 
     Attributes:
         data: The encoded request, which the caller must send over TCP.
     """
 
-    def __init__(self, key: bytes | None, entropy: Callable[[int], bytes]) -> None:
-        keyring = None if key is None else Keyring([key])
+    def __init__(
+        self, key: bytes | None, entropy: Callable[[int], bytes], others: Sequence[bytes] = ()
+    ) -> None:
+        keyring = None if key is None else Keyring(others, key)
         self.data = seal_stream(
             encode_push_pull(False, (), b""),
             label=b"",
@@ -121,7 +127,7 @@ def _guess(key: bytes | None) -> str:
 
 
 async def list_remote_members(
-    address: Address, *, key: bytes | None = None, timeout: float = 5.0
+    address: Address, *, key: bytes | Keyring | None = None, timeout: float = 5.0
 ) -> tuple[Node, ...]:
     """Return a remote member's member list, including members that recently failed or left.
 
@@ -129,21 +135,32 @@ async def list_remote_members(
     be a Serf agent, a Consul agent or a plain memberlist node. Clusters that use a memberlist label
     are not supported.
 
+    The keys of a `Keyring` are tried in turn, and the one that the member accepts becomes primary.
+
     Raises:
         Unreachable: No member responded at the address, the member rejected the request, or the
             response could not be decoded.
     """
-    with explained(address, key, timeout):
+    ring = key if isinstance(key, Keyring) else Keyring(() if key is None else [key])
+    keys = ring.keys
+    with explained(address, ring.primary, timeout):
         async with asyncio.timeout(timeout):
-            return members_in(await _exchange(address, key), address, key)
+            for each in keys or (None,):
+                is_last = not keys or each == keys[-1]
+                with suppress(*(() if is_last else _WRONG_KEY)):
+                    members = members_in(await _exchange(address, each, keys), address, each)
+                    break
+    if each is not None:
+        ring.use(each)
+    return members
 
 
-async def _exchange(address: Address, key: bytes | None) -> object:
+async def _exchange(address: Address, key: bytes | None, others: Sequence[bytes]) -> object:
     """Request the member list from the peer at `address`, and return the decoded response.
 
     Return None if the peer closes the connection without responding.
     """
-    question = StateRequest(key, os.urandom)
+    question = StateRequest(key, os.urandom, others)
     reader, writer = await asyncio.open_connection(*address)
     try:
         writer.write(question.data)

@@ -29,6 +29,7 @@ from shoal.member.ring import Ring
 from shoal.member.seeds import Seeds
 from shoal.member.states import States
 from shoal.member.streams import REFUSAL_PAUSE, Events, QueryResponses, StateEvents
+from shoal.parsing.arguments import Keys
 from shoal.serf.agent import SerfAgent
 
 __all__ = ["Member", "Peer"]
@@ -68,7 +69,9 @@ class Member(PublicObject):
         tags: Key-value pairs that describe this member to other members. The encoded tags may have
             at most 512 bytes.
         key: The key that encrypts all traffic: 16, 24 or 32 bytes, or their base64 encoding as
-            printed by `serf keygen`. All members need the same key.
+            printed by `serf keygen`. All members need the same key. For a rotation, pass several
+            in a list, or separated by commas: the member accepts all, and encrypts with the one
+            that its peers use, or else with the first.
         directory: The directory in which the member saves its peers' addresses, so that it can
             rejoin the cluster after a restart.
         profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
@@ -94,7 +97,7 @@ class Member(PublicObject):
         advertise: str | None = None,
         join: Seeds = (),
         tags: Mapping[str, str] | None = None,
-        key: str | bytes | None = None,
+        key: Keys | None = None,
         directory: str | PathLike[str] | None = None,
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,

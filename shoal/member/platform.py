@@ -10,6 +10,7 @@ import memberlist
 from memberlist import Address
 from shoal.drivers.asyncio_driver import Driver
 from shoal.member.application import Application
+from shoal.member.list_remote import list_remote_members
 from shoal.member.log_messages import MemberLogger
 from shoal.member.seeds import resolve
 from shoal.serf.snapshots import SnapshotFile
@@ -49,3 +50,7 @@ class Platform:
     async def resolve(self, seeds: Iterable[Address]) -> tuple[list[Address], dict[str, str]]:
         """Return the seeds' IP addresses, and an error message for each unresolved seed."""
         return await resolve(seeds)
+
+    async def probe_key(self, peer: Address, key: bytes) -> None:
+        """Raise `Unreachable` unless the member at `peer` encrypts with `key`."""
+        await list_remote_members(peer, key=key)

@@ -81,6 +81,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: a snapshot may need more memory than the server has; raise its limit, or delete data"
 
+      - alert: CertificateExpiring
+        expr: >
+          shoal_tls_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a TLS certificate ({{ $labels.certificate }}) expires within 14 days; new connections to the store then fail"
+
       - alert: StateDiverged
         expr: >
           shoal_store_diverged > 0 or shoal_store_disputed > 0 or shoal_objects_diverged > 0

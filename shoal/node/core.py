@@ -24,6 +24,7 @@ from shoal.coordination.api import CoordinationAPI
 from shoal.engine.public import renamed_argument
 from shoal.errors import CannotStart, NotRunning, ShoalError
 from shoal.member.core import MemberCore
+from shoal.metrics import render
 from shoal.net.addresses import format_address
 from shoal.net.local_address import reachable
 from shoal.node.application import NodeApplication
@@ -46,6 +47,7 @@ from shoal.node.server.server import StoreServer
 from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.settings import NodeSettings
 from shoal.node.state.snapshots import COMPACT_EVERY
+from shoal.node.wire.certificate_expiry import expiry_metrics
 from shoal.node.wire.responses import Answer, Answered
 
 LOGGER = logging.getLogger("shoal.node")
@@ -152,7 +154,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     def _make(self, bound: Address, now: float) -> NodeMachine:
         application, opened = self.application, self._opened
-        options = application.gossip_options(self._key)
+        options = self._gossip_options()
         certificates = application.make_certificates(self.settings.tls, options["keyring"])
         certificates = self.platform.certificates(certificates)
         keeping = None
@@ -250,7 +252,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         failure = self._discovery.failure
         if not failure:
             return ""
-        key = "that key= is correct" if self._key else "pass key= if gossip is encrypted"
+        key = "that key= is correct" if self._keys else "pass key= if gossip is encrypted"
         return f"{failure}; check that a member is running there, and {key}"
 
     async def _relay(self, data: bytes) -> Answer:
@@ -380,7 +382,8 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     def metrics(self) -> str:
         """Return the metrics in Prometheus text format; see `shoal.metrics.serve`."""
-        return super().metrics() + ("" if self.server is None else self.server.metrics())
+        figures = super().metrics() + render(expiry_metrics(self.settings.tls))
+        return figures + ("" if self.server is None else self.server.metrics())
 
     def store_client(self) -> StoreClient:
         """Return the client that sends this node's requests, or raise `NotRunning`."""

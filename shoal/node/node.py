@@ -42,6 +42,7 @@ from shoal.node.wire.batches import Batching
 from shoal.node.wire.certificates import Files
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import ClusterStatus
+from shoal.parsing.arguments import Keys
 
 __all__ = ["Node"]
 
@@ -122,7 +123,7 @@ class Node(Member, Coordinator):
         advertise: str | None = None,
         join: Seeds = (),
         tags: Mapping[str, str] | None = None,
-        key: str | bytes | None = None,
+        key: Keys | None = None,
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,
         tls: ssl.SSLContext | Files | None = None,

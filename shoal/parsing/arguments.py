@@ -2,19 +2,33 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from typing import TypeAlias
+
 from shoal.parsing.text import parse_key
 
+#: An encryption key, a list of keys, or a string of keys that are separated by commas.
+Keys: TypeAlias = str | bytes | Sequence[str | bytes]
 
-def read_key(key: str | bytes | None) -> bytes | None:
-    """Validate an encryption key, given as bytes or as a base64 string, and return its bytes.
 
-    Return None if `key` is None.
+def read_keys(keys: Keys | None) -> tuple[bytes, ...]:
+    """Validate encryption keys, given as bytes or in base64, and return their bytes in order.
+
+    >>> read_keys(None), len(read_keys("AAECAwQFBgcICQoLDA0ODw==,AQECAwQFBgcICQoLDA0ODw=="))
+    ((), 2)
     """
-    if key is None:
-        return None
-    if not isinstance(key, (str, bytes)):
-        raise TypeError(f"key must be bytes, or a base64 string, not {type(key).__name__}")
-    return parse_key(key)
+    if keys is None:
+        return ()
+    given: object = keys.split(",") if isinstance(keys, str) else keys
+    given = given if isinstance(given, (list, tuple)) else [given]
+    if not given:
+        raise ValueError("key is empty: pass at least one key, or None for no encryption")
+    parsed = []
+    for key in given:
+        if not isinstance(key, (str, bytes)):
+            raise TypeError(f"key must be bytes, or a base64 string, not {type(key).__name__}")
+        parsed.append(parse_key(key))
+    return tuple(dict.fromkeys(parsed))
 
 
 def check_count(argument: str, count: int, least: int) -> int:

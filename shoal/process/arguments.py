@@ -10,6 +10,7 @@ from typing import Any, Final, NoReturn
 
 from memberlist import Address, parse_address
 from shoal.net.addresses import format_address
+from shoal.parsing.arguments import read_keys
 from shoal.parsing.text import parse_key
 from shoal.process.redaction import redact
 from shoal.process.terminal import columns
@@ -84,6 +85,14 @@ def secret(text: str) -> bytes:
         raise argparse.ArgumentTypeError(str(error)) from None
 
 
+def secrets(text: str) -> tuple[bytes, ...]:
+    """Parse encryption keys that are separated by commas."""
+    try:
+        return read_keys(text)
+    except ValueError as error:
+        raise argparse.ArgumentTypeError(str(error)) from None
+
+
 def text(value: str) -> str:
     if not value.strip():
         raise argparse.ArgumentTypeError("the value is empty: is a shell variable unset?")
@@ -111,7 +120,7 @@ def add_place(parser: argparse.ArgumentParser) -> None:
     )
     parser.add_argument(
         "--key",
-        type=secret,
+        type=secrets,
         default=os.environ.get("SHOAL_KEY") or None,
         metavar="BASE64",
         help="the cluster's encryption key, if any (default: $SHOAL_KEY)",

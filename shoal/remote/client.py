@@ -15,7 +15,7 @@ from shoal.coordination.coordinator import Coordinator
 from shoal.engine import backend
 from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning, Refused
-from shoal.parsing.arguments import check_request_timeout, read_key
+from shoal.parsing.arguments import Keys, check_request_timeout, read_keys
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.postgresql.factory import BackendFactory
 from shoal.remote.postgresql.url import PostgresqlUrl
@@ -143,7 +143,7 @@ def connect(
     *,
     name: str | None = None,
     timeout: float = REQUEST_TIMEOUT,
-    key: str | bytes | None = None,
+    key: Keys | None = None,
     tls: Tls = None,
     user: str | None = None,
     password: str | Callable[[], str] | None = None,
@@ -165,7 +165,8 @@ def connect(
             additional parameter `?schema=NAME` selects the schema (default: `shoal`).
         name: The client's name; by default the host name and the process ID.
         timeout: Seconds after which a request fails.
-        key: For `shoal://`: the cluster's encryption key, as `bytes` or as a base64 string.
+        key: For `shoal://`: the cluster's encryption key, as `bytes` or as a base64 string. For a
+            rotation, pass several in a list, or separated by commas.
         tls: A tuple with the paths of three PEM files: the CA certificate, the client's
             certificate, and the client's private key. `shoal://` also accepts an `ssl.SSLContext`.
             `etcds://` also accepts the CA file alone, and trusts gRPC's list of public CAs if `tls`
@@ -208,7 +209,8 @@ def connect(
             )
         from shoal.remote.shoal import ShoalServers  # noqa: PLC0415
 
-        return Client(target, backend.core(ShoalServers)(name, target, timeout, read_key(key), tls))
+        keys = read_keys(key)
+        return Client(target, backend.core(ShoalServers)(name, target, timeout, keys, tls))
     if key is not None:
         raise ValueError(
             "key= applies only to shoal:// URLs: with etcd, pass tls=, or user= and password="

@@ -12,6 +12,7 @@ from functools import partial
 from random import Random, SystemRandom
 
 from memberlist.node import Address
+from memberlist.wire.security import Keyring
 from serfevents.status import Status
 from shoal.errors import Unreachable
 from shoal.member.list_remote import list_remote_members
@@ -46,12 +47,14 @@ CANDIDATES_MAX = 8
 class ShoalServers(ShoalBackend, RemoteStore):
     """A client of a Shoal cluster's key-value store; see `shoal.connect` for the arguments."""
 
-    def __init__(self, name: str, url: Url, timeout: float, key: bytes | None, tls: Tls) -> None:
+    def __init__(
+        self, name: str, url: Url, timeout: float, keys: Sequence[bytes], tls: Tls
+    ) -> None:
         super().__init__(name, self._running_client)
         self._url = url
         self._timeout = timeout
-        self._key = key
-        self._encrypt = _encrypting(key, tls)
+        self._key = Keyring(keys)
+        self._encrypt = _encrypting(self._key, tls)
         self._servers: dict[str, ServerInfo] = {}
         self._members: list[Address] = []
         self._gateways = Gateways(url.addresses, self._verify)
@@ -193,17 +196,16 @@ class ShoalServers(ShoalBackend, RemoteStore):
             await self._discover([each for each in some if each not in self._url.addresses])
 
 
-def _encrypting(key: bytes | None, tls: Tls) -> Callable[[], TlsStream | None]:
+def _encrypting(keyring: Keyring, tls: Tls) -> Callable[[], TlsStream | None]:
     """Return a function that creates the TLS stream for a connection to a server.
 
     For an unencrypted connection, the returned function returns None instead of a stream.
     """
-    if key is None and tls is None:
+    if not keyring and tls is None:
         return lambda: None
     # Import lazily, because importing `cryptography` takes longer than a short command.
-    from shoal.node.wire.certificates import KeyCertificates, read_tls  # noqa: PLC0415
+    from shoal.node.wire.certificates import ClientCertificates, read_tls  # noqa: PLC0415
 
     if tls is not None:
         return read_tls(tls, serves=False).connecting
-    assert key is not None
-    return KeyCertificates(lambda: [key]).connecting
+    return ClientCertificates(keyring).connecting

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from shoal.parsing.arguments import Keys
 from shoal.remote import client
 from shoal.remote.base import Tls
 from shoal.remote.inline import run_inline
@@ -61,7 +62,7 @@ def connect(
     *,
     name: str | None = None,
     timeout: float = client.REQUEST_TIMEOUT,
-    key: str | bytes | None = None,
+    key: Keys | None = None,
     tls: Tls = None,
     user: str | None = None,
     password: str | Callable[[], str] | None = None,

@@ -19,6 +19,7 @@ from shoal.member.options import Profile, check_tags
 from shoal.member.ring import Ring
 from shoal.member.seeds import Seeds
 from shoal.member.streams import Event, QueryResponses, StateEvent
+from shoal.parsing.arguments import Keys
 from shoal.serf.agent import SerfAgent
 from shoal.sync.blocking import BlockingWrapper, Items, forwarded
 from shoal.sync.states import States
@@ -305,7 +306,9 @@ class Member(MemberMethods[member.Member]):
         tags: Key-value pairs that describe this member to other members. The encoded tags are
             limited to 512 bytes in total.
         key: The key that encrypts all traffic: 16, 24 or 32 bytes, or their base64 encoding as
-            printed by `serf keygen`. All members need the same key.
+            printed by `serf keygen`. All members need the same key. For a rotation, pass several
+            in a list, or separated by commas: the member accepts all, and encrypts with the one
+            that its peers use, or else with the first.
         directory: The directory in which the member saves its peers' addresses, so that it can
             rejoin the cluster after a restart.
         profile: The name of a timing preset, or a `memberlist.Config`. The presets are `lan`, `wan`
@@ -326,7 +329,7 @@ class Member(MemberMethods[member.Member]):
         advertise: str | None = None,
         join: Seeds = (),
         tags: Mapping[str, str] | None = None,
-        key: str | bytes | None = None,
+        key: Keys | None = None,
         directory: str | PathLike[str] | None = None,
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,

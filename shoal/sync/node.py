@@ -18,6 +18,7 @@ from shoal.node.cluster.machine import NodeMachine
 from shoal.node.settings import REQUEST_TIMEOUT
 from shoal.node.wire.certificates import Files
 from shoal.node.wire.status import ClusterStatus
+from shoal.parsing.arguments import Keys
 from shoal.sync.member import MemberMethods
 from shoal.sync.objects import Replicated
 from shoal.sync.store import Coordinator
@@ -88,7 +89,7 @@ class Node(MemberMethods[node.Node], Coordinator[node.Node]):
         advertise: str | None = None,
         join: Seeds = (),
         tags: Mapping[str, str] | None = None,
-        key: str | bytes | None = None,
+        key: Keys | None = None,
         profile: Profile | memberlist.Config = "lan",
         limits: serfevents.Config | None = None,
         tls: ssl.SSLContext | Files | None = None,

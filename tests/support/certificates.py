@@ -28,12 +28,12 @@ class Authority:
         return str(self.directory / name)
 
     def sign(
-        self, name: x509.Name, key: ec.EllipticCurvePrivateKey, *, is_authority: bool = False
+        self, name: x509.Name, key: ec.EllipticCurvePrivateKey, *, is_authority=False, days=1
     ) -> bytes:
         now = datetime.now(UTC)
         names = x509.SubjectAlternativeName([x509.IPAddress(ip_address("127.0.0.1"))])
         builder = x509.CertificateBuilder(
-            self.name, name, key.public_key(), 1, now - timedelta(1), now + timedelta(1)
+            self.name, name, key.public_key(), 1, now - timedelta(1), now + timedelta(days)
         )
         builder = builder.add_extension(names, critical=False)
         builder = builder.add_extension(
@@ -49,13 +49,13 @@ class Authority:
             builder = builder.add_extension(extension, critical=extension is usage)
         return builder.sign(self.key, hashes.SHA256()).public_bytes(PEM)
 
-    def issue(self, common_name: str) -> Mapping[str, str]:
+    def issue(self, common_name: str, days=1) -> Mapping[str, str]:
         """Return the files of a new certificate and its key."""
         key = ec.generate_private_key(ec.SECP256R1())
         name = x509.Name([x509.NameAttribute(x509.NameOID.COMMON_NAME, common_name)])
         form = serialization.PrivateFormat.PKCS8
         secret = key.private_bytes(PEM, form, serialization.NoEncryption())
         return {
-            "cert_file": self.write(f"{common_name}.crt", self.sign(name, key)),
+            "cert_file": self.write(f"{common_name}.crt", self.sign(name, key, days=days)),
             "key_file": self.write(f"{common_name}.key", secret),
         }

@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Sequence
 from typing import Any, NamedTuple
 
 from shoal.net.addresses import format_address
-from shoal.process.arguments import Parser, member_address, natural, seconds, secret, utf8
+from shoal.process.arguments import Parser, member_address, natural, seconds, secrets, utf8
 from shoal.process.menu import choose
 from shoal.remote.url import Url, parse_url
 
@@ -93,7 +93,7 @@ def add_store(parser: Parser) -> None:
         "(default: $SHOAL_AT, or 127.0.0.1:7946)",
     )
     about = "the encryption key of a Shoal cluster (default: $SHOAL_KEY)"
-    add("--key", type=secret, metavar="BASE64", help=about)
+    add("--key", type=secrets, metavar="BASE64", help=about)
     add("--user", metavar="NAME:PASSWORD", help="for etcd (default: $SHOAL_USER) or PostgreSQL")
     add("--tls-ca-file", metavar="PEM", help="the CA certificate that verifies the servers")
     add("--tls-cert-file", metavar="PEM", help="the client's certificate")
@@ -122,7 +122,7 @@ def read_credentials(options: argparse.Namespace) -> dict[str, Any]:
         raise argparse.ArgumentTypeError(str(error)) from None
     if url.scheme == "shoal" and key is None and (text := os.environ.get("SHOAL_KEY")):
         try:
-            key = secret(text)
+            key = secrets(text)
         except argparse.ArgumentTypeError as error:
             raise argparse.ArgumentTypeError(f"argument --key: {error}") from None
     if isinstance(url, Url) and url.scheme != "shoal" and login is None and url.user is None:

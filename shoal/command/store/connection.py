@@ -9,7 +9,7 @@ from typing import TypeVar, cast
 
 from shoal.command.kv.parser import read_credentials, store_url
 from shoal.node.admin.client import AdminClient
-from shoal.process.arguments import Parser, seconds, secret
+from shoal.process.arguments import Parser, seconds, secrets
 from shoal.process.run import report_if_slow, run
 from shoal.remote.client import connect
 from shoal.remote.shoal import ShoalServers
@@ -28,7 +28,7 @@ def add_cluster(parser: Parser) -> None:
         "(default: $SHOAL_AT, or 127.0.0.1:7946)",
     )
     about = "the cluster's encryption key (default: $SHOAL_KEY)"
-    add("--key", type=secret, metavar="BASE64", help=about)
+    add("--key", type=secrets, metavar="BASE64", help=about)
     add("--tls-ca-file", metavar="PEM", help="the CA certificate that verifies the servers")
     add("--tls-cert-file", metavar="PEM", help="the client's certificate")
     add("--tls-key-file", metavar="PEM", help="the client's private key")

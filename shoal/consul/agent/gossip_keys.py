@@ -51,21 +51,21 @@ class GossipKeys(Application):
         self._keys: list[bytes] = []
         self._key_operations: dict[int, asyncio.Future[KeysAnswered]] = {}
 
-    def on_starting(self, key: bytes | None) -> None:
+    def on_starting(self, keys: tuple[bytes, ...]) -> None:
         """Read the keyring file."""
-        self._keys = [] if key is None else [key]
+        self._keys = list(keys)
         file = self._keyring_file
         if file is not None and file.exists():
             try:
                 self._keys = read_keyring(file)
             except FileError as error:
                 raise CannotStart(str(error)) from None
-            if key not in {None, self._keys[0]}:
+            if keys and keys[0] != self._keys[0]:
                 LOGGER.warning(
                     "%s: using the keyring file %s and ignoring `encrypt`", self.core.name, file
                 )
 
-    def gossip_options(self, key: bytes | None) -> dict[str, Any]:  # noqa: ARG002
+    def gossip_options(self, keys: tuple[bytes, ...]) -> dict[str, Any]:  # noqa: ARG002
         """Return the keyring, and the filters for the allowed networks."""
         keyring = Keyring(self._keys) if self._keys else None
         return {

@@ -8,11 +8,11 @@ from typing import Final
 
 from raft import LeaderChanged, Role
 from shoal.metrics import Distribution, Family, counter, gauge
+from shoal.metrics.memory import memory_limit
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.state.replica import STORE
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.responses import Answer, Done
-from shoal.process.memory import memory_limit
 
 #: The sizing rule for a server's peak memory: bytes at rest and per key, and copies of the data.
 BASE_BYTES: Final = 250_000_000

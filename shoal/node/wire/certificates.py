@@ -26,6 +26,7 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 from cryptography.x509.oid import NameOID
 
+from memberlist.wire.security import Keyring
 from shoal.node.wire.tls import TlsStream
 
 #: The HKDF `info` string, which separates the CA's private key from other keys that are derived
@@ -95,6 +96,30 @@ class KeyCertificates(Pair):
                 trust(context, keys)
             self._made_for = keys
         return self._contexts
+
+
+class ClientCertificates(KeyCertificates):
+    """The certificates of a client outside the gossip pool, which no key rotation reaches.
+
+    The client signs with the key that signed the latest server's certificate.
+    """
+
+    def __init__(self, keyring: Keyring) -> None:
+        super().__init__(lambda: keyring.keys)
+        self._keyring = keyring
+
+    def connecting(self) -> TlsStream:
+        """Return a new TLS stream for a connection to a server."""
+        stream = TlsStream(self.contexts()[1], accepts=False)
+        if len(self._keyring) > 1:
+            stream.on_peer = self._follow
+        return stream
+
+    def _follow(self, certificate: bytes) -> None:
+        issuer = x509.load_der_x509_certificate(certificate).issuer
+        for key in self._keyring.keys:
+            if _name(_private(key).public_key()) == issuer:
+                self._keyring.use(key)
 
 
 class FileCertificates(Pair):

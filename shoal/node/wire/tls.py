@@ -8,6 +8,7 @@ be encrypted together.
 from __future__ import annotations
 
 import ssl
+from collections.abc import Callable
 from typing import Final
 
 #: The first byte of a TLS connection. A plaintext handshake frame begins with 0.
@@ -29,6 +30,7 @@ class TlsStream:
 
     Attributes:
         is_ready: Whether the handshake is complete, so that `send` may be called.
+        on_peer: Receives the peer's certificate, in DER form, at the end of the handshake.
     """
 
     def __init__(self, context: ssl.SSLContext, *, accepts: bool, name: str | None = None) -> None:
@@ -36,6 +38,7 @@ class TlsStream:
         self._outgoing = ssl.MemoryBIO()
         self._tls = context.wrap_bio(self._incoming, self._outgoing, accepts, name)
         self.is_ready = False
+        self.on_peer: Callable[[bytes], None] | None = None
 
     def receive(self, data: bytes) -> bytes:
         """Process bytes from the peer, and return any decrypted data.
@@ -53,6 +56,8 @@ class TlsStream:
             except ssl.SSLWantReadError:
                 return b""
             self.is_ready = True
+            if self.on_peer is not None and (peer := self._tls.getpeercert(binary_form=True)):
+                self.on_peer(peer)
         parts = []
         while self._incoming.pending or self._tls.pending():
             try:

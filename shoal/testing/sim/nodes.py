@@ -20,7 +20,7 @@ import memberlist
 from memberlist import Address
 from raft import Persist, SendMessage
 from shoal.drivers.asyncio_driver import Driver
-from shoal.errors import CannotStart
+from shoal.errors import CannotStart, Unreachable
 from shoal.member.core import MemberCore
 from shoal.member.log_messages import MemberLogger
 from shoal.member.platform import Driven
@@ -281,6 +281,9 @@ class SimulatedPlatform(NodePlatform):
     def gossip_config(self, config: memberlist.Config) -> memberlist.Config:
         """Turn off compression, which programs cannot see, and which takes 5% of the run time."""
         return evolve(config, compression=False)
+
+    async def probe_key(self, peer: Address, key: bytes) -> None:  # noqa: ARG002
+        raise Unreachable("the simulated network has no TCP port for gossip")
 
     def open_snapshot(self, directory: Path, log: MemberLogger) -> None:  # noqa: ARG002
         return None

@@ -179,11 +179,11 @@ class SimulatedServers(ShoalServers):
     normally connects to a separate simulated cluster of three servers (`ShoalCluster`).
     """
 
-    def __init__(self, name: str, url: Any, timeout: float, key: bytes | None, tls: Any) -> None:
-        del tls, key  # the simulated network is not encrypted
+    def __init__(self, name: str, url: Any, timeout: float, keys: Any, tls: Any) -> None:
+        del tls, keys  # the simulated network is not encrypted
         self._host = host = current()
         limit = timeout if host.process.is_test else min(timeout, TIMEOUT_MAX)
-        super().__init__(name, url, limit, None, None)
+        super().__init__(name, url, limit, (), None)
 
     def _make_client(self) -> StoreClient:
         return SimulatedRequests(

@@ -120,6 +120,8 @@ def test_targets_are_scraped_and_every_figure_of_the_dashboard_is_there(tmp_path
         asyncio.run(serve())
 
 
+EXPIRY = 'shoal_tls_certificate_expiry_timestamp_seconds{instance="1"}'
+
 #: For each alert: series, for each minute a value, and when it must have begun.
 SERIES = {
     "NoLeader": {
@@ -161,6 +163,7 @@ SERIES = {
         'shoal_store_memory_estimate_bytes{instance="1"}': "95x20",
         'shoal_store_memory_limit_bytes{instance="1"}': "100x20",
     },
+    "CertificateExpiring": {EXPIRY: "86400x20"},
     "StateDiverged": {'shoal_objects_diverged{instance="1"}': "0 1x20"},
     "ServerBlocked": {'shoal_objects_blocked{instance="1"}': "0 1x20"},
     "SlowDisk": {
@@ -200,5 +203,6 @@ def test_alerts_fire_for_nodes_and_agents_without_false_positives(
     healthy = {name: "2x20" for series in SERIES.values() for name in series if "le=" not in name}
     healthy['shoal_store_quota_bytes{instance="1"}'] = "0x20"  # no quota
     healthy['shoal_store_memory_limit_bytes{instance="1"}'] = "3x20"
+    healthy[EXPIRY] = "2000000x20"
     healthy |= dict.fromkeys(SERIES["StateDiverged"] | SERIES["ServerBlocked"], "0x20")
     assert told(healthy | {'shoal_store_voters_down{instance="1"}': "0x20"}) == set()

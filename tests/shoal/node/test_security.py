@@ -6,6 +6,8 @@ import asyncio
 import resource
 import socket
 import ssl
+import time
+import warnings
 from contextlib import AsyncExitStack, ExitStack, suppress
 from pathlib import Path
 from typing import Any
@@ -27,7 +29,9 @@ from shoal.node.wire.certificates import (
 )
 from shoal.node.wire.framing import FrameParser
 from shoal.node.wire.messages import Hello, RequestKind, encode_hello, encode_request
+from tests.support.certificates import Authority
 from tests.support.handshake import shake_hands
+from tests.support.metrics import read
 from tests.support.nodes import node, play, where
 from tests.support.waiting import until
 
@@ -318,3 +322,28 @@ def test_a_burst_of_connections_is_evicted_while_it_is_accepted(
 
 def maxrss() -> int:
     return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
+
+
+@pytest.mark.parametrize("as_context", [False, True])
+def test_the_metrics_show_when_the_certificates_in_use_expire(tmp_path, as_context):
+    authority = Authority(tmp_path)
+    tls = authority.file, *authority.issue("n1", days=5).values()
+    if as_context:
+        with warnings.catch_warnings(action="ignore"):
+            context = ssl.SSLContext(ssl.PROTOCOL_TLS)
+        context.verify_mode = ssl.CERT_REQUIRED
+        context.load_verify_locations(tls[0])
+        context.load_cert_chain(*tls[1:])
+
+    async def story():
+        async with node("n1", tmp_path, tls=context if as_context else tls) as server:
+
+            def days(which):
+                name = f'shoal_tls_certificate_expiry_timestamp_seconds{{certificate="{which}"}}'
+                return round((read(server.metrics())[name] - time.time()) / 86400)
+
+            assert (days("own"), days("ca")) == (5, 1)
+            authority.issue("n1", days=9)
+            assert days("own") == (5 if as_context else 9)
+
+    play(story)

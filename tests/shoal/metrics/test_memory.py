@@ -2,7 +2,7 @@
 
 import pytest
 
-from shoal.process.memory import memory_limit
+from shoal.metrics.memory import memory_limit
 
 
 @pytest.mark.parametrize(

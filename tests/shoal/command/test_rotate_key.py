@@ -1,0 +1,134 @@
+"""`shoal rotate-key`, and members and clients with several keys."""
+
+import asyncio
+import base64
+from contextlib import AsyncExitStack
+
+import pytest
+
+import shoal
+from shoal.command.main import main
+from tests.support.admin import cluster, is_ready
+from tests.support.nodes import node, play, where
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+OLD, NEW = (base64.b64encode(letter * 32).decode() for letter in (b"o", b"n"))
+BOTH = f"{OLD},{NEW}"
+
+
+@pytest.fixture(autouse=True)
+def _no_signal_handlers(monkeypatch):
+    monkeypatch.setattr("shoal.command.rotate_key.run", asyncio.run)
+
+
+async def rotate(at, key=BOTH):
+    words = ["rotate-key", "--at", where(at), "--key", key, "--bind", "127.0.0.1:0"]
+    return await asyncio.to_thread(main, words)
+
+
+def keys(member):
+    return [base64.b64encode(key).decode() for key in member.machine.keys]
+
+
+def test_a_rotation_with_restarts_causes_no_client_error(tmp_path, capsys):
+    async def story():
+        async with AsyncExitStack() as stack:
+            servers = await cluster(stack, tmp_path, 3, key=OLD)
+            url = "shoal://" + ",".join(map(where, servers))
+            client = await stack.enter_async_context(shoal.connect(url, key=BOTH, timeout=20))
+            count, is_over = 0, False
+
+            async def write():
+                nonlocal count
+                while not is_over:
+                    await client.increment("count")
+                    count += 1
+                    await asyncio.sleep(0.01)
+
+            async def restart(number):
+                old = servers[number]
+                bind = where(old)
+                await old.close()
+                new = node(old.name, tmp_path, key=BOTH, bind=bind)
+                servers[number] = await stack.enter_async_context(new)
+                await until(lambda: all(map(is_ready, servers)))
+
+            async with client.lock("never lost"), asyncio.TaskGroup() as group:
+                group.create_task(write())
+                group.create_task(write())
+                rotation = group.create_task(rotate(servers[0]))
+                await until(lambda: NEW in keys(servers[1]), pause=0.001)
+                await restart(1)
+                assert await rotation == 0
+                assert keys(servers[0]) == keys(servers[2]) == [NEW]
+                await restart(0)
+                assert keys(servers[0]) == [NEW, OLD]
+                before = count
+                await until(lambda: count > before + 5)
+                is_over = True
+
+            assert int((await client.get("count")).value) == count
+            with pytest.raises(shoal.Unreachable):
+                await shoal.connect(f"shoal://{where(servers[2])}", key=OLD).start()
+            async with shoal.connect(f"shoal://{where(servers[2])}", key=[OLD, NEW]) as late:
+                await late.put("late", b"")
+
+    play(story)
+    assert "members have only the new key: n1, n2, n3" in capsys.readouterr().out
+
+
+def test_a_client_finds_the_new_key_without_the_member_list(tmp_path, monkeypatch):
+    monkeypatch.setattr("shoal.remote.shoal.AGAIN", 1000.0)
+
+    async def story():
+        async with node("n1", tmp_path, key=OLD) as server:
+            await until(lambda: is_ready(server))
+            async with shoal.connect(f"shoal://{where(server)}", key=BOTH, timeout=20) as client:
+                await client.put("before", b"")
+                assert await rotate(server) == 0
+                await client.put("after", b"")
+
+    play(story)
+
+
+def test_a_member_that_starts_first_adopts_the_key_of_a_later_seed():
+    async def story():
+        async with node("seed", key=NEW) as seed:
+            place = where(seed)
+        async with (
+            node("early", key=BOTH, join=[place]) as early,
+            node("seed", key=NEW, bind=place),
+        ):
+            await early.wait_for(2)
+            assert keys(early) == [NEW, OLD]
+
+    play(story)
+
+
+def test_a_member_object_keeps_the_new_key_when_it_starts_again():
+    async def story():
+        member = node("member", key=OLD)
+        async with member:
+            assert await rotate(member) == 0
+        async with member:
+            assert keys(member) == [NEW]
+
+    play(story)
+
+
+def test_without_the_current_key_nothing_changes(capsys):
+    async def story():
+        async with node("member", key=OLD) as member:
+            assert await rotate(member, NEW) == 1
+            assert keys(member) == [OLD]
+
+    play(story)
+    assert "does --key include the current key?" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("key", [[], f"{OLD},", [OLD, "short"]])
+def test_an_invalid_list_of_keys_is_refused(key):
+    with pytest.raises(ValueError, match="key"):
+        shoal.Member("member", key=key)
