@@ -20,12 +20,8 @@ from shoal.etcd.gossip import agree_on_key, known_key
 from shoal.etcd.services.backend import Backend, EtcdNode
 from shoal.etcd.services.cluster import (
     CLIENT_TAG,
-    LEVEL,
-    LEVEL_TAG,
     PEER_TAG,
-    WEB_TOKENS,
     Cluster,
-    is_upgraded,
 )
 from shoal.etcd.services.compaction import compact_always
 from shoal.etcd.services.corruption import raise_alarms
@@ -109,12 +105,7 @@ class Server(FrontendServer):
         self.node = await self._stack.enter_async_context(self._make_node(await self._key()))
         backend = Backend(self.node, settings)
         if settings.jwt is not None and key is not None:
-            backend.tokens = WebTokens(
-                lambda: backend.users,
-                settings.jwt.ttl,
-                key,
-                lambda: is_upgraded(backend, WEB_TOKENS),
-            )
+            backend.tokens = WebTokens(lambda: backend.users, settings.jwt.ttl, key)
         backend.etcd.progress_interval = int(settings.progress_interval * 1000) or 1
         watching, telemetry = Watching(backend), Telemetry()
 
@@ -212,7 +203,6 @@ class Server(FrontendServer):
             tags={
                 CLIENT_TAG: _announced(settings.advertise_client_urls, self.addresses),
                 PEER_TAG: _announced(settings.initial_advertise_peer_urls, []),
-                LEVEL_TAG: str(LEVEL),
             },
             key=key,
             tls=settings.peer_tls,

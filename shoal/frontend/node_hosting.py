@@ -14,6 +14,7 @@ from shoal.frontend.hosting import LOOPBACK, HostedServer
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.node import Node
 from shoal.node.server.server import StoreServer
+from shoal.node.state.versions import INITIAL
 
 _servers: WeakSet[_Server] = WeakSet()
 
@@ -80,7 +81,7 @@ class _Node(Node):
 
 def _is_ready(machine: NodeMachine) -> bool:
     store = machine.store
-    return store is not None and store.raft.leader is not None and store.replica.version > 1
+    return store is not None and store.raft.leader is not None and store.replica.version != INITIAL
 
 
 class Hosted(HostedServer):

@@ -159,7 +159,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         certificates = self.platform.certificates(certificates)
         keeping = None
         if opened is not None:
-            keeping = self._server_options(opened, takes_tls=certificates is not None)
+            keeping = self._server_options(opened)
             self._tags.update(application.server_tags(opened.address[1]))
             if certificates is None:
                 self._warn_if_exposed(opened.address)
@@ -202,7 +202,7 @@ class NodeCore(CoordinationAPI, MemberCore):
             text = "%s: no key= is set, so anyone who can reach %s can read and change the store"
             LOGGER.warning(text, self.name, format_address(address))
 
-    def _server_options(self, opened: Resources, *, takes_tls: bool) -> ServerOptions:
+    def _server_options(self, opened: Resources) -> ServerOptions:
         settings, application, seeds = self.settings, self.application, self._discovery.seeds
         expects_others = bool(seeds or (self._snapshot and self._snapshot.recovered.alive))
         options = ServerOptions(
@@ -215,7 +215,6 @@ class NodeCore(CoordinationAPI, MemberCore):
             compact_every=self.compact_every,
             replica=application.replica,
             looks=opened.bootstrap.was_there and expects_others,
-            takes_tls=takes_tls,
             has_objects=bool(settings.replicated),
             roster=application.roster,
             majority_after=application.majority_after,

@@ -14,6 +14,7 @@ from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
 from shoal.node.server.metrics import Timings
 from shoal.node.server.server import Answering
+from shoal.node.state.versions import INITIAL
 from shoal.node.wire.responses import Answer, Done
 
 __all__ = ["EmbeddedNode"]
@@ -76,7 +77,7 @@ class EmbeddedNode(NodeApplication):
     def is_activating(self) -> bool:
         """Whether the first store version is about to be activated, as in a new cluster."""
         store, servers = self.machine.store, self.machine.servers
-        if store is None or store.replica.version > 1 or store.machine.control.is_held:
+        if store is None or store.replica.version != INITIAL or store.machine.control.is_held:
             return False
         return not store.machine.problem and all(
             id_ in servers and servers[id_].is_alive and servers[id_].server.has_versions

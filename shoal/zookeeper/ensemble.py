@@ -18,15 +18,12 @@ from shoal.net.addresses import format_address
 from shoal.node.cluster.roster import Assignment
 from shoal.node.cluster.server_tag import Stage
 from shoal.zookeeper.settings import EVERYWHERE, Member, Settings
-from shoal.zookeeper.state.replica import FORMAT, ZookeeperReplica, encode_request
+from shoal.zookeeper.state.replica import ZookeeperReplica, encode_request
 from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT
 
 #: Seconds after which a request to the ensemble fails. The client's connection is then closed, and
 #: the client tries another server.
 REQUEST_TIMEOUT: Final = 7.0
-
-#: The gossip tag from which a leader of Shoal 0.3 learns that this server supports `FORMAT`.
-VERSION_TAG: Final = "zookeeper"
 
 #: A log entry must fit one maximum-size request plus the smaller requests batched before it.
 _CONSENSUS: Final = raft.Config(payload_size_max=REQUEST_SIZE_LIMIT + (4 << 20))
@@ -110,7 +107,6 @@ def make_node(settings: Settings, profile: memberlist.Config | str) -> Zookeeper
             ],
             expect=voters if bootstraps else 0,
             key=private_key() if own is None else None,
-            tags={VERSION_TAG: str(FORMAT)},
             timeout=REQUEST_TIMEOUT,
             consensus=_CONSENSUS,
             tls=None if settings.quorum_tls is None else settings.quorum_tls.credentials(),

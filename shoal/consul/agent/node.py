@@ -19,7 +19,6 @@ from raft import (
 from serfevents import Member as Peer
 from shoal.consul.agent.encryption import Keys
 from shoal.consul.agent.gossip_keys import GossipKeys
-from shoal.consul.agent.options import ENCRYPTS
 from shoal.consul.state.acl_gate import AclGate
 from shoal.consul.state.replica import ConsulReplica
 from shoal.consul.state.tree import Record
@@ -34,11 +33,8 @@ from shoal.node.wire.responses import Answer
 #: The version of Consul that agents announce.
 VERSION: Final = "1.10.0"
 
-#: The gossip tag that a leader of Shoal 0.3 expects before it checks ACL permissions per record.
-COVERS_RECORDS: Final = "ft_cr"
-
-#: The gossip tags that Shoal uses and HashiCorp Consul does not.
-_OUR_TAGS: Final = frozenset({TAG, COVERS_RECORDS, ENCRYPTS})
+#: The gossip tags that HashiCorp Consul lacks. Only agents of Shoal 0.4 send the last two.
+_OUR_TAGS: Final = frozenset({TAG, "ft_cr", "shoal_tls"})
 
 
 class ConsulNode(GossipKeys, EmbeddedNode):

@@ -18,9 +18,6 @@ from shoal.node.wire.framing import ENTRY_BYTES_MAX
 #: The default LAN gossip port.
 LAN_PORT: Final = 8301
 
-#: The gossip tag of agents that support TLS. A 0.3 server accepts plaintext from an agent without
-#: it.
-ENCRYPTS: Final = "shoal_tls"
 
 _PORT_MAX: Final = 65_535
 
@@ -111,10 +108,9 @@ def gossip_tags(settings: Settings, id_: str) -> dict[str, str]:
         "vsn": "2",
         "vsn_max": "3",
         "vsn_min": "2",
-        ENCRYPTS: "1",
     }
     if settings.server:
-        tags |= {"role": "consul", "ft_cr": "1", "ft_fs": "1", "ft_si": "1", "raft_vsn": "3"}
+        tags |= {"role": "consul", "ft_fs": "1", "ft_si": "1", "raft_vsn": "3"}
         tags["wan_join_port"] = str(max(0, settings.serf_wan_port))
         if settings.bootstrap_expect == 1:
             tags["bootstrap"] = "1"

@@ -39,12 +39,8 @@ _NOT_IN_SYNC = "can only promote a learner member which is in sync with leader"
 #: tag's value is a comma-separated list.
 CLIENT_TAG, PEER_TAG = "client", "peer"
 
-#: The feature levels of releases up to 0.3, which store version 2 includes. `LARGE_REQUESTS` allows
-#: requests that exceed etcd's default limits, and `WEB_TOKENS` allows JSON Web Tokens.
-LARGE_REQUESTS, WEB_TOKENS = 1, 2
-
-#: The gossip tag in which servers of Shoal 0.3 expect the level, and its final value.
-LEVEL_TAG, LEVEL = "entries", WEB_TOKENS
+#: The feature level that servers of Shoal 0.4 expect in each other's attributes.
+LEVEL = 2
 
 
 @frozen
@@ -86,18 +82,8 @@ def _gossiped(backend: Backend) -> dict[str, Attributes]:
     found = {}
     for raft_id, known in machine.servers.items():
         if PEER_TAG in (own := tags.get(known.name, {})):
-            level = LEVEL if known.server.has_versions else 0  # older servers publish their own
-            found[raft_id] = Attributes(known.name, own.get(CLIENT_TAG, ""), own[PEER_TAG], level)
+            found[raft_id] = Attributes(known.name, own.get(CLIENT_TAG, ""), own[PEER_TAG], LEVEL)
     return found
-
-
-def is_upgraded(backend: Backend, level: int) -> bool:
-    """Return whether every server supports the features of `level`."""
-    if backend.copy.version > 1:
-        return True
-    stored = backend.copy.state.attributes
-    joined = (server for server in servers(backend) if server.raft_id)
-    return all(stored.get(server.id, Attributes()).level >= level for server in joined)
 
 
 def servers(backend: Backend) -> list[Server]:
@@ -159,8 +145,7 @@ class Cluster:
         """Register this server as an etcd member.
 
         If an operator's `member_add` call reserved a member ID for the peer URLs `urls`, this
-        server takes that ID. The server then records its name, URLs and feature level in the
-        replicated state.
+        server takes that ID. The server then records its name and URLs in the replicated state.
         """
         backend = self._backend
         state, raft_id = backend.copy.state, backend.node.raft.id
@@ -222,11 +207,9 @@ class Cluster:
     async def reconcile(self) -> None:
         """Periodically synchronise etcd's member list with gossip, until cancelled.
 
-        Through gossip, each server announces its name, its URLs and its feature level (a version
-        number that determines which features the server supports). Each round calls `_publish` to
-        record these attributes in the replicated state. If an operator has removed a dead server
-        from etcd's member list, the leader also marks that server as `left` in gossip. That status
-        causes the server's removal from the Raft voters.
+        Each round records the name and the URLs that each server gossips in the replicated state.
+        If an operator has removed a dead server from etcd's member list, the leader also marks that
+        server as `left` in gossip, which removes it from the Raft voters.
         """
         while True:
             await asyncio.sleep(REMOVAL)
@@ -291,8 +274,7 @@ class Cluster:
                     peerURLs=own.peer_urls,
                     level=own.level,
                 )
-                # A leader at a lower feature level returns an error, but replicates the entry.
-                with suppress(EtcdError):
+                with suppress(EtcdError):  # the next round tries again
                     await backend.write("Publish", encoded(request), Caller({}, is_server=True))
 
     def _is_in_sync(self, raft_id: str) -> bool:

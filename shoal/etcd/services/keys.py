@@ -13,7 +13,6 @@ from shoal.errors import ShoalError
 from shoal.etcd.messages import pb
 from shoal.etcd.services import large_reads
 from shoal.etcd.services.backend import Backend, encoded, parsed
-from shoal.etcd.services.cluster import LARGE_REQUESTS, is_upgraded
 from shoal.etcd.state.operations import LARGE
 from shoal.etcd.state.state import CORRUPT
 from shoal.etcd.state.users import refused
@@ -94,8 +93,7 @@ class Keys:
         """Reject a request that exceeds this server's limits on size or number of operations.
 
         Return the method name with which to execute the request, normally `name`. If the request
-        exceeds etcd's default limits and all servers support such requests, the name gets the
-        prefix "Large", as in "LargePut".
+        exceeds etcd's default limits, the name gets the prefix "Large", as in "LargePut".
         """
         size = size and size + LOG_OVERHEAD
         if operations > self._limits[0]:
@@ -103,8 +101,7 @@ class Keys:
         if size > self._limits[1]:
             raise refused("request is too large", Code.INVALID_ARGUMENT)
         is_large = operations > OPERATIONS_MAX or size > REQUEST_SIZE_MAX
-        # A server at a lower feature level would reject an entry that other servers apply.
-        return LARGE + name if is_large and is_upgraded(self._backend, LARGE_REQUESTS) else name
+        return LARGE + name if is_large else name
 
     async def _time_to_live(self, message: bytes, caller: Caller) -> bytes:
         """Serve `LeaseTimeToLive`.

@@ -14,6 +14,7 @@ from __future__ import annotations
 import hmac
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache
 from math import ceil
 from pathlib import Path
@@ -90,9 +91,6 @@ class WebTokens(Tokens):
         users: A function that returns the current etcd users and roles.
         ttl: A token's lifetime in seconds.
         key: The signing key.
-        is_upgraded: A function that returns whether all servers accept JSON Web Tokens. While the
-            function returns False, this server issues and accepts the simple (non-JWT) tokens that
-            Shoal 0.2.0 uses.
         clock: Returns the Unix time.
     """
 
@@ -101,18 +99,14 @@ class WebTokens(Tokens):
         users: Callable[[], Users],
         ttl: float,
         key: SigningKey,
-        is_upgraded: Callable[[], bool],
         clock: Callable[[], float] = time.time,
     ) -> None:
         super().__init__(users, ttl, clock, renews=False)
         self._key = key
-        self._is_upgraded = is_upgraded
         self._claims = lru_cache(_CACHED_MAX)(key.verify)
 
     def make(self, name: str) -> str:
         """Return a token for a user."""
-        if not self._is_upgraded():
-            return super().make(name)
         claims = {"username": name, "revision": self._users().revision}
         expiry = ceil(self._clock() + self._life)
         return self._key.sign(claims | {"exp": expiry, "credential": self._credential(name)})
@@ -124,11 +118,8 @@ class WebTokens(Tokens):
             EtcdError: The token is invalid or has expired.
         """
         claims: dict[str, Any] = {}
-        try:
+        with suppress(jwt.PyJWTError):
             claims = self._claims(token)
-        except jwt.PyJWTError:
-            if not self._is_upgraded():
-                return super().user(token)
         users = self._users()
         match claims:
             case {"username": str(name), "revision": int(revision), "exp": int(expiry)} if (

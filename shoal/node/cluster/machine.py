@@ -78,7 +78,6 @@ class ServerOptions:
             subclass of `Replica` may support additional commands.
         looks: Whether to check at startup that no other server runs from a copy of this server's
             data directory; see `clone_detection`.
-        takes_tls: Whether the port accepts encrypted connections.
         has_objects: Whether the server runs replicated objects.
         roster: A function that returns the role, such as voter, that the operator has assigned to a
             server. If None, the autopilot chooses the voters.
@@ -98,7 +97,6 @@ class ServerOptions:
     compact_every: int = COMPACT_EVERY
     replica: Callable[[], Replica] = Replica
     looks: bool = False
-    takes_tls: bool = False
     has_objects: bool = False
     roster: Roster | None = None
     majority_after: float | None = None
@@ -553,9 +551,7 @@ class NodeMachine(SerfAgent):
             return dict(self._tags)
         keeping = self._server_options
         server = saved.describe(keeping.port, keeping.expect, is_led=self._is_led)
-        server = server._replace(
-            takes_tls=keeping.takes_tls, has_objects=keeping.has_objects, has_versions=True
-        )
+        server = server._replace(has_objects=keeping.has_objects, has_versions=True)
         if self._has_regressed:
             server = server._replace(stage=Stage.REGRESSED)
         if not self.takes_part:

@@ -59,12 +59,9 @@ class ServerTag(NamedTuple):
             there is none.
         ballot: Before a cluster is bootstrapped, its initial voters make promises, as in Paxos.
             This field is the ballot number of the server's latest promise; 0 if there is none.
-        takes_tls: Whether the port accepts encrypted connections. In the encoded tag, True adds a
-            leading 0 to the port number, as in `08300`. Older servers ignore the leading 0.
-        has_objects: Whether the server runs replicated objects. In the encoded tag, True adds a
-            leading 0 to `expect`.
+        has_objects: Whether the server runs replicated objects.
         has_versions: Whether the server halts at a version that it does not know, which Shoal 0.3
-            does not. In the encoded tag, True adds a leading 0 to `ballot`.
+            does not.
 
     >>> tag = ServerTag("n1.8f03", 8300, 3, Stage.PROMISED, "c4d2", 1).encode()
     >>> tag, parse_server(tag).cluster, parse_server("nonsense")
@@ -77,17 +74,15 @@ class ServerTag(NamedTuple):
     stage: Stage
     cluster: str = ""
     ballot: int = 0
-    takes_tls: bool = False
     has_objects: bool = False
     has_versions: bool = False
 
     def encode(self) -> str:
         """Return the fields as one space-separated string, which is the value of the gossip tag."""
         stage, cluster = self.stage.value, self.cluster or "-"
-        port = f"0{self.port}" if self.takes_tls else self.port
-        expect = f"0{self.expect}" if self.has_objects else self.expect
-        ballot = f"0{self.ballot}" if self.has_versions else self.ballot
-        return f"{port} {expect} {stage} {cluster} {ballot} {self.id}"
+        expect = _flagged(self.expect, flag=self.has_objects)
+        ballot = _flagged(self.ballot, flag=self.has_versions)
+        return f"{self.port} {expect} {stage} {cluster} {ballot} {self.id}"
 
 
 def parse_server(text: str) -> ServerTag | None:
@@ -110,9 +105,8 @@ def parse_server(text: str) -> ServerTag | None:
             Stage(stage),
             "" if cluster == "-" else cluster,
             numbers[2],
-            port.startswith("0"),
-            len(expect) > 1 and expect.startswith("0"),
-            len(ballot) > 1 and ballot.startswith("0"),
+            _is_flagged(expect),
+            _is_flagged(ballot),
         )
     except ValueError:
         return None
@@ -125,6 +119,15 @@ def name_in(id_: str) -> str:
     'n1'
     """
     return id_.rpartition(".")[0]
+
+
+def _flagged(number: int, *, flag: bool) -> str:
+    """Shoal 0.4 reads two flags as leading zeros. New information belongs in its own tag."""
+    return f"0{number}" if flag else str(number)
+
+
+def _is_flagged(text: str) -> bool:
+    return len(text) > 1 and text.startswith("0")
 
 
 def _number(text: str) -> int:

@@ -70,6 +70,9 @@ _V3: Final = evolve(
     has_batches=True,
 )
 
+#: The version of a cluster that has not activated any.
+INITIAL: Final = 1
+
 #: The store versions that this release supports.
 VERSIONS: Final = {1: _V1, 2: _V2, 3: _V3}
 

@@ -39,18 +39,16 @@ def test_a_server_signs_with_the_configured_key(tmp_path):
             root("KV/Put", key=b"a")
 
 
-def test_expiry_key_rotation_and_a_rolling_upgrade(tmp_path):
+def test_expiry_and_key_rotation(tmp_path):
     def key(secret):
         (tmp_path / "key").write_text(secret * 32)
         return SigningKey(read_auth_token(f"jwt,sign-method=HS256,priv-key={tmp_path}/key"))
 
-    users, now, is_upgraded = Users(), 1000, False
+    users, now = Users(), 1000
     users.add_user("ann", b"hash")
-    tokens = WebTokens(lambda: users, 60, key("a"), lambda: is_upgraded, lambda: now)
-    simple = tokens.make("ann")
-    assert tokens.user(simple) == Tokens(lambda: users, 60, lambda: now).user(simple) == "ann"
+    tokens = WebTokens(lambda: users, 60, key("a"), lambda: now)
+    simple = Tokens(lambda: users, 60, lambda: now).make("ann")
 
-    is_upgraded = True
     token, claims = tokens.make("ann"), {"username": "ann", "revision": 2, "exp": 2000}
     assert tokens.user(token) == tokens.user(key("a").sign(claims)) == "ann"
     with pytest.raises(EtcdError, match="revision of auth store is old"):

@@ -66,8 +66,7 @@ def test_the_raft_port_of_a_standalone_server_requires_a_secret_key(tmp_path: Pa
 
     async def run() -> tuple[bytes, ...]:
         async with Server(make_settings(keys)) as server:
-            (own,) = server.node.machine.servers.values()
-            assert own.server.takes_tls
+            assert server.node.machine.keys
             return server.node.machine.keys
 
     assert asyncio.run(run()) != asyncio.run(run())
