@@ -145,7 +145,7 @@ class Postgres(Program):
 class PgBouncer(Program):
     """A pooler in transaction mode that gives each statement another server connection."""
 
-    def __init__(self, server):
+    def __init__(self, server, size=4):
         program = required(PGBOUNCER, "pgbouncer", "pgbouncer")
         super().__init__()
         (self.directory / "users").write_text(f'"app" "{PASSWORD}"\n"admin" "{PASSWORD}"\n')
@@ -153,7 +153,7 @@ class PgBouncer(Program):
             f"[databases]\napp = host=127.0.0.1 port={server.port}\n"
             f"[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {self.port}\n"
             "unix_socket_dir =\nauth_type = md5\nauth_file = users\npool_mode = transaction\n"
-            "default_pool_size = 4\nserver_round_robin = 1\nserver_login_retry = 1\n"
+            f"default_pool_size = {size}\nserver_round_robin = 1\nserver_login_retry = 1\n"
         )
         self.launch(program, "ini")
         until(self.is_ready, 60)
