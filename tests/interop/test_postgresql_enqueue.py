@@ -60,6 +60,7 @@ def drain(queue):
     return values
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("level", ISOLATION_LEVELS)
 def test_a_job_exists_exactly_if_its_transaction_commits(app, queue, level):
     for value, end in (("lost", "ROLLBACK"), ("kept", "COMMIT")):
@@ -112,6 +113,12 @@ def test_a_large_transaction_is_counted_whole_and_delays_no_other_key(app, serve
     assert queue.size() == 3500
 
 
+@pytest.mark.parametrize("delay", [0, 3600])
+def test_a_job_can_be_cancelled_by_its_id(app, queue, delay):
+    assert queue.cancel(enqueue(app, queue.name, "job", delay=delay))
+    assert queue.size() == 0
+
+
 def test_a_delayed_job_waits(app, queue):
     enqueue(app, queue.name, "much later", delay=3600)
     enqueue(app, queue.name, "now", delay=-5)
@@ -132,8 +139,8 @@ def test_duplicates_are_dropped(app, other, queue, level):
     ids = [enqueue(it, queue.name, "first", deduplication_key="é") for it in (app, app, other)]
     for connection in (app, other):
         connection.execute("COMMIT")
-    queue.put(b"from Python", deduplication_key="é")
 
+    assert queue.put(b"from Python", deduplication_key="é") == ids[0]
     assert enqueue(app, queue.name, "again", deduplication_key="é") == ids[0]
     assert drain(queue) == [b"first"]
 

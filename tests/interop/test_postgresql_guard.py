@@ -124,6 +124,7 @@ def test_an_expired_lease_does_not_pass_before_it_is_deleted(server, store, begi
     server.sql(expire, [10**7])
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("level", ISOLATION_LEVELS)
 @pytest.mark.parametrize("has_passed_before", [False, True])
 @pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])

@@ -1,4 +1,4 @@
--- The routines of work queues. `shoal.coordination.jobs` describes their keys.
+-- The routines of work queues. `shoal.coordination.queue_keys` describes their keys.
 
 -- Returns the cursor of the queue in `op` as of the current revision. `c` may be an earlier one.
 -- No two jobs of a queue have the same name.
@@ -10,6 +10,7 @@ DECLARE
     scheduled bytea := "shoal".bytes(op, 'scheduled');
     is_usable boolean;
     since record;
+    freed bytea;
 BEGIN
     IF c.prefix IS DISTINCT FROM ready THEN
         SELECT * INTO c FROM "shoal".cursors WHERE prefix = ready ORDER BY revision DESC LIMIT 1;
@@ -39,9 +40,16 @@ BEGIN
         IF since.released IS NOT NULL AND
             (cardinality(since.released) <= 1000 AND since.released <@ since.deleted) IS NOT TRUE
         THEN
-            c.next_ready := least(c.next_ready, ready || (
-                SELECT decode(name, 'escape') FROM unnest(since.released) name ORDER BY 1 LIMIT 1));
-            c.next_scheduled := scheduled;
+            FOR freed IN
+                SELECT ready || decode(name, 'escape')
+                FROM (SELECT unnest(since.released) EXCEPT SELECT unnest(since.deleted)) it (name)
+            LOOP
+                IF EXISTS (SELECT FROM "shoal".keys WHERE key = freed) THEN
+                    c.next_ready := least(c.next_ready, freed);
+                ELSE
+                    c.next_scheduled := scheduled;
+                END IF;
+            END LOOP;
         END IF;
     END IF;
     IF is_usable IS NOT TRUE THEN
