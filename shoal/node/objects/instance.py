@@ -44,6 +44,10 @@ _OVERRULED: Final = (
 _RUN_OLD_CODE: Final = (
     "start a server that has executed it, run the old code once and stop it cleanly"
 )
+_MAKE_SAVEABLE: Final = (
+    "run the old code and remove the value that cannot be saved, or finish the deploy and call"
+    " `accept_replay()`"
+)
 _DISCARDED: Final = messages.not_deployed("it was in flight when its code was replaced")
 
 #: Seconds after which a snapshot no longer waits for a running method.
@@ -283,7 +287,8 @@ class Instance:
         except ConstructorError as error:
             return None, str(error)
         except BaseException as error:  # noqa: BLE001 - the application's code may raise anything
-            return None, f"the snapshot cannot be loaded: {error!r}"
+            why = str(error) if type(error) is ValueError else repr(error)
+            return None, f"the snapshot cannot be loaded: {why}"
         finally:
             self.running = None
 
@@ -351,8 +356,7 @@ class Instance:
             self.is_unverified = isinstance(blocked, _Unverified)
             remedy = _RUN_OLD_CODE + ", or call `accept_replay()`" * self.is_edited
             if self._is_unsaveable:  # so the old code cannot stop cleanly
-                remedy = "finish the deploy and call `accept_replay()`"
-                remedy = remedy if self.is_edited else "deploy a class that has it"
+                remedy = _MAKE_SAVEABLE if self.is_edited else "deploy a class that has it"
             self.problem = f"{blocked}: {blocked.remedy or remedy}"
             return False
         return True

@@ -46,7 +46,8 @@ class Type(msgspec.Struct, array_like=True, frozen=True, omit_defaults=True):
         parts: The positions of the nested types in the schema, by field name or role.
         values: The encoded defaults of a record's fields, or the members of an enumeration.
         rules: What else decoding depends on: constraints, and the tag of a `Struct`.
-        code: The fingerprint of the application's code that runs on decoding.
+        code: The fingerprint of the application's code that runs on decoding, or the container
+            that the constructor supplies.
     """
 
     kind: str
@@ -82,12 +83,20 @@ def describe(annotation: Any) -> Schema:
     return builder.finish()
 
 
-def describe_record(types: Mapping[str, Any], defaults: Mapping[str, bytes], code: str) -> Schema:
-    """Return the schema of a record with the given fields."""
+def describe_record(
+    types: Mapping[str, Any],
+    defaults: Mapping[str, bytes],
+    code: str,
+    containers: Mapping[str, str],
+) -> Schema:
+    """Return the schema of a record. `containers` describes what some fields are decoded into."""
     builder = _Builder()
     builder.types.append(Type(""))
     nodes = info.multi_type_info(list(types.values())) if types else ()
     parts = dict(zip(types, map(builder.add, nodes), strict=True))
+    for name, container in containers.items():
+        field = builder.types[parts[name]]
+        builder.types[parts[name]] = msgspec.structs.replace(field, code=f"container:{container}")
     builder.types[0] = Type("record", parts, dict(defaults), code=code)
     return builder.finish()
 
@@ -238,12 +247,16 @@ def mismatch(first: Schema, second: Schema) -> str:
     return ""
 
 
+def _same_code(one: Type, other: Type) -> bool:
+    return not differ(one.code, other.code) and (one.code == "none") == (other.code == "none")
+
+
 def _common_values(one: Type, other: Type, path: str) -> dict[str, bytes]:
     is_record = one.kind in ("record", "row")
     is_reordered = one.kind == "row" and any(map(str.__ne__, one.parts, other.parts))
     if (one.kind, one.rules) != (other.kind, other.rules) or is_reordered:
         raise Mismatch(f"{_at(path)} has another type")
-    if differ(one.code, other.code) or (one.code == "none") != (other.code == "none"):
+    if not _same_code(one, other):
         raise Mismatch(f"{_at(path)} is encoded or decoded by other code")
     if not is_record:
         if one.parts.keys() != other.parts.keys():
@@ -395,7 +408,8 @@ class Conversion:
                 del fields[label]
             elif self._is_strict:
                 raise Mismatch(f"the field `{label}` does not have its default")
-        for at, label in enumerate(other.parts if self.fills else ()):
+        # A new `__post_init__` may derive the new fields, and would then contradict a default.
+        for at, label in enumerate(other.parts if self.fills and _same_code(one, other) else ()):
             is_next = label not in fields and (one.kind == "record" or at == len(fields))
             if is_next and (default := fillable(other, label)) is not None:
                 fields[label] = default

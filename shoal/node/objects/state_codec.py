@@ -22,7 +22,7 @@ from __future__ import annotations
 import dataclasses
 import inspect
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from datetime import date, datetime, time
 from enum import Enum
@@ -256,13 +256,18 @@ class StateCodec:
         if self._is_custom:
             is_untyped = mentions(types[""], msgspec.inspect.AnyType)
             code = _fingerprint_of(self._cls, "to_snapshot") if is_untyped else ""
-            return schemas.describe_record(types, {}, code)
+            return schemas.describe_record(types, {}, code, {})
         first, second = self._fields(self._initial), self._fields(self._cls())
         defaults = {
             name: schemas.encode_default(first.get(name, msgspec.UNSET), second.get(name))
             for name in types
         }
-        return schemas.describe_record(types, defaults, "")
+        containers = {
+            name: _settings(value)
+            for name, value in first.items()
+            if _Shape(self._types[name]).container is not None and isinstance(value, _CONTAINERS)
+        }
+        return schemas.describe_record(types, defaults, "", containers)
 
     def _find_types(self) -> dict[str, Any]:
         cls = self._cls
@@ -440,9 +445,16 @@ class StateCodec:
             )
         stored = {_decoder(str).decode(raw): list(_value_frames(frames)) for _, raw, _ in frames}
         old = {name: _read(iter(each), Any) for name, each in stored.items()}
-        new = self._cls.migrate_snapshot(version, old.get("", old))
+        try:
+            new = self._cls.migrate_snapshot(version, old.get("", old))
+        except Exception as error:
+            raise ValueError(f"`migrate_snapshot` raised {error!r}") from error
         new = {"": new} if self._is_custom else new
+        if not isinstance(new, Mapping):
+            raise ValueError(f"`migrate_snapshot` returned {type(new).__name__}, not a dict")  # noqa: TRY004
         for name, value in new.items():
+            if name not in self._types and name not in stored:
+                raise ValueError(f"`migrate_snapshot` returned `{name}`, which the class lacks")
             yield _FIELD, Raw(encode(name)), False
             for part in _write(value, self._types.get(name, Any), _pack_migrated):
                 yield from _frames(memoryview(part.frame))
