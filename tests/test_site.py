@@ -34,6 +34,17 @@ def test_every_public_class_function_and_method_has_a_docstring():
     assert bare == []
 
 
+def test_no_internal_constructor_is_documented():
+    documented = [
+        f"{module}.{name}"
+        for module in reference.MODULES
+        for name, value in reference.exported(module).items()
+        if reference.has_internal_constructor(name, value) and "Args:" in (value.__doc__ or "")
+    ]
+
+    assert documented == []
+
+
 def test_a_guide_links_each_public_name_once_in_a_section():
     text = "`node.lock(name)`, `Node.lock`, [`Node`](x.md), `other`\n```\n`Node`\n```\n## `Node`\n"
     link = "(../api/node.md#shoal.Node.lock)"
@@ -76,3 +87,6 @@ def test_the_api_reference_has_every_public_name(tmp_path):
         for anchor in re.findall(r'id="([\w.]+)"', page.read_text(encoding="utf-8"))
     }
     assert set(reference.targets().values()) - anchors == set()
+    page = re.sub(r"<[^>]*>|\s", "", (tmp_path / "site/api/recipes.html").read_text("utf-8"))
+    assert "shoal.Lock" in page
+    assert "Lock(store" not in page

@@ -7,10 +7,12 @@ import posixpath
 import re
 from collections import defaultdict
 from collections.abc import Iterator
+from enum import Enum
 from functools import cache
 from importlib import import_module
 from typing import Any
 
+import attrs
 import yaml
 
 PACKAGES = ("shoal", "memberlist", "serfevents", "vivaldi", "raft", "kvstore")
@@ -87,6 +89,13 @@ SHADOWED = {
     "kvstore.testing": "picture",
 }
 
+#: The runtime's classes that programs construct, apart from records and exceptions. Shoal creates
+#: the instances of all others, so the reference omits their constructors.
+CONSTRUCTED = (
+    *("Node", "Member", "Ring", "SerfAgent", "Driver", "Directory", "LogDirectory"),
+    *("Distribution", "Recorder"),
+)
+
 #: Methods by which the parts of a simulator call each other.
 PLUMBING = ("held", "enter", "disturb", "stepped", "expect_input")
 
@@ -126,6 +135,14 @@ def methods(module: str, value: object) -> Iterator[str]:
                     yield name
 
 
+def has_internal_constructor(name: str, value: object) -> bool:
+    """Return whether a public name is a class of the runtime that programs do not construct."""
+    if not inspect.isclass(value) or issubclass(value, (BaseException, tuple, Enum)):
+        return False
+    is_record = attrs.has(value) or hasattr(value, "__struct_fields__")
+    return value.__module__.startswith("shoal.") and not is_record and name not in CONSTRUCTED
+
+
 def _runtime_page(name: str, value: object) -> str:
     if inspect.isclass(value) and issubclass(value, BaseException):
         return "errors"
@@ -159,12 +176,18 @@ def _directive(path: str, **options: object) -> str:
 def render(page: str) -> str:
     """Return the source of one page."""
     module, names = contents()[page]
-    options: dict[str, object] = {"heading_level": 2, "show_root_full_path": False}
+    options: dict[str, object] = {"heading_level": 2}
     if module.endswith(".testing"):
         options["filters"] = ["!^_", f"!^({'|'.join(PLUMBING)})$"]
     head = f"# {title(page)}\n" if page in RUNTIME else _directive(module, members=False)
-    paths = (f"{name}.{name}" if SHADOWED.get(module) == name else name for name in names)
-    return "\n".join([head, *(_directive(f"{module}.{path}", **options) for path in paths)])
+    parts, values = [head], exported(module)
+    for name in names:
+        path = f"{module}.{name}"
+        own = {"heading": path, "toc_label": name, "show_root_full_path": False}
+        own["merge_init_into_class"] = not has_internal_constructor(name, values[name])
+        target = f"{path}.{name}" if SHADOWED.get(module) == name else path
+        parts.append(_directive(target, **options, **own))
+    return "\n".join(parts)
 
 
 @cache

@@ -8,7 +8,7 @@
 | `coordinator` | the exported base class of nodes and remote clients |
 | `lease` | sessions, their renewal, and the removal of their keys |
 | `claim` | the wait queue that locks, semaphores and elections use |
-| `key_lock` | locks that are compatible with Shoal 0.1 clients, which lock a single key |
+| `key_lock` | the lock algorithm: a place in the wait queue, and a locked key |
 | `acquisition` | one acquisition of a lock, from the request until the release or loss |
 | `lock`, `election`, `queue`, `barrier`, `registration`, `view`, `watch` | the public objects |
 | `queue_keys`, `producer`, `jobs`, `retry` | a queue's keys; adding, holding and retrying jobs |

@@ -1,13 +1,12 @@
 """The lock algorithm: a wait queue, and a locked key that shows the holder.
 
 A contender enters the lock's wait queue. The contender also locks the key that has the lock's name,
-with the store's `Lock` command (like Consul's `acquire`). Locking that key prevents version 0.1
-clients from acquiring the lock.
+with the store's `Lock` command (like Consul's `acquire`). Programs can read the holder from that
+key, and a client that only locks the key is excluded too.
 
-Version 0.1 clients do not use the wait queue, and lock the key whenever it is free. Being at the
-front of the queue is therefore not enough: a contender holds the lock only once the key is locked
-for it. If the queue is empty, a contender for an exclusive lock normally enters the queue and locks
-the key in a single write.
+Such a client locks the key whenever it is free. Being at the front of the queue is therefore not
+enough: a contender holds the lock only once the key is locked for it. If the queue is empty, a
+contender for an exclusive lock normally enters the queue and locks the key in a single write.
 
 The holder may know which contender is next in the queue. If that contender is waiting for an
 exclusive lock, the transaction that releases the lock can also lock the key for that contender.

@@ -26,6 +26,7 @@ import msgpack
 from memberlist import Address, Config, Keyring, Memberlist, Node
 from tests.support.hosts import Running
 from tests.support.ports import free_address
+from tests.support.waiting import wait_until
 
 #: Seconds that a condition may take to come true, beyond what detecting a failure needs.
 PATIENCE = 120.0
@@ -44,15 +45,8 @@ def until(condition: Callable[[], object], within: float = PATIENCE) -> float:
     If the condition still raises `AssertionError` at the timeout, that error is reported.
     """
     start = time.monotonic()
-    while True:
-        try:
-            if condition():
-                return time.monotonic() - start
-        except AssertionError:
-            if time.monotonic() - start > within:
-                raise
-        assert time.monotonic() - start < within, f"not within {within} s"
-        time.sleep(0.05)
+    wait_until(condition, f"not within {within} s", timeout=within, ignore=AssertionError)
+    return time.monotonic() - start
 
 
 def text(address: Address) -> str:

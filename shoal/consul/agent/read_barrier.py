@@ -141,7 +141,7 @@ class LeaseReads:
         """Return the encoded result in `response`, the response to a Raft lease read.
 
         Return None, and suspend lease reads for `_BACKOFF` seconds, if `response` has no result.
-        For example, the server may hold no lease, or may run Shoal 0.2, which has no lease reads.
+        For example, the server may hold no lease.
         """
         if response.startswith(LEASED):
             return response[len(LEASED) :]

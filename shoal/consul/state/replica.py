@@ -46,7 +46,6 @@ CALL: Final = b"\xc1"
 
 #: The prefix of a lease-based read request and of its response. Only a leader with a valid leader
 #: lease serves such a read. If no call follows the prefix, the read returns the commit index.
-#: Servers that run Shoal 0.2 respond to every lease-based read with an error.
 LEASED: Final = CALL + CALL
 
 #: The first bytes of the response to a successful read: status 200, and an array of four elements.

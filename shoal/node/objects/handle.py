@@ -41,7 +41,7 @@ _define: Final = lru_cache(maxsize=64)(Definition)
 def _reason(response: bytes) -> str:
     if response.startswith(messages.NOT_DEPLOYED):
         return response[1:].decode(errors="replace")
-    return "a server runs an older release, such as version 0.1, or is not a `shoal.Node`"
+    return "a server is not a `shoal.Node`"
 
 
 class Caller:

@@ -1,8 +1,6 @@
 """The wire format of the cluster status request and its response.
 
-The request is a stale read with a reserved payload. A version 0.1 server rejects the payload like
-any unknown command. A separate `RequestKind` is not used, because a version 0.1 server closes the
-connection when it receives an unknown kind.
+The request is a stale read with a reserved payload, as Shoal 0.4 expects.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 import queue
 import time
-from contextlib import closing, suppress
+from contextlib import closing
 from urllib.request import urlopen
 
 import grpc
@@ -11,6 +11,7 @@ import pytest
 from shoal.etcd.messages import pb
 from tests.shoal.etcd.client import Client
 from tests.shoal.etcd.processes import Cluster
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -25,15 +26,8 @@ def cluster(tmp_path_factory):
 
 
 def wait_for(cluster, number):
-    deadline = time.monotonic() + 120
-    while True:
-        with (
-            suppress(OSError),
-            urlopen(f"http://127.0.0.1:{cluster.clients[number]}/version", timeout=5),
-        ):
-            return
-        assert time.monotonic() < deadline, (cluster.directory / f"n{number}.log").read_text()
-        time.sleep(0.1)
+    url = f"http://127.0.0.1:{cluster.clients[number]}/version"
+    wait_until(lambda: urlopen(url, timeout=5), ignore=OSError).close()
 
 
 def connect(cluster, number, **metadata):

@@ -8,9 +8,9 @@ import os
 import subprocess
 import sys
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 from http.client import HTTPException
 from itertools import count
 from urllib.request import Request, urlopen
@@ -22,6 +22,7 @@ from kazoo.handlers.threading import KazooTimeoutError
 
 from raft.statemachine.control import REPORT, control_entry
 from tests.manual import ROOT
+from tests.support import waiting
 from tests.support.ports import free_port
 from tests.support.releases import unpack
 
@@ -130,14 +131,7 @@ class Consul:
         return {each["Key"]: each for each in found}
 
 
-def wait_until(condition):
-    deadline = time.monotonic() + 180
-    while True:
-        with suppress(*UNAVAILABLE):
-            if result := condition():
-                return result
-        assert time.monotonic() < deadline
-        time.sleep(0.05)
+wait_until = partial(waiting.wait_until, ignore=UNAVAILABLE)
 
 
 @pytest.mark.parametrize("kind", [Etcd, Zookeeper, Consul])

@@ -22,11 +22,11 @@ from shoal.zookeeper.serving import Server
 from shoal.zookeeper.settings import make_settings
 from tests.shoal.etcd.client import Client
 from tests.support.admin import cluster
-from tests.support.divergence import corrupt, wait
+from tests.support.divergence import corrupt
 from tests.support.in_process import in_process
 from tests.support.nodes import leads, play
 from tests.support.ports import free_port
-from tests.support.waiting import until
+from tests.support.waiting import until, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -85,13 +85,13 @@ def test_a_diverged_etcd_server_refuses_calls(flags):
         Client(healthy)("KV/Put", key=b"account", value=b"100")
         corrupt(odd.hosted.server.node.machine.store, "account")
 
-        wait(lambda: Client(odd)("Maintenance/Status").errors)
+        wait_until(lambda: Client(odd)("Maintenance/Status").errors)
         with pytest.raises(grpc.RpcError, match="differs from the majority's"):
             Client(odd)("KV/Range", key=b"account", serializable=True)
         with pytest.raises(HTTPError, match="503"):
             urlopen(f"{odd.url}/readyz")
         if flags:
-            wait(lambda: Client(healthy)("Maintenance/Alarm").alarms)
+            wait_until(lambda: Client(healthy)("Maintenance/Alarm").alarms)
             (alarm,) = Client(healthy)("Maintenance/Alarm").alarms
             assert alarm.memberID == Client(odd)("Maintenance/Status").header.member_id
             with pytest.raises(grpc.RpcError, match="corrupt cluster"):
@@ -113,7 +113,7 @@ def test_a_diverged_consul_server_reads_from_the_others():
         store = odd.agent.node.machine.store
         corrupt(store, "account")
 
-        wait(lambda: store.machine.problem)
+        wait_until(lambda: store.machine.problem)
         for mode in ("", "?stale", "?consistent"):
             with urlopen(f"{odd.url}/v1/kv/account{mode}") as response:
                 assert base64.b64decode(json.load(response)[0]["Value"]) == b"100"
@@ -135,7 +135,7 @@ def test_a_diverged_zookeeper_server_disconnects_its_clients(tmp_path):
         client.add_listener(states.append)
         client.create("/account", b"100")
         corrupt(odd.node.machine.store, "/account")
-        wait(lambda: states)
+        wait_until(lambda: states)
         client.stop()
         client.close()
         return states[0]

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import socket
 import struct
-import time
 
 from shoal.zookeeper.wire.jute import Reader, pack_buffer, pack_int, pack_text, pack_vector
 from shoal.zookeeper.wire.requests import LAST_PART, Op
+from tests.support.waiting import wait_until
 
 #: Seconds to wait for something that must happen: a bound for a hang, not a measurement.
 TIMEOUT = 90.0
@@ -17,15 +17,7 @@ ANY_VERSION = pack_int(-1)
 
 def wait_for(condition, seconds=TIMEOUT):
     """Return the first true result of a function; an `OSError` counts as false."""
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            if found := condition():
-                return found
-        except OSError:
-            pass
-        assert time.monotonic() < deadline, "the condition never held"
-        time.sleep(0.02)
+    return wait_until(condition, timeout=seconds, ignore=OSError)
 
 
 def word(port, text, host="127.0.0.1"):
