@@ -98,7 +98,8 @@ stage_simulations() { $pytest -m simulation --ignore=tests/shoal --seeds 12 --du
 
 # A seed takes under five seconds of CPU time.
 stage_queue() {
-  RECIPE_SEEDS=60 PYTEST_TIMEOUT=3600 $pytest tests/shoal/coordination/test_queue.py -k under_faults
+  RECIPE_SEEDS=60 PYTEST_TIMEOUT=3600 $pytest -k under_faults \
+    tests/shoal/coordination/test_queue.py tests/shoal/remote/test_queue_simulated.py
 }
 
 # compiled ARGUMENT...: run tests on the compiled build, which covers only Raft and Vivaldi.

@@ -96,6 +96,44 @@ def node():
         time.sleep(EXPIRY)
 
 
+def queue():
+    """`ClaimFirst`, which needs store version 3."""
+
+    def claim(until, session="s", prefix="q/jobs/"):
+        return kv.ClaimFirst(prefix, "q/claims/", session, b"ticket", "q/later/", until)
+
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        shoal.sync.Node("n1", directory=directory, bind="127.0.0.1:0") as store,
+    ):
+        jobs = store.queue("mail", retry=shoal.RetryPolicy(delay=0.1, max_attempts=2))
+        jobs.put_many([b"first", b"second"], deduplication_keys=["a", None])
+        for _ in range(4):
+            with suppress(KeyError), jobs.take():
+                raise KeyError
+        keys = (
+            f"later/{5:016}/0/c",
+            "jobs/b",
+            "jobs/a/nested",
+            f"later/{9:016}/2/d",
+            "jobs/a",
+            "jobs/e",
+        )
+        for command in (
+            kv.SessionOpen("s", ttl=60_000),
+            claim(9),
+            *(kv.Put(f"q/{key}", key.encode()) for key in (*keys, f"later/{1:016}/jobs/nested")),
+            claim(9, session="missing"),
+            claim(9, prefix="q/jobs"),
+            *(claim(until) for until in (4, 5, 9, 9, 8, 9, 9)),
+            kv.Delete("q/claims/b"),
+            claim(0),
+            kv.SessionClose("s"),
+        ):
+            with suppress(shoal.ShoalError):
+                store.execute(command)
+
+
 def etcd():
     def text(value):
         return base64.b64encode(value.encode()).decode()
@@ -277,7 +315,7 @@ def record(directory, *names):
         return result
 
     Replica.apply = recorded
-    for workload in (node, etcd, zookeeper, consul, objects):
+    for workload in (node, queue, etcd, zookeeper, consul, objects):
         if names and workload.__name__ not in names:
             continue
         rows.clear()

@@ -23,10 +23,12 @@ REPLICAS = {
     "zookeeper": ZookeeperReplica,
     "consul": ConsulReplica,
 }
+#: Release 0.4 and earlier cannot run the queue's workload.
+WORKLOADS = REPLICAS | {"queue": ObjectReplica}
 HERE = Path(__file__).parent
 logs = pytest.mark.parametrize(
     "path",
-    sorted(path for name in REPLICAS for path in HERE.glob(f"*/{name}.xz")),
+    sorted(path for name in WORKLOADS for path in HERE.glob(f"*/{name}.xz")),
     ids=lambda path: f"{path.parent.name}-{path.stem}",
 )
 
@@ -37,7 +39,7 @@ def rows(path):
 
 @logs
 def test_a_recorded_log_replays_to_its_digests(path):
-    replica = REPLICAS[path.stem]()
+    replica = WORKLOADS[path.stem]()
 
     for index, entry, digest, *more in rows(path):
         replica.apply(index, entry)
@@ -48,7 +50,7 @@ def test_a_recorded_log_replays_to_its_digests(path):
 @logs
 @pytest.mark.slow
 def test_a_server_that_restores_snapshots_agrees_with_one_that_replays(path):
-    make = REPLICAS[path.stem]
+    make = WORKLOADS[path.stem]
     replayed, restored = make(), make()
     entries = [(index, entry) for index, entry, *_ in rows(path)]
     entries.append((entries[-1][0] + 1, control_entry(ACTIVATE, STORE, max(VERSIONS))))
@@ -77,6 +79,9 @@ def test_an_object_continues_from_each_recorded_snapshot_with_the_recorded_diges
 
 def test_the_current_release_and_store_version_have_recorded_logs():
     release = shoal.__version__
-    assert {path.stem for path in HERE.glob(f"{release}/*.xz")} == {*REPLICAS, "objects"}
+    assert {path.stem for path in HERE.glob(f"{release}/*.xz")} - {"queue"} == {
+        *REPLICAS,
+        "objects",
+    }
     activation = control_entry(ACTIVATE, STORE, max(VERSIONS))
     assert any(row[1] == activation for path in HERE.glob("*/node.xz") for row in rows(path))
