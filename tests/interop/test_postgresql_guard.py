@@ -150,9 +150,9 @@ def test_a_later_holder_waits_for_a_transaction_that_has_passed(
 
 @pytest.mark.parametrize("level", ISOLATION_LEVELS)
 @pytest.mark.parametrize("has_passed_before", [False, True])
-@pytest.mark.parametrize("is_successor_open", [False, True])
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK", None])
 def test_an_old_snapshot_does_not_pass_after_a_later_holder(
-    server, store, begin, pool, name, level, has_passed_before, is_successor_open
+    server, store, begin, name, level, has_passed_before, end
 ):
     token = (lock := acquire(store, name)).fencing
     if has_passed_before:
@@ -162,15 +162,21 @@ def test_an_old_snapshot_does_not_pass_after_a_later_holder(
     later = begin()
     assert guard(later, name, successor) is None
 
-    if not is_successor_open:
-        later.execute("COMMIT")
-    attempt = pool.submit(guard, former, name, token)
-    if is_successor_open:
-        wait_until(lambda: attempt.done() or server.sql(WAITING))
-        later.execute("COMMIT")
+    if end is not None:
+        later.execute(end)
+    former.execute("SET LOCAL lock_timeout = '1s'")
 
     expected = NOT_HELD if level == "READ COMMITTED" else SerializationFailure.sqlstate
-    assert attempt.result() == expected
+    assert guard(former, name, token) == expected
+
+
+def test_a_write_that_was_rolled_back_does_not_end_a_hold(server, store, begin, name):
+    token = acquire(store, name).fencing
+    app = begin("REPEATABLE READ")
+    with server.connect() as admin, admin.transaction(force_rollback=True):
+        admin.execute("DELETE FROM shoal.keys")
+
+    assert guard(app, name, token) is None
 
 
 def test_a_hold_that_ends_during_the_wait_does_not_pass(server, store, begin, pool, name):

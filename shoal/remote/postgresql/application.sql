@@ -79,6 +79,15 @@ CREATE FUNCTION "shoal".enqueue(
         queue, convert_to(value, 'UTF8'), delay, deduplication_key, deduplication_window)
 $$;
 
+-- Whether a row in the caller's snapshot has since been updated or deleted, given its `xmax`.
+-- A row lock would tell too, but would delay the store.
+CREATE FUNCTION "shoal".is_outdated(writer xid) RETURNS boolean LANGUAGE sql AS $$
+    SELECT CASE WHEN writer <> 0 AND distance < 2147483648
+        THEN pg_xact_status((oldest + distance)::text::xid8) = 'committed' ELSE false END
+    FROM CAST(pg_snapshot_xmin(pg_current_snapshot())::text AS bigint) oldest,
+        int8and(writer::text::bigint - oldest, 4294967295) distance
+$$;
+
 -- Returns the prefix of the wait queue in which `fencing` is the holder's token, or raises.
 CREATE FUNCTION "shoal".check_hold(name text, fencing bigint) RETURNS bytea LANGUAGE plpgsql AS $$
 DECLARE
@@ -92,11 +101,11 @@ BEGIN
         WHERE key >= prefix AND key < prefix || decode('ff', 'hex') AND created < fencing
     ) AS is_first INTO hold
     FROM "shoal".state() s LEFT JOIN LATERAL (
-        SELECT kind, prefix, key, owner
+        SELECT kind, prefix, key, owner, writer
         FROM unnest('{lock, election, semaphore}'::text[]) kind,
             convert_to(name || '.' || kind || '/', 'UTF8') prefix,
             LATERAL (
-                SELECT key, owner FROM "shoal".keys
+                SELECT key, owner, xmax AS writer FROM "shoal".keys
                 WHERE key >= prefix AND key < prefix || decode('ff', 'hex') AND created = fencing
                 LIMIT 1
             ) k
@@ -109,8 +118,7 @@ BEGIN
     END IF;
     IF hold.is_recovered OR NOT "shoal".has_diverged((hold.head).timeline) THEN
         IF hold.is_first AND hold.ttl IS NOT NULL AND hold.expires > "shoal".clock()
-            -- `sweep` deletes the guard rows that an older snapshot would need.
-            AND NOT (has_old_snapshot AND now() < clock_timestamp() - interval '12 hours')
+            AND NOT (has_old_snapshot AND "shoal".is_outdated(hold.writer))
         THEN
             RETURN hold.prefix;
         END IF;
