@@ -122,12 +122,15 @@ class PersistGroups:
             same transaction.
         records: Replica IDs and tombstones by group. Store each in the same transaction, keep it
             after the group's deletion, and return it as `Stored.group_record`.
+        copies: Pairs of a source and a target, whose stored state is first replaced by the
+            source's. Only `Groups` with a `GroupStorage` requests them.
     """
 
     seq: int
     persists: tuple[tuple[str, Persist], ...]
     removed: tuple[str, ...] = ()
     records: tuple[tuple[str, bytes], ...] = ()
+    copies: tuple[tuple[str, str], ...] = ()
 
 
 # --- events: the log -------------------------------------------------------------------------

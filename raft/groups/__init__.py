@@ -19,6 +19,8 @@ from raft.groups.outputs import (
     FrameRejected,
     GroupOutput,
     Output,
+    ReplicaFailed,
+    ReplicaMissing,
     SendFrame,
     UnknownGroup,
 )
@@ -34,6 +36,8 @@ __all__ = [
     "PersistGroups",
     "Replica",
     "ReplicaCreated",
+    "ReplicaFailed",
+    "ReplicaMissing",
     "ReplicaRemoved",
     "SendFrame",
     "UnknownGroup",

@@ -23,16 +23,11 @@ _INTERVAL_MAX: Final = 32.0
 class _Host:
     due: float = inf
     interval: float = _INTERVAL_MIN
-    notices: dict[tuple[str, bool], Members] = field(factory=dict)
+    notices: dict[tuple[str, str], Members] = field(factory=dict)
 
 
-def _key(group: str, replica: str) -> tuple[str, bool]:
-    """A later generation implies the end of every earlier one except 0; see `View.excludes`."""
-    return group, rank(replica)[0] == 0
-
-
-def _recency(notice: Members) -> tuple[int, int, tuple[int, int]]:
-    return notice.view.generation, notice.view.index, rank(notice.to)
+def _recency(notice: Members) -> tuple[int, tuple[int, int]]:
+    return notice.view.index, rank(notice.to)
 
 
 class Announcements:
@@ -47,15 +42,20 @@ class Announcements:
         """Send `notice` now, and until it is acknowledged or a newer one implies it."""
         name = host_of(notice.to)
         host = self._hosts.setdefault(name, _Host())
-        key = _key(notice.group, notice.to)
+        key = notice.group, notice.cluster_id
         host.notices[key] = max(notice, host.notices.get(key, notice), key=_recency)
         host.due, host.interval = min(host.due, now + _INTERVAL_MIN), _INTERVAL_MIN
         if name not in self._down:
             self._send(notice)
 
-    def acknowledged(self, group: str, replica: str) -> None:
+    def is_pending(self, group: str, cluster_id: str, replica: str) -> bool:
+        """Return whether the host of `replica` has yet to acknowledge a notice about its group."""
+        host = self._hosts.get(host_of(replica))
+        return host is not None and (group, cluster_id) in host.notices
+
+    def acknowledged(self, group: str, cluster_id: str, replica: str) -> None:
         """Stop telling `replica`."""
-        host, key = self._hosts.get(host_of(replica)), _key(group, replica)
+        host, key = self._hosts.get(host_of(replica)), (group, cluster_id)
         if host is not None and key in host.notices and host.notices[key].to == replica:
             del host.notices[key]
             if not host.notices:

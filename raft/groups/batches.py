@@ -8,30 +8,32 @@ from typing import Any
 from raft.codec import encode_batches
 from raft.errors import UnknownSequence
 from raft.groups.identity import Record, host_of
-from raft.groups.notices import Notice, encode_notices
+from raft.groups.notices import DISK_ID_SIZE, Notice, encode_notices, with_disk_id
 from raft.groups.outputs import Output, SendFrame
 from raft.messages import Message
 from raft.outputs import Persist, PersistGroups
+from raft.wal.groups import DISK
 
 
 class Batches:
     """The output queue of a host, and the messages and writes that are not queued yet.
 
     Attributes:
-        deleting: Groups whose deletion is not durable yet, with the `seq` that deletes each.
+        changing: Groups whose new tombstone or replica is not durable yet, with that write's `seq`.
+        disk: The ID of the host's disk; "" if it has none.
     """
 
     def __init__(self, frame_size_max: int) -> None:
         self.outputs: deque[Output] = deque()
-        self.deleting: dict[str, int] = {}
+        self.changing: dict[str, int] = {}
+        self.disk = ""
         self._frame_size_max = frame_size_max
         self._messages: dict[str, list[tuple[str, Message]]] = {}
         self._notices: dict[str, dict[Notice, None]] = {}
         self._persists: dict[str, list[tuple[Any, Persist]]] = {}
         self._removed: dict[str, None] = {}
         self._records: dict[str, bytes] = {}
-        # Groups whose first state is not durable yet, with the `seq` that stores each.
-        self._storing: dict[str, int] = {}
+        self._copies: list[tuple[str, str]] = []
         self._seq = 0
         # For each unconfirmed `PersistGroups`: its `seq`, and the last `seq` of each writer in it.
         self._writes: deque[tuple[int, dict[Any, int]]] = deque()
@@ -48,42 +50,58 @@ class Batches:
         """Add a write. `confirm` returns `writer` once the write is durable."""
         self._persists.setdefault(group, []).append((writer, persist))
 
-    def persist_first(self, group: str, writer: object, persist: Persist) -> None:
-        """Add an initial member's first write, and discard the group's notices until it is durable.
-
-        A notice would make other hosts delete their replicas of an earlier generation.
-        """
-        self.persist(group, writer, persist)
-        self._storing[group] = self._seq + 1
-
     def store(self, group: str, record: Record) -> None:
         self._records[group] = record.encode()
 
-    def delete(self, group: str, record: Record) -> None:
+    def change(self, group: str, record: Record) -> None:
+        """Store a record. `confirm` returns the group once the record is durable."""
+        self.changing[group] = self._seq + 1
+        self.store(group, record)
+
+    def delete(self, group: str, record: Record | None) -> None:
         """Delete a group's log, and replace its record in the same write."""
+        if record is not None and any(target == group for _, target in self._copies):
+            self._flush_write()  # The copy needs its own record.
         self._persists.pop(group, None)
         self._removed[group] = None
-        self.deleting[group] = self._seq + 1
-        self.store(group, record)
+        if record is not None:
+            self.change(group, record)
+
+    def copy(self, source: str, target: str, record: Record) -> None:
+        """Replace the state of `target` with that of `source`, after their earlier writes."""
+        if any(name in self._persists or name in self._records for name in (source, target)):
+            self._flush_write()
+        self._copies.append((source, target))
+        self.change(target, record)
+
+    def set_disk(self, disk: str) -> None:
+        """Store a new disk ID. Frames wait until it is durable, because a restart must keep it."""
+        self.disk = disk
+        self.delete(DISK, Record(cluster_id=disk))
 
     def flush(self) -> None:
         """Queue the frames, and then one write, so that peers write in parallel with this host."""
-        outputs, size_max = self.outputs, self._frame_size_max
-        for to, pending in self._notices.items():
-            notices = [notice for notice in pending if notice.group not in self._storing]
-            outputs.extend(SendFrame(to, frame) for frame in encode_notices(notices, size_max))
-        for to, messages in self._messages.items():
-            outputs.extend(SendFrame(to, frame) for frame in encode_batches(messages, size_max))
-        self._notices.clear()
-        self._messages.clear()
-        if self._persists or self._records:
-            self._seq += 1
-            pairs = [(group, pair) for group, each in self._persists.items() for pair in each]
-            self._writes.append((self._seq, {writer: each.seq for _, (writer, each) in pairs}))
-            persists = tuple((group, persist) for group, (_, persist) in pairs)
-            records = tuple(self._records.items())
-            outputs.append(PersistGroups(self._seq, persists, tuple(self._removed), records))
-            self._persists, self._removed, self._records = {}, {}, {}
+        if DISK not in self.changing:
+            disk = self.disk
+            size_max = self._frame_size_max - (DISK_ID_SIZE + 1 if disk else 0)
+            frames = [(to, encode_notices(each, size_max)) for to, each in self._notices.items()]
+            frames += [(to, encode_batches(each, size_max)) for to, each in self._messages.items()]
+            for to, each in frames:
+                for frame in each:
+                    self.outputs.append(SendFrame(to, with_disk_id(frame, disk) if disk else frame))
+            self._notices.clear()
+            self._messages.clear()
+        if self._persists or self._records or self._removed:
+            self._flush_write()
+
+    def _flush_write(self) -> None:
+        self._seq += 1
+        pairs = [(group, pair) for group, each in self._persists.items() for pair in each]
+        self._writes.append((self._seq, {writer: each.seq for _, (writer, each) in pairs}))
+        persists = tuple((group, persist) for group, (_, persist) in pairs)
+        rest = tuple(self._removed), tuple(self._records.items()), tuple(self._copies)
+        self.outputs.append(PersistGroups(self._seq, persists, *rest))
+        self._persists, self._removed, self._records, self._copies = {}, {}, {}, []
 
     def check_sequence(self, seq: int) -> None:
         """Raise `UnknownSequence` unless the driver has received the write `seq`."""
@@ -92,13 +110,11 @@ class Batches:
             raise UnknownSequence(f"poll has not returned a PersistGroups with seq {seq!r}")
 
     def confirm(self, seq: int) -> tuple[dict[Any, int], list[str]]:
-        """Return each writer's last durable `Persist.seq`, and the groups that are now deleted."""
+        """Return each writer's last durable `Persist.seq`, and the groups that have changed."""
         writers: dict[Any, int] = {}
         while self._writes and self._writes[0][0] <= seq:
             writers.update(self._writes.popleft()[1])
-        if self._storing:
-            self._storing = {group: at for group, at in self._storing.items() if at > seq}
-        deleted = [group for group, at in self.deleting.items() if at <= seq]
-        for group in deleted:
-            del self.deleting[group]
-        return writers, deleted
+        changed = [group for group, at in self.changing.items() if at <= seq]
+        for group in changed:
+            del self.changing[group]
+        return writers, changed

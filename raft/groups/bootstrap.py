@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from hashlib import sha256
-from typing import TypeVar
+from itertools import chain
+from typing import Any, TypeVar
+from warnings import warn
 
 import msgpack
 from attrs import define
@@ -14,12 +16,19 @@ from raft.entries import Entries, Entry, EntryKind
 from raft.groups.identity import Replica
 from raft.groups.mover import INITIAL
 from raft.membership.configuration import Configuration
-from raft.statemachine.initial import first_snapshot
+from raft.statemachine.initial import InitialState
 from raft.statemachine.state import ReplicaStatus
 from raft.stored import HardState, Snapshot, Stored
 from raft.wal.streaming import SnapshotFiles
 
 GENERATION_MAX = 10**18 - 1
+
+
+class _Default(int):
+    """Tells an omitted argument from an equal one."""
+
+
+DEFAULT_VERSION: Any = _Default(1)
 
 _T = TypeVar("_T")
 
@@ -31,29 +40,39 @@ def check_generation(generation: int, least: int) -> int:
     return generation
 
 
-def first_chunks(
-    hosts: Configuration, state: bytes | Iterable[bytes] | None, index: int, version: int
-) -> Iterator[bytes] | None:
-    """Return the chunks of the first snapshot, without reading `state`; None if there is none."""
-    if state is None:
-        if (index, version) != (1, 1):
-            raise ValueError("first_index and version need a state")
-        return None
-    if type(version) is not int or not 1 <= version < 1 << 31:
-        raise ValueError(f"version must be a positive integer, not {version!r}")
-    status = ReplicaStatus(supported={ReplicaStatus().name: (version, version)})
-    return first_snapshot(hosts, state, index, version, status)
-
-
 @define
 class Bootstrap:
-    """The arguments of `Groups.create`. The snapshot's `chunks` may be readable only once."""
+    """The arguments of `Groups.create`. The snapshot's `chunks` may be readable only once.
+
+    Attributes:
+        source: The cluster ID in a backup, or "".
+        is_unversioned: Whether there is a state whose version nobody has given.
+    """
 
     group: str
     hosts: tuple[str, ...]
     generation: int
-    chunks: Iterable[bytes] | None
-    first_index: int
+    chunks: Iterable[bytes] | None = None
+    first_index: int = 1
+    source: str = ""
+    is_unversioned: bool = False
+
+    def set_state(self, state: bytes | Iterable[bytes] | None, index: int, version: int) -> None:
+        """Check the state's arguments, and read a backup's header."""
+        if state is None:
+            if (index, version) != (1, 1):
+                raise ValueError("first_index and version need a state")
+            return
+        given = None if version is DEFAULT_VERSION else version
+        if version is not DEFAULT_VERSION and (
+            type(given) is not int or not 1 <= version < 1 << 31
+        ):
+            raise ValueError(f"version must be a positive integer, not {version!r}")
+        initial = InitialState(state, index, given)
+        chunks = initial.read()
+        self.chunks = chain([initial.header(ReplicaStatus().name, initial.version or 1)], chunks)
+        self.first_index, self.is_unversioned = initial.index, initial.version is None
+        self.source = "" if initial.backup is None else initial.backup.cluster_id
 
     def replica(self, host: str) -> str:
         return Replica(host, self.generation, 1).id
@@ -79,6 +98,23 @@ class Bootstrap:
             streaming=files is not None,
         )
         return stored, cluster_id
+
+    def check_same(self, cluster_id: str, existing: str) -> None:
+        if cluster_id != existing:
+            raise ValueError(
+                f"generation {self.generation} of the group {self.group!r} was created with other"
+                " hosts or another state"
+            )
+
+    def warn_if_unversioned(self, machine: object) -> None:
+        low, high = getattr(machine, "supported_versions", (1, 1))
+        if self.is_unversioned and low < high:
+            warn(
+                f"the state of the group {self.group!r} is taken for version 1, but the application"
+                f" supports versions {low} to {high}: pass `version`, or an `Applier.backup`",
+                RuntimeWarning,
+                stacklevel=5,
+            )
 
     def _read(self, consume: Callable[[Iterator[bytes]], _T]) -> tuple[_T | None, str]:
         """Hash all arguments into a cluster ID, so that hosts that disagree form no group."""

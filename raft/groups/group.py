@@ -1,23 +1,29 @@
-"""One running replica: its state machine, and the timers that `Groups` adds to it."""
+"""One replica: its state machine, its phase, and the timers that `Groups` adds to it."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
+from enum import Enum, auto
 from math import ceil, inf
 from typing import Any, Final, Generic, Protocol, TypeVar
 from zlib import crc32
 
+from attrs import define
+
+from raft.entries import NO_ENTRIES
 from raft.errors import CampaignRefused
 from raft.groups.batches import Batches
 from raft.groups.identity import Record, View, host_of
-from raft.groups.mover import INITIAL, JOINING, LEAVING, Mover, marked
-from raft.groups.notices import Invite, MoveRefused, MoveRequest, Probe
+from raft.groups.mover import INITIAL, JOINING, LEAVING, Mover, marked, member_on
+from raft.groups.notices import Disks, Invite, MoveRefused, MoveRequest, Probe
 from raft.groups.outputs import GroupOutput
 from raft.groups.requests import Move, Outcome, Request
 from raft.membership.configuration import Configuration
-from raft.messages import Message
-from raft.outputs import ConfigurationChanged, Role
+from raft.messages import AppendEntries, InstallSnapshot, Message
+from raft.outputs import ConfigurationChanged, Persist, Role
 from raft.raft import Raft
+from raft.stored import HardState
 
 #: The first and the longest interval between probes, in election timeouts.
 _PROBE_INTERVAL_MIN: Final = 2
@@ -57,6 +63,45 @@ class Machine(Protocol):
 M = TypeVar("M", bound=Machine)
 
 
+class Phase(Enum):
+    """The state of a replica on its host. `replicas` lists the transitions."""
+
+    STORING = auto()
+    """Not polled until its first state is durable, which a durable application must not precede."""
+    RESTORING = auto()
+    """Silent until the application has restored the group's initial state."""
+    STARTING = auto()
+    """Takes part, but has not yet applied its stored log and an entry of a leader."""
+    RUNNING = auto()
+    EXCLUDED = auto()
+    """No longer a member, on an unmanaged host, until the application calls `Groups.remove`."""
+    FAILED = auto()
+    """Set aside until the host restarts."""
+    SUSPENDED = auto()
+    """Kept on disk until a later generation has formed."""
+    RESUMING = auto()
+    """Starts again once the deletion of the later generation is durable."""
+
+
+STORING, RESTORING, STARTING, RUNNING, EXCLUDED, FAILED, SUSPENDED, RESUMING = Phase
+
+
+@define(eq=False)
+class Stopped:
+    """A stored replica that has no state machine: `FAILED`, `SUSPENDED` or `RESUMING`."""
+
+    name: str
+    id: str
+    record: Record
+    view: View
+    phase: Phase
+    error: Exception | None = None
+
+    @property
+    def cluster_id(self) -> str:
+        return self.view.cluster_id
+
+
 class Group(Generic[M]):
     """This host's replica of one group."""
 
@@ -69,10 +114,13 @@ class Group(Generic[M]):
         self.requests: list[Request] = []
         self.due = inf  # the deadline that is valid in the timer heap
         self.configuration: Configuration | None = None  # the last one that the host handled
-        self.is_removed = False  # but kept until the application calls `Groups.remove`
-        # A new replica is not polled until its first state is durable, so that an application with
-        # durable state is never ahead of the log.
-        self.is_storing = False
+        self.phase = RUNNING
+        self.is_new = False  # `create` has just made it, so no peer knows it yet.
+        self.missing: dict[str, str] = {}  # the members that their hosts do not run, with reasons
+        self.awaited: dict[
+            str, float
+        ] = {}  # the voters whose answer a request waits for, and since
+        self._stored_commit = self.raft.commit_index
         self.needs_measuring = True  # Its log has changed, or is being compacted.
         self._batches = batches
         self._invited: list[str] = []
@@ -95,9 +143,24 @@ class Group(Generic[M]):
     def view(self) -> View:
         """The current configuration."""
         view = self._view
-        if view is None or view.index != self.raft.configuration_index or not view.index:
+        if view is None or view.index != self.raft.configuration_index or not view.has_formed:
             view = self._view = View.of(self.raft, self.cluster_id)
         return view
+
+    @property
+    def is_restored(self) -> bool:
+        """Whether the application has the state that the group was created with."""
+        snapshot = self.raft.snapshot
+        return snapshot is None or snapshot.term > 1 or self._applied >= snapshot.index
+
+    @property
+    def has_started(self) -> bool:
+        applied = self._applied
+        return applied >= self._stored_commit and (self.raft.term_at(applied) or 0) > 1
+
+    @property
+    def _applied(self) -> int:
+        return getattr(self.machine, "applied_index", self.raft.applied_index)
 
     def is_receiver_of(self, message: Message) -> bool:
         """Return whether `message` is certainly not meant for an earlier replica on this host."""
@@ -114,6 +177,9 @@ class Group(Generic[M]):
         self._invited = marked(configuration, INITIAL, JOINING)
         self._is_moving = bool(marked(configuration, JOINING, LEAVING))
         has_contacts = bool(configuration.members or self.record.inviter)
+        self.missing = {
+            each: why for each, why in self.missing.items() if each in configuration.members
+        }
         self._needs_probes = has_contacts and not configuration.is_electable(self.id)
 
     # --- outputs
@@ -121,8 +187,26 @@ class Group(Generic[M]):
     def send(self, message: Message) -> None:
         """Batch a message, preceded by an invitation if its receiver may not exist yet."""
         if message.to in self._invited:
-            self._batches.notify(Invite(self.name, message.to, self.id, self.cluster_id))
+            header = self.name, message.to, self.id, self.cluster_id
+            self._batches.notify(Invite(*header, self.record.predecessors))
+        if (type(message) is AppendEntries and message.entries.marks) or (
+            type(message) is InstallSnapshot and not message.offset
+        ):
+            self.share_disks([message.to], self.record.disks)
         self._batches.send(self.name, message)
+
+    def share_disks(self, servers: Iterable[str], disks: Mapping[str, str]) -> None:
+        for server in servers if disks else ():
+            if server != self.id:
+                header = self.name, server, self.id, self.cluster_id
+                self._batches.notify(Disks(*header, tuple(disks), tuple(disks.values())))
+
+    def store_commit(self) -> None:
+        """Store the commit index, so that the replica regains its state even without a quorum."""
+        raft = self.raft
+        if raft.applied_index == raft.commit_index:
+            state = HardState(raft.term, raft.voted_for, raft.commit_index, raft.regressed)
+            self._batches.persist(self.name, self, Persist(0, state, NO_ENTRIES))
 
     def emit(self, output: object) -> None:
         self._batches.outputs.append(GroupOutput(self.name, output, machine=self.machine))
@@ -131,6 +215,8 @@ class Group(Generic[M]):
 
     def next_timeout(self) -> float:
         """Return the next deadline; infinite if there is none."""
+        if self.phase is STORING or self.phase is RESTORING:
+            return self._requests_due
         due = self.machine.next_timeout()
         if self.requests or self._needs_probes or due is None or self._campaign_due != inf:
             own = min(self._requests_due, self._probe_due(), self._campaign_due)
@@ -141,6 +227,8 @@ class Group(Generic[M]):
         """Fire the timers that are due, and quiesce the group if it is idle."""
         if self._requests_due <= now:
             self._pursue_requests(now)
+        if self.phase is STORING or self.phase is RESTORING:
+            return
         if self._campaign_due <= now:
             self._campaign(now)
         if self.raft.role is Role.LEADER:
@@ -165,13 +253,11 @@ class Group(Generic[M]):
 
     # --- the first election
 
-    def on_stored(self, now: float) -> None:
-        """Start an initial member whose first state is durable.
+    def schedule_campaign(self, now: float) -> None:
+        """Let the initial members campaign in turn, so that they do not split the vote.
 
-        They campaign in turn, so that they do not split the vote. The order depends on the
-        group's name, which spreads the leaders over the hosts.
+        The order depends on the group's name, which spreads the leaders over the hosts.
         """
-        self.is_storing = False
         voters, config = self.raft.configuration.voters, self.raft.config
         turn = (voters.index(self.id) + crc32(self.name.encode())) % len(voters)
         self._campaign_due = now + turn * config.heartbeat_interval
@@ -195,7 +281,11 @@ class Group(Generic[M]):
 
     def _probe_due(self) -> float:
         raft = self.raft
-        if not (self._needs_probes or raft.regressed) or raft.is_quiescent or self.is_removed:
+        if (
+            not (self._needs_probes or raft.regressed)
+            or raft.is_quiescent
+            or self.phase is EXCLUDED
+        ):
             return inf
         since = max(self._probed_at, raft.leader_heard_at)
         return since + self._interval() * raft.config.election_timeout
@@ -265,10 +355,39 @@ class Group(Generic[M]):
 
     def on_move_request(self, request: MoveRequest, now: float) -> None:
         """Start a move, if this replica is the leader."""
-        if self.raft.role is Role.LEADER and (reason := self._lead(now).request(request, now)):
+        if (
+            self.raft.role is not Role.LEADER
+            or (reason := self._check_target(request, now)) is None
+        ):
+            return
+        if reason := reason or self._lead(now).request(request, now):
             header = (self.name, request.source, self.id, self.cluster_id, request.index)
             refusal = MoveRefused(*header, request.nonce, reason)
             if request.source == self.id:
                 self.on_move_refused(refusal)
             else:
                 self._batches.notify(refusal)
+
+    def _check_target(self, request: MoveRequest, now: float) -> str | None:
+        """Return why a target that is a voter does not count; None while it may still answer."""
+        configuration, timeout = self.raft.configuration, self.raft.config.election_timeout
+        target = member_on(configuration, request.new_host)
+        if target == self.id or target not in configuration.voters or self._is_moving:
+            return ""
+        if reason := self.missing.get(target):
+            return f"{target} is missing, because {reason}: call `remove_replica` first"
+        if timeout <= now - self.awaited.get(target, -inf) < 3 * timeout:
+            del self.awaited[target]
+            return ""
+        if now - self.awaited.get(target, -inf) >= timeout:
+            self.awaited[target] = now
+            self.raft.wake(now)
+        return None
+
+    def on_heard(self, server: str, now: float) -> None:
+        """Note a message from a peer that may be missing or awaited."""
+        self.missing.pop(server, None)
+        if server in self.awaited:
+            self.awaited[server] = min(
+                self.awaited[server], now - self.raft.config.election_timeout
+            )

@@ -11,11 +11,12 @@ from typing import Any, Generic
 from raft.arguments import check_time, check_type
 from raft.codec import DecodeError, decode_batch
 from raft.groups.batches import Batches
-from raft.groups.bootstrap import Bootstrap, check_generation, first_chunks
+from raft.groups.bootstrap import DEFAULT_VERSION, Bootstrap, check_generation
 from raft.groups.budget import LogBudget
-from raft.groups.group import Group, M
+from raft.groups.group import STORING, Group, M
 from raft.groups.identity import check_host, host_of
-from raft.groups.notices import decode_notices
+from raft.groups.inbox import Inbox
+from raft.groups.notices import decode_notices, disk_id_of
 from raft.groups.outputs import FrameRejected, GroupOutput, Output, UnknownGroup
 from raft.groups.replicas import Replicas
 from raft.groups.requests import Move, Request
@@ -39,9 +40,9 @@ class Groups(Generic[M]):
     ones, and creates and deletes replicas as their groups change. Without them, the application
     starts each replica with `add` and deletes it with `remove`.
 
-    `create`, `move`, `add_replica` and `remove_replica` return a negative request number. `poll`
-    later returns one `GroupOutput` with a `RequestCompleted` or a `RequestFailed` that carries the
-    number and the `context`. Call `next_timeout` after `poll`.
+    `create`, `move`, `add_replica`, `remove_replica` and `drop` return a negative request number.
+    `poll` later returns one `GroupOutput` with a `RequestCompleted` or a `RequestFailed` that
+    carries the number and the `context`. Call `next_timeout` after `poll`.
 
     Examples:
         >>> from random import Random
@@ -72,11 +73,11 @@ class Groups(Generic[M]):
         'a#g1r1'
 
     Args:
-        host: This host's name, to which peers send frames. A host that lost its disk must use a new
-            name.
+        host: This host's name, to which peers send frames.
         storage: The storage to which the driver writes each `PersistGroups`.
         make: Called as `make(group, server_id, stored, now)` to build a replica's state machine,
-            with a new application. It must not bootstrap the state machine.
+            with a new application. It must not bootstrap the state machine. If it raises for a
+            stored or an invited replica, `ReplicaFailed` follows.
         now: The current time.
         idle_timeout: A leader tries to quiesce its group (stop its heartbeats) after this many
             seconds without proposals or reads. None disables quiescence.
@@ -116,6 +117,7 @@ class Groups(Generic[M]):
             self._batches, self._budget, needs_quiescence=idle_timeout is not None
         )
         self._groups = self._replicas.groups
+        self._inbox = Inbox(self._replicas, self._batches)
         self._moves = MoveQueue()
         self._outgoing, self._incoming = SnapshotQueue(), SnapshotQueue()
         # A heap of deadlines. An entry is outdated unless it equals its group's `due`.
@@ -149,9 +151,23 @@ class Groups(Generic[M]):
         """
         return self._replicas.touch(self._groups[group])
 
+    @property
+    def failed(self) -> dict[str, Exception]:
+        """The groups whose replicas could not start, with the causes. They are not in `self`.
+
+        Each keeps its data, and is tried again when the host restarts. `remove` deletes it.
+        """
+        stopped = self._replicas.stopped.items()
+        return {name: each.error for name, each in stopped if each.error is not None}
+
     def hosts(self, group: str) -> list[str]:
-        """Return the hosts of a group's voters, in the configuration that this host has applied."""
-        return sorted(map(host_of, self._groups[group].raft.configuration.voters))
+        """Return the hosts of a group's voters, in the configuration that this host has applied.
+
+        A replica that was reported as `ReplicaMissing` does not count until it is heard again.
+        """
+        replica = self._groups[group]
+        voters = replica.raft.configuration.voters
+        return sorted(host_of(voter) for voter in voters if voter not in replica.missing)
 
     def leader(self, group: str) -> str | None:
         """Return the host of a group's leader, or None if the leader is unknown."""
@@ -167,7 +183,7 @@ class Groups(Generic[M]):
         generation: int = 1,
         state: bytes | Iterable[bytes] | None = None,
         first_index: int = 1,
-        version: int = 1,
+        version: int = DEFAULT_VERSION,
         timeout: float = STALL_TIMEOUT,
         context: Any = None,
     ) -> int:
@@ -177,32 +193,36 @@ class Groups(Generic[M]):
         their replicas when they are contacted. The request completes once a quorum has stored the
         group. Repeating the call is harmless, even after the group has moved to other hosts.
 
+        A higher generation replaces the earlier ones that this host has had, and the one that
+        `state` is a backup of. Their replicas on `hosts` are suspended, and all are deleted once
+        the new group has restored `state` and elected a leader. If the application cannot restore
+        `state`, the request fails and nothing is replaced.
+
         Args:
             group: The group's name.
             hosts: The hosts of the first replicas, including this host.
             now: The current time.
-            generation: To reuse the name of a group, pass a higher generation than before. The
-                replicas of earlier generations are deleted once this host has stored `state`.
-            state: The initial state of a `raft.statemachine` application, as its `snapshot` or
-                `snapshot_chunks` returns it. Every replica restores it. It is read during the call.
-            first_index: The log index of `state`. Commands get higher indexes.
-            version: The version of `state`, if the application has `supported_versions`.
+            generation: To restore a group or to reuse its name, pass a higher one than before.
+            state: The initial state of a `raft.statemachine` application: an `Applier.backup` or a
+                snapshot of the application, as bytes or chunks. It is read during the call.
+            first_index: Commands get higher log indexes than this one, and than those in a backup.
+            version: The version of a snapshot. Omitting it gives a `RuntimeWarning` if the
+                application supports several.
             timeout: Seconds after which the request fails. The group keeps trying to form. The
                 default restarts while `state` is being copied.
             context: Any value. It is returned in the outcome.
 
         Raises:
-            ValueError: `hosts` lacks this host, this generation exists with other arguments, or the
-                group was started with `add`.
+            ValueError: `hosts` lacks this host, this generation exists with other arguments, the
+                backup is damaged, or the group was started with `add`.
         """
         request = Request(self._number - 1, context, self._deadline(timeout, now))
         request.is_open_ended = timeout is STALL_TIMEOUT
         members = Configuration(voters=hosts)
         if self._replicas.host not in [check_host(host) for host in members.voters]:
             raise ValueError(f"hosts must include this host, {self._replicas.host!r}")
-        chunks = first_chunks(members, state, first_index, version)
-        check_generation(generation, 1)
-        bootstrap = Bootstrap(check_id(group), members.voters, generation, chunks, first_index)
+        bootstrap = Bootstrap(check_id(group), members.voters, check_generation(generation, 1))
+        bootstrap.set_state(state, first_index, version)
         self._replicas.create(bootstrap, request, max(self._now, now))
         self._clock(now)
         self._number = request.number
@@ -272,10 +292,13 @@ class Groups(Generic[M]):
     def _move(self, name: str, old: str, new: str, timeout: float, context: Any, now: float) -> int:
         deadline = self._deadline(timeout, now)
         if (group := self._groups.get(name)) is None:
-            tombstone = self._replicas.last_tombstone(name)
+            move = Move(self._number - 1, context, deadline, old, new, b"")
+            if name in self._replicas.stopped:
+                outcome = move.failed("this host's replica is not running", indeterminate=False)
+            else:
+                tombstone = self._replicas.tombstones.last(name)
+                outcome = move.on_removed(tombstone.replica, tombstone.view)
             self._number -= 1
-            move = Move(self._number, context, deadline, old, new, b"")
-            outcome = move.on_removed(tombstone.replica, tombstone.view)
             self._batches.outputs.append(GroupOutput(name, outcome))
             return self._number
         now = self._clock(now)
@@ -295,27 +318,44 @@ class Groups(Generic[M]):
         return max(self._now, check_time(now)) + timeout
 
     def _check_managed(self) -> None:
-        if self._replicas.make is None:
+        if not self._replicas.is_managed:
             raise TypeError("this call needs Groups(host=..., storage=..., make=..., now=...)")
 
-    def drop(self, group: str, now: float, *, generation: int) -> None:
+    def drop(
+        self,
+        group: str,
+        now: float,
+        *,
+        generation: int,
+        timeout: float = STALL_TIMEOUT,
+        context: Any = None,
+    ) -> int:
         """Delete one generation of a group, with its data, on every host.
 
-        This host's replica stops at once, and `ReplicaRemoved` follows. The other replicas serve
-        requests until the news reaches them. Repeating the call is harmless.
+        This host's replica stops at once, and `ReplicaRemoved` follows. From then on, the drop
+        survives a restart. The other replicas serve requests until the news reaches them. If the
+        generation never formed, the replicas that it has suspended resume. Repeating the call is
+        harmless.
 
         Args:
             group: The group's name.
             now: The current time.
             generation: As passed to `create`; 0 for a group that was started with `add`.
+            timeout: Seconds after which the request fails. The drop continues.
+            context: Any value but None requests an outcome. The request completes when every
+                replica is durably deleted.
+
+        Returns:
+            The request number.
 
         Raises:
             KeyError: This host has had no replica of this generation or a later one.
         """
-        self._check_managed()
-        time = max(self._now, check_time(now))
-        self._replicas.drop(group, check_generation(generation, 0), time)
+        request = Request(self._number - 1, context, self._deadline(timeout, now))
+        self._replicas.drop(group, check_generation(generation, 0), request, max(self._now, now))
         self._clock(now)
+        self._number = request.number
+        return request.number
 
     def add(self, group: str, machine: M, now: float) -> None:
         """Start a replica that the application has built from `GroupStorage.stored(group)`.
@@ -341,8 +381,8 @@ class Groups(Generic[M]):
             KeyError: This host has never had a replica of the group.
         """
         check_time(now)
-        if (replica := self._groups.get(group)) is None:
-            self._replicas.last_tombstone(group)
+        if (replica := self._replicas.current(group)) is None:
+            self._replicas.tombstones.last(group)
         else:
             self._replicas.remove(replica, replica.view, self._clock(now))
 
@@ -358,7 +398,7 @@ class Groups(Generic[M]):
         while unpolled and not outputs:
             group = next(iter(unpolled.values()))
             replicas.unarmed[group.name] = group
-            while not group.is_storing and (output := group.machine.poll()) is not None:
+            while (output := replicas.poll(group, self._now)) is not None:
                 if type(output) is SendMessage:
                     group.send(self._filter(self._outgoing, group, output.message))
                 elif type(output) is Persist:
@@ -367,16 +407,21 @@ class Groups(Generic[M]):
                 elif self._is_for_application(group, output):
                     # Not queued, so that `Raft.applied_index` is not ahead of the application.
                     return GroupOutput(group.name, output, machine=group.machine)
-            if group.raft.configuration is not group.configuration:
-                replicas.on_configuration(group, self._now)  # The group is then polled again.
-                continue
-            del unpolled[group.name]
-            if group.needs_measuring and self._budget is not None:
-                for each in self._budget.update(group, self._now):
-                    replicas.touch(each)
+            if group.name in unpolled:  # unless it has failed
+                self._on_polled(group)
         if not outputs:
             batches.flush()
         return outputs.popleft() if outputs else None
+
+    def _on_polled(self, group: Group[M]) -> None:
+        replicas = self._replicas
+        if group.raft.configuration is not group.configuration:
+            replicas.on_configuration(group, self._now)  # The group is then polled again.
+            return
+        del replicas.unpolled[group.name]
+        if group.needs_measuring and self._budget is not None:
+            for each in self._budget.update(group, self._now):
+                replicas.touch(each)
 
     def _filter(self, queue: SnapshotQueue, group: Group[M], message: Message) -> Message:
         if type(message) is not InstallSnapshot:
@@ -396,7 +441,7 @@ class Groups(Generic[M]):
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
         snapshots = min(self._outgoing.due, self._incoming.due)
-        due = min(self._next_group_due(), self._replicas.announcements.due, snapshots)
+        due = min(self._next_group_due(), self._replicas.tombstones.due, snapshots)
         return None if due == math.inf else due
 
     def _next_group_due(self) -> float:
@@ -419,7 +464,7 @@ class Groups(Generic[M]):
     def handle_timeout(self, now: float) -> None:
         """Handle the timeouts of all groups that are due, and quiesce idle groups."""
         now = self._clock(now)
-        self._replicas.announcements.handle_timeout(now)
+        self._replicas.tombstones.handle_timeout(now)
         while self._next_group_due() <= now:
             group = self._groups[heappop(self._deadlines)[1]]
             group.due = math.inf
@@ -450,21 +495,24 @@ class Groups(Generic[M]):
         except DecodeError as error:
             self._batches.outputs.append(FrameRejected(error.reason))
             return
+        inbox, disk = self._inbox, disk_id_of(data)
         for notice in notices:
             self.reachable(host_of(notice.source), now)
-            replicas.on_notice(notice, now)
+            inbox.on_notice(notice, disk, now)
         unknown: dict[str, UnknownGroup] = {}
         for name, message in messages:
             if replicas.down:
                 self.reachable(host_of(message.source), now)
             group = self._groups.get(name)
-            is_own = group is not None and group.is_receiver_of(message)
-            if not is_own and replicas.answer_for_removed(name, message):
+            if group is not None and group.is_receiver_of(message):
+                if inbox.disks.admits(group, message.source, disk, now):
+                    self._deliver(group, message, now)
+            elif inbox.answer_for_absent(name, message, now):
                 continue
-            if group is None:
+            elif group is None:
                 unknown[name] = UnknownGroup(name, message.source)
             else:
-                self._deliver(group, message, now)
+                self._deliver(group, message, now)  # It is rejected.
         self._batches.outputs.extend(unknown.values())
 
     def _deliver(self, group: Group[M], message: Message, now: float) -> None:
@@ -474,7 +522,7 @@ class Groups(Generic[M]):
             group.emit(MessageRejected(message.source, type(message).__name__, "another cluster"))
             return
         if message.source not in group.raft.configuration.voters:
-            self._replicas.on_stranger(group, message)
+            self._inbox.on_stranger(group, message)
         self._replicas.touch(group).receive(self._filter(self._incoming, group, message), now)
 
     def persisted(self, seq: int, now: float) -> None:
@@ -485,18 +533,18 @@ class Groups(Generic[M]):
         """
         self._batches.check_sequence(seq)
         now = self._clock(now)
-        writers, deleted = self._batches.confirm(seq)
+        writers, changed = self._batches.confirm(seq)
         for writer, writer_seq in writers.items():
             is_replaced = self._groups.get(writer.name) is not writer
             if is_replaced:
                 continue
             machine = self._replicas.touch(writer)
-            if writer.is_storing:
-                writer.on_stored(now)
+            if writer.phase is STORING:
+                self._replicas.on_stored(writer, now)
             else:
                 machine.persisted(writer_seq, now)
-        for name in deleted:
-            self._replicas.on_deleted(name, now)
+        for name in changed:
+            self._replicas.on_saved(name, now)
 
     def unreachable(self, peer: str, now: float) -> None:
         """Report that the host `peer` is down. Quiescent groups detect a failure only this way.

@@ -1,5 +1,8 @@
 """Replica IDs, and the durable records that keep a removed replica from returning.
 
+A group's identity is its cluster ID, a hash of the arguments of `create`. Names, generations and
+replica IDs can recur, so they may refuse a new replica, but never delete one.
+
 A replica's number is the log index of the configuration entry that added it, or 1 for a bootstrap
 member. Numbers therefore never repeat within a generation, and any committed configuration at that
 index or later that lacks the replica proves its removal.
@@ -8,21 +11,25 @@ index or later that lacks the replica proves its removal.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from functools import lru_cache
 from typing import Final
 
 import msgpack
-from attrs import evolve, frozen
+from attrs import evolve, field, frozen
 
 from raft.entries import INDEX_MAX
 from raft.errors import StoredInvalid
 from raft.membership.changes import check_id
 from raft.membership.configuration import Configuration
 from raft.raft import Raft
+from raft.stored import Stored
 
 HOST_BYTES_MAX: Final = 200
 #: The `View.index` of a dropped generation.
 DROPPED: Final = INDEX_MAX
+#: The most earlier groups of one name that a host keeps as tombstones, or a group as predecessors.
+HISTORY_MAX: Final = 16
 
 _NUMBERED: Final = re.compile(r"(.+)#g(0|[1-9][0-9]{0,17})r([1-9][0-9]{0,18})", re.DOTALL)
 _RECORD_VERSION: Final = 1
@@ -109,14 +116,42 @@ class View:
         index, term = raft.configuration_index, raft.term_at(commit) or 0
         return cls(_parse(raft.id).generation, index, members, commit, term)
 
+    @classmethod
+    def stored(cls, server: str, stored: Stored, cluster_id: str) -> View:
+        """Return the view of a replica that does not run."""
+        snapshot, entries, commit = stored.snapshot, stored.entries, stored.hard_state.commit
+        index, members, term = 0, Configuration(), 0
+        if snapshot is not None:
+            index, members, term = (
+                snapshot.configuration_index,
+                snapshot.configuration,
+                snapshot.term,
+            )
+        for at, configuration in entries.marks:
+            if configuration is not None and index < at <= commit:
+                index, members = at, configuration
+        if entries.first_index <= commit <= entries.last_index:
+            term = entries.term_at(commit)
+        members = evolve(members, cluster_id=cluster_id or members.cluster_id)
+        return cls(_parse(server).generation, index, members, commit if term else 0, term)
+
+    @property
+    def cluster_id(self) -> str:
+        return self.configuration.cluster_id
+
+    @property
+    def has_formed(self) -> bool:
+        """Whether a leader has committed an entry. A group begins in term 1, without a leader."""
+        return self.commit_term > 1
+
+    def describes(self, server: str, cluster_id: str) -> bool:
+        """Return whether this is a view of the group to which `server` belongs."""
+        return (self.generation, self.cluster_id) == (_parse(server).generation, cluster_id)
+
     def excludes(self, server: str, cluster_id: str) -> bool:
         """Return whether this view proves that `server` was removed or its group was dropped."""
         replica, configuration = _parse(server), self.configuration
-        if replica.generation != self.generation:
-            # The user did not choose generation 0, so a higher one does not imply its end.
-            # A generation that has elected no leader replaces nothing.
-            return 0 < replica.generation < self.generation and self.commit_term > 1
-        is_same = bool(cluster_id) and cluster_id == configuration.cluster_id
+        is_same = bool(cluster_id) and self.describes(server, cluster_id)
         if self.index == DROPPED:
             return is_same
         if not replica.number:
@@ -139,18 +174,44 @@ class View:
 
 @frozen
 class Tombstone:
-    """A replica that was removed from this host, and its last view of the group."""
+    """A replica that was removed from this host, and its last view of the group.
+
+    Attributes:
+        contacts: The replicas to tell that the group was dropped.
+        is_announced: Whether all of them have confirmed it.
+    """
 
     replica: str
     view: View
+    contacts: tuple[str, ...] = ()
+    is_announced: bool = True
 
     def covers(self, server: str, cluster_id: str) -> bool:
         """Return whether `server` is this replica, or another one that must not be created here."""
-        if host_of(server) != server:
-            return rank(server) <= rank(self.replica) or self.view.excludes(server, cluster_id)
-        # Unnumbered IDs repeat if a group is bootstrapped again with another cluster ID.
-        own = self.view.configuration.cluster_id
-        return server == self.replica and (cluster_id == own or not (cluster_id and own))
+        view = self.view
+        if host_of(server) == server:
+            # Unnumbered IDs repeat if a group is bootstrapped again with another cluster ID.
+            is_same = cluster_id == view.cluster_id or not (cluster_id and view.cluster_id)
+            return server == self.replica and is_same
+        if rank(server) <= rank(self.replica):
+            return view.has_formed or view.describes(server, cluster_id)
+        return view.excludes(server, cluster_id)
+
+
+def with_tombstone(tombstones: tuple[Tombstone, ...], new: Tombstone) -> tuple[Tombstone, ...]:
+    """Add a tombstone in front, and forget those that are no longer needed."""
+    cluster_id = new.view.cluster_id
+    kept = [
+        old
+        for old in (new, *tombstones)
+        if old is new
+        or not (old.view.cluster_id == cluster_id and new.covers(old.replica, cluster_id))
+    ]
+    numbered = [each for each in kept if host_of(each.replica) != each.replica]
+    # The first one in this order covers the others that have formed.
+    numbered.sort(key=lambda each: (each.view.has_formed, rank(each.replica)), reverse=True)
+    forgotten = [each for each in kept if each in numbered[1:]][HISTORY_MAX:]
+    return tuple(each for each in kept if each not in forgotten)
 
 
 @frozen
@@ -158,36 +219,27 @@ class Record:
     """What a host stores about a group besides its log. The record outlives the log.
 
     Attributes:
-        replica: The ID of the running replica, if `Groups` created it.
+        replica: The ID of the host's replica, if `Groups` created it.
         cluster_id: That replica's cluster ID, which an empty log does not hold.
         inviter: The server that invited that replica: its only contact until it has a log.
-        tombstones: The removed unnumbered replicas, and the newest removed numbered replica.
+        tombstones: The removed replicas, newest first.
+        predecessors: The cluster IDs of the groups that the replica's group replaces.
+        disks: The disk ID with which each of the replica's peers was first heard.
     """
 
     replica: str = ""
     cluster_id: str = ""
     inviter: str = ""
     tombstones: tuple[Tombstone, ...] = ()
-
-    def tombstone(self, server: str, cluster_id: str) -> Tombstone | None:
-        return next((each for each in self.tombstones if each.covers(server, cluster_id)), None)
-
-    def with_tombstone(self, new: Tombstone) -> Record:
-        """Return the record of a host without a running replica, including the tombstone `new`."""
-        cluster_id = new.view.configuration.cluster_id
-        kept = [
-            old
-            for old in self.tombstones
-            if not new.covers(old.replica, old.view.configuration.cluster_id)
-            or (host_of(old.replica) == old.replica and not cluster_id)
-        ]
-        return Record(tombstones=(new, *kept))
+    predecessors: tuple[str, ...] = ()
+    disks: Mapping[str, str] = field(factory=dict)
 
     def encode(self) -> bytes:
         """Return the record as bytes. A later release may append fields."""
-        tombstones = [(each.replica, each.view.encode()) for each in self.tombstones]
-        fields = (_RECORD_VERSION, self.replica, self.cluster_id, self.inviter, tombstones)
-        return bytes(msgpack.packb(fields))
+        pairs = [(each.replica, each.view.encode()) for each in self.tombstones]
+        drops = [(each.contacts, each.is_announced) for each in self.tombstones]
+        first = (_RECORD_VERSION, self.replica, self.cluster_id, self.inviter, pairs)
+        return bytes(msgpack.packb((*first, drops, self.predecessors, self.disks)))
 
     @classmethod
     def decode(cls, data: bytes) -> Record:
@@ -195,10 +247,14 @@ class Record:
         if not data:
             return cls()
         try:
-            version, replica, cluster_id, inviter, pairs, *_ = msgpack.unpackb(data)
-            tombstones = tuple(Tombstone(server, View.decode(view)) for server, view in pairs)
+            version, *names, pairs = (fields := msgpack.unpackb(data, use_list=False))[:5]
+            drops, predecessors, disks = fields[5:8] or ([()] * len(pairs), (), {})
+            tombstones = tuple(
+                Tombstone(server, View.decode(view), *drop)
+                for (server, view), drop in zip(pairs, drops, strict=True)
+            )
         except (ValueError, TypeError):
             version = None
         if version != _RECORD_VERSION:
             raise StoredInvalid("a group's record is damaged, or was written by a later release")
-        return cls(replica, cluster_id, inviter, tombstones)
+        return cls(names[0], names[1], names[2], tombstones, predecessors, disks)

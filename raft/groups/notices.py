@@ -3,6 +3,8 @@
 A frame of notices is an empty batch of `raft.codec` followed by two extra elements, so a release
 without notices ignores it. Each notice is the msgpack array `[kind, fields...]`. Unknown kinds and
 extra fields are ignored. Notices may be lost, duplicated and delayed.
+
+A managed host appends its disk ID to every frame, as a last element.
 """
 
 from __future__ import annotations
@@ -20,6 +22,11 @@ from raft.membership.changes import check_id
 from raft.membership.details import check_cluster_id
 from raft.packing import pack_strings, unpack_strings
 
+Names: TypeAlias = tuple[str, ...]
+
+DISK_ID_SIZE: Final = 12
+NAMES_MAX: Final = 1024
+
 
 @frozen
 class _Notice:
@@ -32,6 +39,8 @@ class _Notice:
 @frozen
 class Invite(_Notice):
     """Create the replica `to`: the configuration lists it as new."""
+
+    predecessors: Names = ()
 
 
 @frozen
@@ -50,7 +59,13 @@ class Members(_Notice):
 
 @frozen
 class Gone(_Notice):
-    """Acknowledges a `Members` notice that removed `source`."""
+    """Acknowledges a `Members` notice that removed `source`, once that is durable.
+
+    Attributes:
+        contacts: The other replicas of a dropped group that the host knows.
+    """
+
+    contacts: Names = ()
 
 
 @frozen
@@ -83,12 +98,39 @@ class MoveRefused(_Notice):
     reason: str
 
 
-Notice: TypeAlias = Invite | Probe | Members | Gone | MoveRequest | MoveRefused
+@frozen
+class Missing(_Notice):
+    """The host of `source` does not run that replica. `reason` is "" if it has never seen it."""
+
+    reason: str
+
+
+@frozen
+class Disks(_Notice):
+    """The disk IDs with which `source` has heard `servers`. "?" asks to check a server."""
+
+    servers: Names
+    disks: Names
+
+
+Notice: TypeAlias = Invite | Probe | Members | Gone | MoveRequest | MoveRefused | Missing | Disks
 
 _KINDS: Final = get_args(Notice)
 _EMPTY_BATCH: Final = tuple(msgpack.unpackb(encode_batch([])))
 _FRAME_OVERHEAD, _NOTICE_OVERHEAD = 32, 4
-_TYPES: Final = {"str": str, "int": int, "bytes": bytes, "View": bytes}
+_TYPES: Final = {"str": str, "int": int, "bytes": bytes, "View": bytes, "Names": bytes}
+
+
+def with_disk_id(frame: bytes, disk: str) -> bytes:
+    """Append an element to a frame, whose first byte holds the length of its array."""
+    return b"".join((bytes([frame[0] + 1]), memoryview(frame)[1:], msgpack.packb(disk)))
+
+
+def disk_id_of(frame: bytes) -> str:
+    """Return the disk ID in a frame that has been decoded, or ""."""
+    tail = frame[-DISK_ID_SIZE - 1 :]
+    has_id = frame[0] in (0x96, 0x98) and tail[0] == 0xA0 + DISK_ID_SIZE
+    return tail[1:].decode("latin-1") if has_id else ""
 
 
 def encode_notices(notices: Iterable[Notice], size_max: int) -> list[bytes]:
@@ -97,14 +139,19 @@ def encode_notices(notices: Iterable[Notice], size_max: int) -> list[bytes]:
     room = 0
     for notice in notices:
         values = astuple(notice, recurse=False)
-        flat = [value.encode() if type(value) is View else value for value in values]
-        data = msgpack.packb((_KINDS.index(type(notice)), *flat))
+        data = msgpack.packb((_KINDS.index(type(notice)), *map(_flat, values)))
         if len(data) + _NOTICE_OVERHEAD > room:
             frames.append([])
             room = size_max - _FRAME_OVERHEAD
         frames[-1].append(data)
         room -= len(data) + _NOTICE_OVERHEAD
     return [msgpack.packb((*_EMPTY_BATCH, *pack_strings(frame))) for frame in frames]
+
+
+def _flat(value: Any) -> Any:
+    if type(value) is tuple:
+        return msgpack.packb(value[:NAMES_MAX])
+    return value.encode() if type(value) is View else value
 
 
 def decode_notices(data: bytes) -> list[Notice]:
@@ -115,7 +162,7 @@ def decode_notices(data: bytes) -> list[Notice]:
     """
     try:
         columns = msgpack.unpackb(data)[len(_EMPTY_BATCH) :]
-        decoded = map(_decode, unpack_strings(*columns[:2])) if columns else ()
+        decoded = map(_decode, unpack_strings(*columns[:2])) if len(columns) > 1 else ()
         return [notice for notice in decoded if notice is not None]
     except (ValueError, TypeError):
         raise DecodeError("malformed", "a notice is invalid") from None
@@ -142,4 +189,7 @@ def _field(kind: str, value: Any) -> Any:
     is_typed = type(value) is _TYPES[kind]
     if not is_typed or (kind == "int" and not 0 <= value <= INDEX_MAX):
         raise ValueError("invalid field")
+    if kind == "Names":
+        names = msgpack.unpackb(value, max_array_len=NAMES_MAX, max_map_len=0)
+        return tuple(map(check_id, names))
     return View.decode(value) if kind == "View" else value

@@ -58,6 +58,31 @@ class UnknownGroup:
 
 
 @frozen
+class ReplicaFailed:
+    """This host's replica of `group`, whose server ID is `replica`, could not start.
+
+    The replica is listed in `Groups.failed`, and keeps its data. If it failed to restore the
+    `state` of `Groups.create`, it is deleted instead.
+    """
+
+    group: str
+    replica: str
+    error: Exception
+
+
+@frozen
+class ReplicaMissing:
+    """The configuration of `group` lists `replica`, but its host does not run it.
+
+    For example, the host has lost its disk. Call `Groups.remove_replica` or `Groups.move`.
+    """
+
+    group: str
+    replica: str
+    reason: str
+
+
+@frozen
 class FrameRejected:
     """A frame could not be decoded and was dropped. `reason` is `DecodeError.reason`."""
 
@@ -70,6 +95,8 @@ Output: TypeAlias = (
     | GroupOutput
     | ReplicaCreated
     | ReplicaRemoved
+    | ReplicaFailed
+    | ReplicaMissing
     | UnknownGroup
     | FrameRejected
 )

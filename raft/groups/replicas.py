@@ -1,40 +1,70 @@
-"""The replicas of one host: which exist, which may be created, and which are removed for good.
+"""The replicas of one host, and their life cycle.
 
-A replica is created by a local `create` or by an `Invite`, and never if a tombstone covers its ID.
-It is removed when a committed configuration, its own or a peer's, proves that it is no member.
+A managed host starts and deletes its replicas itself:
+
+    from        on                                            to
+    (none)      `create`                                      STORING
+    (none)      an `Invite`                                   STARTING; STORING if it replaces one
+    (on disk)   the host starts                               STARTING; RESTORING in term 1
+    STORING     the first state is durable                    RESTORING
+    RESTORING   the application has restored it               STARTING
+    RESTORING   an exception, before any peer knows of it     (none)
+    STARTING    it has applied an entry of a leader           RUNNING
+    STARTING    an exception                                  FAILED
+    any         a peer knows it with another disk             FAILED
+    any         a successor is created or invited             SUSPENDED
+    SUSPENDED   the successor is known to have formed         (tombstone)
+    SUSPENDED   the successor is deleted before that          RESUMING, and then as (on disk)
+    any         `drop`, `remove`, or a view that excludes it  (tombstone)
+
+On an unmanaged host, the application does:
+
+    (none)      `add`                                         RUNNING
+    RUNNING     a view that excludes it                       EXCLUDED
+    any         `remove`                                      (tombstone)
+
+A group's *successor* has a higher generation, and lists the group's cluster ID as a predecessor.
+No replica is created if a tombstone covers it.
 """
 
 from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
+from hashlib import sha256
 from typing import Any, Generic, TypeAlias
 
 from attrs import evolve
 
 from raft.arguments import check_type
-from raft.groups.announcements import Announcements
+from raft.entries import NO_ENTRIES
+from raft.errors import RaftError
 from raft.groups.batches import Batches
 from raft.groups.bootstrap import Bootstrap
 from raft.groups.budget import LogBudget
-from raft.groups.group import Group, M
-from raft.groups.identity import DROPPED, Record, Replica, Tombstone, View, host_of, rank
-from raft.groups.notices import Gone, Invite, Members, MoveRefused, MoveRequest, Notice, Probe
-from raft.groups.outputs import GroupOutput
-from raft.groups.requests import Request
-from raft.membership.configuration import Configuration
-from raft.messages import (
-    Message,
-    Refusal,
-    RequestPreVote,
-    RequestPreVoteResponse,
-    RequestVote,
-    RequestVoteResponse,
+from raft.groups.group import (
+    EXCLUDED,
+    FAILED,
+    RESTORING,
+    RESUMING,
+    RUNNING,
+    STARTING,
+    STORING,
+    SUSPENDED,
+    Group,
+    M,
+    Stopped,
 )
-from raft.outputs import Persist, ReplicaCreated, ReplicaRemoved, Role
+from raft.groups.identity import DROPPED, HISTORY_MAX, Record, View, host_of, rank
+from raft.groups.notices import DISK_ID_SIZE, Gone, Invite
+from raft.groups.outputs import GroupOutput, Output, ReplicaFailed
+from raft.groups.requests import Request
+from raft.groups.tombstones import Tombstones
+from raft.membership.configuration import Configuration
+from raft.outputs import Persist, ReplicaCreated, ReplicaRemoved, SendMessage
 from raft.raft import Raft
 from raft.stored import HardState, Stored
-from raft.wal.groups import GroupStorage
+from raft.wal.groups import DISK, GroupStorage, all_records, group_of, suspended_name, unverified
 
 Make: TypeAlias = Callable[[str, str, Stored, float], M]
 
@@ -42,9 +72,11 @@ _EMPTY = Record()
 
 
 class Replicas(Generic[M]):
-    """The running replicas and the tombstones of a host.
+    """The replicas and the tombstones of a host.
 
     Attributes:
+        groups: The replicas that have a state machine.
+        stopped: The `FAILED` and `RESUMING` replicas. No name is in both this and `groups`.
         unpolled: Groups that have had an input since their outputs were fetched.
         unarmed: Groups that have had an input since their deadlines were read.
         down: The hosts that are reported as unreachable.
@@ -54,39 +86,108 @@ class Replicas(Generic[M]):
         self, batches: Batches, budget: LogBudget | None, *, needs_quiescence: bool
     ) -> None:
         self.host = ""
-        self.make: Make[M] | None = None
+        self.is_managed = False
         self.groups: dict[str, Group[M]] = {}
+        self.stopped: dict[str, Stopped] = {}
         self.unpolled: OrderedDict[str, Group[M]] = OrderedDict()
         self.unarmed: dict[str, Group[M]] = {}
         self.down: dict[str, None] = {}
-        self.announcements = Announcements(batches.notify, self.down)
+        self.tombstones = Tombstones(batches, self.down)
         self._batches = batches
         self._budget = budget
         self._needs_quiescence = needs_quiescence
-        self._storage: GroupStorage | None = None
-        self._records: dict[str, Record] = {}
-        # What waits until a group's deletion is durable.
-        self._unreported: dict[str, list[ReplicaCreated | ReplicaRemoved]] = {}
-        self._deferred: dict[str, list[tuple[Bootstrap, Request]]] = {}
+        self._suspended: dict[str, list[Stopped]] = {}  # oldest first
+        # What waits until a group's change is durable.
+        self._waiting: dict[str, list[Output | Gone | tuple[Bootstrap, Request]]] = {}
 
     def open(self, host: str, storage: GroupStorage, make: Make[M], now: float) -> None:
-        """Load the records, and start the stored replicas."""
-        self.host, self.make, self._storage = host, make, storage
-        self._records = {name: Record.decode(data) for name, data in storage.records.items()}
-        for record in self._records.values():
+        """Make the host a managed one: load the records, and start the stored replicas."""
+        self.host, self.is_managed, self._make, self._storage = host, True, make, storage
+        records = {name: Record.decode(data) for name, data in all_records(storage).items()}
+        for record in records.values():
             servers = [record.replica, *(each.replica for each in record.tombstones)]
             owners = {host_of(server) for server in servers if host_of(server) != server}
             if owners - {host}:
                 raise ValueError(f"the storage belongs to the host {min(owners)!r}, not {host!r}")
+        self._batches.disk = records.pop(DISK, _EMPTY).cluster_id
+        for name, record in records.items():
+            self.tombstones.load(name, record.tombstones, now)
+        for key, record in sorted(records.items(), key=lambda item: rank(item[1].replica)):
+            if (name := group_of(key)) == key:
+                continue
+            server, cluster_id = record.replica, record.cluster_id
+            if records[name].replica == server or self.tombstones.of(name, server, cluster_id):
+                self._batches.delete(key, None)  # A crash has interrupted a write.
+            else:
+                view = View.stored(server, unverified(storage, key), cluster_id)
+                replica = Stopped(name, server, record, view, SUSPENDED)
+                self._suspended.setdefault(name, []).append(replica)
         for name in storage.groups:
-            record = self._records.get(name, _EMPTY)
-            machine = self._made(name, record.replica or host, storage.stored(name), now)
-            self._run(name, machine, record, now)
+            self._launch(name, evolve(records.get(name, _EMPTY), tombstones=()), None, now)
+
+    def current(self, name: str) -> Group[M] | Stopped | None:
+        """Return the replica that is stored under a group's name."""
+        return self.groups.get(name) or self.stopped.get(name)
+
+    def all_of(self, name: str) -> list[Group[M] | Stopped]:
+        """Return the replicas of a name, including the suspended ones."""
+        current = self.current(name)
+        return [*self._suspended.get(name, ()), *([] if current is None else [current])]
 
     def touch(self, group: Group[M]) -> M:
         """Mark a group as having had an input, and return its state machine."""
         self.unpolled[group.name] = self.unarmed[group.name] = group
         return group.machine
+
+    # --- records
+
+    def record(self, name: str) -> Record:
+        current = self.current(name)
+        return evolve(current.record if current else _EMPTY, tombstones=self.tombstones[name])
+
+    def save(self, name: str) -> None:
+        """Store a group's tombstones, and delete its log if it has no replica."""
+        write = self._batches.delete if self.current(name) is None else self._batches.change
+        write(name, self.record(name))
+
+    def identify_disk(self, *entropy: object) -> None:
+        """Give the disk an ID if it has none."""
+        if not self._batches.disk:
+            digest = sha256(repr((self.host, entropy)).encode())
+            self._batches.set_disk(digest.hexdigest()[:DISK_ID_SIZE])
+
+    def when_saved(self, name: str, item: Output | Gone) -> None:
+        """Emit an output or send a notice once the group's changes are durable."""
+        if name in self._batches.changing:
+            self._waiting.setdefault(name, []).append(item)
+        elif isinstance(item, Gone):
+            self._batches.notify(item)
+        else:
+            self._batches.outputs.append(item)
+
+    def on_saved(self, name: str, now: float) -> None:
+        """Continue what waited for a group's changes to be durable."""
+        if (replica := self.stopped.get(name)) is not None and replica.phase is RESUMING:
+            del self.stopped[name]
+            self._launch(name, replica.record, None, now)
+        self.tombstones.finish_drops(name)
+        items = self._waiting.pop(name, [])
+        for item in sorted(items, key=lambda item: isinstance(item, tuple)):
+            if not isinstance(item, tuple):
+                self.when_saved(name, item)
+                continue
+            try:
+                self.create(*item, now)
+            except Exception as error:  # noqa: BLE001  # The call that would raise it has returned.
+                self._fail_request(name, item[1], str(error))
+
+    def _fail_request(self, name: str, request: Request, reason: str) -> None:
+        self._batches.outputs.append(GroupOutput(name, request.failed(reason, indeterminate=False)))
+
+    def _report_current(self, name: str) -> None:
+        """A successor is reported after the removal of its predecessors."""
+        if (current := self.current(name)) is not None and name not in self._suspended:
+            self.when_saved(name, ReplicaCreated(name, current.id))
 
     # --- starting replicas
 
@@ -100,219 +201,336 @@ class Replicas(Generic[M]):
             )
         return raft
 
-    def _made(self, name: str, server: str, stored: Stored, now: float) -> M:
-        assert self.make is not None
-        machine = self.make(name, server, stored, now)
+    def _check_made(self, machine: M, server: str, stored: Stored) -> None:
         raft = self._checked(machine)
-        last = max(stored.entries.last_index, stored.snapshot.index if stored.snapshot else 0)
-        if (raft.id, raft.term, bool(raft.last_index)) != (
-            server,
-            stored.hard_state.term,
-            last > 0,
-        ):
+        has_log = bool(stored.entries or stored.snapshot)
+        if (raft.id, raft.term, bool(raft.last_index)) != (server, stored.hard_state.term, has_log):
             raise ValueError(
                 "make must pass the server ID and `stored` to the state machine, and must not "
                 "bootstrap it"
             )
-        return machine
 
     def _run(self, name: str, machine: M, record: Record, now: float) -> Group[M]:
         group = self.groups[name] = Group(name, machine, record, self._batches)
+        if self.is_managed:
+            self.identify_disk(now, machine.next_timeout())  # The election timeout is random.
+        if record.replica and rank(record.replica)[0] and hasattr(machine, "is_managed"):
+            machine.is_managed = True
         self.touch(group)
         self._report_down(group, now)
         return group
 
-    def _start(self, name: str, record: Record, stored: Stored, now: float) -> Group[M]:
-        machine = self._made(name, record.replica, stored, now)
-        if (old := self.groups.get(name)) is None:
-            self._batches.outputs.append(ReplicaCreated(name, record.replica))
-        elif old.id == record.replica:
-            self._stop(old, "the replica was restarted with the group's initial state", now)
-        else:  # One write deletes the earlier generation and stores this replica.
-            self.drop(name, rank(old.id)[0], now)
-            self._unreported[name].append(ReplicaCreated(name, record.replica))
-            record = evolve(record, tombstones=self._records[name].tombstones)
-        self._records[name] = record
-        self._batches.store(name, record)
-        return self._run(name, machine, record, now)
+    def _launch(self, name: str, record: Record, stored: Stored | None, now: float) -> None:
+        """Start a stored or an invited replica, or set it aside."""
+        server = record.replica or self.host
+        try:
+            stored = stored or self._storage.stored(name)
+            machine = self._make(name, server, stored, now)
+        except Exception as error:  # noqa: BLE001  # The host's other groups must run.
+            view = View.stored(server, stored or unverified(self._storage, name), record.cluster_id)
+            self.stopped[name] = Stopped(name, server, record, view, FAILED, error)
+            self._batches.outputs.append(ReplicaFailed(name, server, error))
+        else:
+            self._check_made(machine, server, stored)
+            group = self._run(name, machine, record, now)
+            group.phase = RESTORING if record.replica and group.raft.term == 1 else STARTING
 
     def add(self, name: str, machine: M, now: float) -> None:
         """Start a state machine that the application built, unless a tombstone covers it."""
-        if name in self.groups:
+        if self.current(name) is not None:
             raise ValueError(f"the group {name!r} was already added")
-        if name in self._batches.deleting:
+        if name in self._batches.changing:
             raise ValueError(
                 f"the group {name!r} is being deleted: add the group after `persisted` has "
                 "confirmed the deletion"
             )
         raft = self._checked(machine)
-        record = self._records.get(name) or Record.decode(raft.group_record)
+        record = self.record(name) if self.tombstones[name] else Record.decode(raft.group_record)
         # An empty replica adopts any cluster ID, so every tombstone with its ID covers it.
-        if record.tombstone(raft.id, raft.cluster_id) is not None:
+        if any(each.covers(raft.id, raft.cluster_id) for each in record.tombstones):
             raise ValueError(
                 f"the replica {raft.id!r} of the group {name!r} was removed and cannot return: "
                 "use `Groups.move` or `Groups.create`, or add a replica with a new server ID"
             )
-        may_differ = bool(record.tombstones) and self.make is None
+        may_differ = bool(record.tombstones) and not self.is_managed
         if self.host not in ("", host_of(raft.id)) and not may_differ:
             raise ValueError(f"all groups must use the server ID {self.host!r}, not {raft.id!r}")
         self.host = self.host if may_differ else host_of(raft.id)
         if record != _EMPTY:
-            self._records[name] = record
+            self.tombstones.load(name, record.tombstones, None)
             self._batches.store(name, record)  # tells the storage that the tombstones were checked
-        self._run(name, machine, record, now)
+        self._run(name, machine, evolve(record, tombstones=()), now)
 
     def create(self, bootstrap: Bootstrap, request: Request, now: float) -> None:
         """Start this host's initial replica, unless it exists or was removed."""
         name, server = bootstrap.group, bootstrap.replica(self.host)
-        group, record = self.groups.get(name), self._records.get(name, _EMPTY)
-        generation = -1 if group is None else rank(group.id)[0]
-        is_deleting = name in self._batches.deleting
-        if group is not None and generation == bootstrap.generation and not is_deleting:
-            self._create_again(group, bootstrap, request, now)
-        elif generation == 0:
+        current = self.current(name)
+        generation = -1 if current is None else rank(current.id)[0]
+        if generation == 0:
             raise ValueError(f"the group {name!r} was started with `add`: drop it first")
-        elif (view := self._last_view(name, server, "")) is not None:
-            if view.generation == bootstrap.generation and view.index != DROPPED:
-                _check_same(bootstrap, bootstrap.cluster_id(), view.configuration.cluster_id)
-            self._batches.outputs.append(GroupOutput(name, request.on_removed(server, view)))
-        elif is_deleting:
-            # The deletion would also delete a new snapshot file. The caller's state may change.
+        if generation > bootstrap.generation:
+            self._fail_request(name, request, "this generation was dropped, or is being replaced")
+        elif generation < bootstrap.generation and self.tombstones.covering(name, server, ""):
+            self._refuse(bootstrap, bootstrap.cluster_id(), request)
+        elif name in self._batches.changing:
+            # A deletion would also delete a new snapshot file. The caller's state may change.
             if bootstrap.chunks is not None:
                 bootstrap.chunks = [b"".join(bootstrap.chunks)]
-            self._deferred.setdefault(name, []).append((bootstrap, request))
-        else:
-            record = record if group is None else _EMPTY
-            self._bootstrap(bootstrap, record, HardState(), now).request(request, now)
-
-    def _create_again(
-        self, group: Group[M], bootstrap: Bootstrap, request: Request, now: float
-    ) -> None:
-        raft = group.raft
-        if raft.last_index or group.id != bootstrap.replica(self.host):
-            _check_same(bootstrap, bootstrap.cluster_id(), group.cluster_id)
+            self._waiting.setdefault(name, []).append((bootstrap, request))
+        elif current is None or generation < bootstrap.generation:
+            self._bootstrap(bootstrap, request, None, now)
+        elif isinstance(current, Stopped):
+            self._fail_request(name, request, _failure(current.error))
+        elif current.raft.last_index or current.id != server:
+            bootstrap.check_same(bootstrap.cluster_id(), current.cluster_id)
+            self.touch(current)
+            current.request(request, now)
         else:  # Invited, but still without the state, which the inviter may never send.
-            waiting = group.requests
-            group = self._bootstrap(
-                bootstrap, group.record, HardState(raft.term, raft.voted_for), now
-            )
-            group.requests = waiting
-        self.touch(group)
-        group.request(request, now)
+            self._bootstrap(bootstrap, request, current, now)
+
+    def _refuse(self, bootstrap: Bootstrap, cluster_id: str, request: Request) -> None:
+        name, server = bootstrap.group, bootstrap.replica(self.host)
+        view = self.tombstones.covering(name, server, cluster_id)[0].view
+        if view.generation == bootstrap.generation and view.index != DROPPED:
+            bootstrap.check_same(cluster_id, view.cluster_id)
+        self._batches.outputs.append(GroupOutput(name, request.on_removed(server, view)))
 
     def _bootstrap(
-        self, bootstrap: Bootstrap, record: Record, vote: HardState, now: float
-    ) -> Group[M]:
-        name, storage = bootstrap.group, self._storage
-        assert storage is not None
-        files = storage.snapshots(name) if storage.is_streaming else None
+        self, bootstrap: Bootstrap, request: Request, invited: Group[M] | None, now: float
+    ) -> None:
+        name, server = bootstrap.group, bootstrap.replica(self.host)
+        files = self._storage.snapshots(name) if self._storage.is_streaming else None
+        vote = HardState(invited.raft.term, invited.raft.voted_for) if invited else HardState()
         stored, cluster_id = bootstrap.stored(vote, files)
-        _check_same(bootstrap, cluster_id, record.cluster_id or cluster_id)
-        record = evolve(record, replica=bootstrap.replica(self.host), cluster_id=cluster_id)
-        group = self._start(name, record, stored, now)
-        group.is_storing = True
-        self._batches.persist_first(
-            name, group, Persist(0, stored.hard_state, stored.entries, stored.snapshot)
+        is_accepted = False
+        try:
+            if invited is not None:
+                bootstrap.check_same(cluster_id, invited.cluster_id)
+            elif self.tombstones.covering(name, server, cluster_id):
+                self._refuse(bootstrap, cluster_id, request)
+                return
+            machine = self._make(name, server, stored, now)
+            self._check_made(machine, server, stored)
+            bootstrap.warn_if_unversioned(machine)
+            is_accepted = True
+        finally:
+            if not is_accepted and files and stored.snapshot and (file := stored.snapshot.file):
+                files.delete_obsolete([Persist(0, vote, NO_ENTRIES, obsolete_files=(file.name,))])
+        record = evolve(
+            Record(server, cluster_id) if invited is None else invited.record,
+            predecessors=self._predecessors(bootstrap),
         )
-        return group
+        if invited is not None:
+            self._stop(invited, "the replica was restarted with the group's initial state", now)
+        is_replacing = self._suspend(name, now)
+        group = self._run(name, machine, record, now)
+        self._store_first(group, stored, is_replacing=is_replacing)
+        if invited is None:
+            group.is_new = True
+            self._report_current(name)
+        else:
+            group.requests = invited.requests
+        group.request(request, now)
 
-    def _on_invite(self, invite: Invite, now: float) -> None:
-        name, replica = invite.group, Replica.parse(invite.to)
-        if self._storage is None or replica.host != self.host or not replica.number:
-            return
-        if (group := self.groups.get(name)) is not None:
-            # A leader adds a replica only if the host has none, so the old one is no member.
-            generation = rank(group.id)[0]
-            if 0 < generation < replica.generation:
-                self.drop(name, generation, now)
-            elif (generation, group.cluster_id) == (replica.generation, invite.cluster_id):
-                self.remove(group, group.view, now)
-        elif name not in self._batches.deleting:
-            tombstones = self._records.get(name, _EMPTY).tombstones
-            record = Record(invite.to, invite.cluster_id, invite.source, tombstones)
-            self._start(name, record, Stored(streaming=self._storage.is_streaming), now)
+    def _predecessors(self, bootstrap: Bootstrap) -> tuple[str, ...]:
+        """Return the name's earlier groups that this host or the backup knows, newest first."""
+        replicas = self.all_of(bootstrap.group)[::-1]
+        views = [each.view for each in (*replicas, *self.tombstones[bootstrap.group])]
+        earlier = [view.cluster_id for view in views if 0 < view.generation < bootstrap.generation]
+        inherited = [cluster_id for each in replicas for cluster_id in each.record.predecessors]
+        source = bootstrap.source if bootstrap.generation > 1 else ""
+        return tuple(filter(None, dict.fromkeys([source, *earlier, *inherited])))[:HISTORY_MAX]
+
+    def _store_first(self, group: Group[M], stored: Stored, *, is_replacing: bool) -> None:
+        write = self._batches.delete if is_replacing else self._batches.store
+        write(group.name, self.record(group.name))
+        group.phase = STORING
+        first = Persist(0, stored.hard_state, stored.entries, stored.snapshot)
+        self._batches.persist(group.name, group, first)
+
+    def invite(self, invite: Invite, now: float) -> None:
+        """Start an empty replica. The host's current one, if any, must be its predecessor."""
+        name, stored = invite.group, Stored(streaming=self._storage.is_streaming)
+        predecessors = invite.predecessors[:HISTORY_MAX]
+        record = Record(invite.to, invite.cluster_id, invite.source, (), predecessors)
+        is_replacing = self._suspend(name, now)
+        self._launch(name, record, stored, now)
+        if not is_replacing:
+            self._batches.store(name, self.record(name))
+        elif (group := self.groups.get(name)) is not None:
+            self._store_first(group, stored, is_replacing=True)
+        else:
+            self._batches.delete(name, self.record(name))
+            self._batches.persist(name, self.stopped[name], Persist(0, HardState(), NO_ENTRIES))
+        self._report_current(name)
+
+    # --- from the first state to `RUNNING`
+
+    def on_stored(self, group: Group[M], now: float) -> None:
+        """Handle a new replica whose first state is durable."""
+        group.phase = RESTORING
+        if group.id in group.raft.configuration.voters:
+            group.schedule_campaign(now)
+
+    def poll(self, group: Group[M], now: float) -> Any:
+        """Return a replica's next output, and advance its phase."""
+        if group.phase is RUNNING or group.phase is EXCLUDED:
+            return group.machine.poll()
+        while group.phase is not STORING:
+            try:
+                output = group.machine.poll()
+            except Exception as error:  # noqa: BLE001  # The host's other groups must run.
+                self.fail(group, error, now)
+                break
+            if group.phase is RESTORING:
+                if group.is_restored:
+                    group.phase = STARTING
+                elif problem := getattr(group.machine, "problem", ""):
+                    self.fail(group, RaftError(problem), now)
+                    break
+                elif type(output) is SendMessage:
+                    continue
+            if output is None and group.has_started:
+                group.phase = RUNNING
+                self._drop_predecessors(group, now)
+            return output
+        return None
+
+    def fail(self, group: Group[M], error: Exception, now: float) -> None:
+        """Set a replica aside, or delete it if nothing depends on it."""
+        name, reason = group.name, _failure(error)
+        is_void = group.phase is RESTORING and (
+            group.is_new or (name in self._suspended and group.raft.term == 1)
+        )
+        self._stop(group, reason, now)
+        self._batches.outputs.append(ReplicaFailed(name, group.id, error))
+        if is_void:
+            self._vacate(name, group.id)
+        else:
+            self.stopped[name] = Stopped(name, group.id, group.record, group.view, FAILED, error)
+        for request in group.requests:
+            outcome = request.failed(reason, indeterminate=not is_void)
+            self.when_saved(name, GroupOutput(name, outcome))
+
+    # --- generations
+
+    def _suspend(self, name: str, now: float) -> bool:
+        """Make room for a successor; return whether the host had a replica."""
+        if (old := self.current(name)) is None:
+            return False
+        reason = "a later generation is replacing the group"
+        self._stop(old, reason, now)
+        if isinstance(old, Group):
+            old.store_commit()
+            for request in old.requests:
+                old.emit(request.failed(reason, indeterminate=True))
+        replica = Stopped(name, old.id, old.record, old.view, SUSPENDED)
+        self._suspended.setdefault(name, []).append(replica)
+        self._batches.copy(name, _stored_name(replica), old.record)
+        return True
+
+    def _unsuspend(self, replica: Stopped) -> None:
+        self._suspended[replica.name].remove(replica)
+        if not self._suspended[replica.name]:
+            del self._suspended[replica.name]
+        self._batches.delete(_stored_name(replica), None)
+
+    def _drop_predecessors(self, successor: Group[M] | Stopped, now: float) -> None:
+        name, generation = successor.name, rank(successor.id)[0]
+        for replica in list(self._suspended.get(name, ())):
+            self.remove(replica, evolve(replica.view, index=DROPPED), now)
+        for tombstone in self.tombstones[name]:
+            view = tombstone.view
+            is_replaced = view.cluster_id in successor.record.predecessors
+            if is_replaced and 0 < view.generation < generation and view.index != DROPPED:
+                self.tombstones.add_dropped(name, tombstone.replica, view, (), now)
+                self.save(name)
+
+    def _vacate(self, name: str, server: str) -> None:
+        """Delete the log of a replica that has been stopped, and resume its predecessor."""
+        if name in self._suspended:
+            replica = self._suspended[name][-1]
+            self.stopped[name] = evolve(replica, phase=RESUMING)
+            self._batches.copy(_stored_name(replica), name, self.record(name))
+            self._unsuspend(replica)
+        else:
+            self.save(name)
+        if self.is_managed:
+            self.when_saved(name, ReplicaRemoved(name, server))
+        self._report_current(name)
 
     # --- removing replicas
 
-    def _stop(self, group: Group[M], reason: str, now: float) -> None:
-        del self.groups[group.name]
-        self.unpolled.pop(group.name, None)
-        self.unarmed.pop(group.name, None)
+    def _stop(self, replica: Group[M] | Stopped, reason: str, now: float) -> None:
+        if isinstance(replica, Stopped):
+            del self.stopped[replica.name]
+            return
+        del self.groups[replica.name]
+        self.unpolled.pop(replica.name, None)
+        self.unarmed.pop(replica.name, None)
         if self._budget is not None:
-            self._budget.forget(group)
-        if (abandon := getattr(group.machine, "abandon", None)) is not None:
+            self._budget.forget(replica)
+        if (abandon := getattr(replica.machine, "abandon", None)) is not None:
             for outcome in abandon(reason, now):
                 if type(outcome.context) is not LogBudget:
-                    group.emit(outcome)
+                    replica.emit(outcome)
 
-    def remove(self, group: Group[M], view: View, now: float) -> None:
-        """Stop a replica, and replace its log with a tombstone."""
-        self._stop(group, "this host's replica was removed", now)
-        for request in group.requests:
-            group.emit(request.on_removed(group.id, view))
-        self._write_tombstone(group.name, group.id, view)
-        if self.make is not None:
-            self._unreported.setdefault(group.name, []).append(ReplicaRemoved(group.name, group.id))
-        if view.index == DROPPED:
-            self._announce(group.name, group.id, group.raft.configuration.members, view, now)
-
-    def _write_tombstone(self, name: str, server: str, view: View) -> None:
-        record = self._records.get(name, _EMPTY).with_tombstone(Tombstone(server, view))
-        self._records[name] = record
-        self._batches.delete(name, record)
-
-    def last_tombstone(self, name: str) -> Tombstone:
-        if not (tombstones := self._records.get(name, _EMPTY).tombstones):
-            raise KeyError(name)
-        return tombstones[0]
-
-    def drop(self, name: str, generation: int, now: float) -> None:
-        """End a generation of a group on this host, and tell the other members."""
-        group = self.groups.get(name)
-        if group is not None and rank(group.id)[0] == generation:
-            view = evolve(group.view, index=DROPPED)
-            self.remove(group, view, now)
-            self._announce(name, group.id, (group.record.inviter or group.id,), view, now)
+    def remove(self, replica: Group[M] | Stopped, view: View, now: float) -> None:
+        """Replace a replica with a tombstone. If `view` is of a dropped group, tell the others."""
+        name, own = replica.name, replica.view
+        if own.has_formed and not view.has_formed:
+            view = evolve(view, commit=own.commit, commit_term=own.commit_term)
+        if view.index == DROPPED and self.is_managed:
+            contacts = (*own.configuration.members, replica.record.inviter or replica.id)
+            self.tombstones.add_dropped(name, replica.id, view, contacts, now)
+        else:
+            self.tombstones.add(name, replica.id, view)
+        if isinstance(replica, Stopped) and replica.phase is SUSPENDED:
+            self._unsuspend(replica)
+            self.save(name)
+            self.when_saved(name, ReplicaRemoved(name, replica.id))
+            self._report_current(name)
             return
-        tombstones = self._records.get(name, _EMPTY).tombstones
-        known = [each.view.generation for each in tombstones]
-        if generation > max([*known, -1 if group is None else rank(group.id)[0]]):
+        self._stop(replica, "this host's replica was removed", now)
+        if isinstance(replica, Group):
+            for request in replica.requests:
+                replica.emit(request.on_removed(replica.id, view))
+        if view.has_formed:
+            self._drop_predecessors(replica, now)
+        self._vacate(name, replica.id)
+
+    def drop(self, name: str, generation: int, request: Request, now: float) -> None:
+        """End a generation of a group on this host, and tell the other members."""
+        replicas = {each.view.generation: each for each in self.all_of(name)}
+        tombstones = {each.view.generation: each for each in reversed(self.tombstones[name])}
+        if generation > max([-1, *replicas, *tombstones]):
             raise KeyError(f"this host has had no replica of generation {generation} of {name!r}")
-        if generation in known:
-            old = tombstones[known.index(generation)]
-            view = evolve(old.view, index=DROPPED)
-            if group is None:
-                self._write_tombstone(name, old.replica, view)
-            self._announce(name, old.replica, view.configuration.members, view, now)
+        if (replica := replicas.get(generation)) is not None:
+            self.tombstones.await_drop(name, replica.id, replica.cluster_id, request)
+            self.remove(replica, evolve(replica.view, index=DROPPED), now)
+        elif (old := tombstones.get(generation)) is not None:
+            self.tombstones.await_drop(name, old.replica, old.view.cluster_id, request)
+            self.tombstones.add_dropped(name, old.replica, old.view, (), now)
+            self.save(name)
+        elif request.context is not None:
+            self._fail_request(name, request, f"this host does not know generation {generation}")
 
-    def on_deleted(self, name: str, now: float) -> None:
-        """Continue what waited for a group's deletion to be durable."""
-        self._batches.outputs.extend(self._unreported.pop(name, ()))
-        for bootstrap, request in self._deferred.pop(name, ()):
-            try:
-                self.create(bootstrap, request, now)
-            except ValueError as error:
-                failure = request.failed(str(error), indeterminate=False)
-                self._batches.outputs.append(GroupOutput(name, failure))
-
-    def _on_excluded(self, group: Group[M], view: View, now: float) -> None:
-        if group.raft.config.reuse_ids and group.id == host_of(group.id) and view.index != DROPPED:
+    def on_excluded(self, replica: Group[M] | Stopped, view: View, now: float) -> None:
+        """Handle the proof that a replica is no longer a member."""
+        if isinstance(replica, Stopped):
+            if replica.id != host_of(replica.id) or view.index == DROPPED:
+                self.remove(replica, view, now)
+            return
+        may_return = replica.raft.config.reuse_ids and replica.id == host_of(replica.id)
+        if may_return and view.index != DROPPED:
             return  # The ID may have been added again since.
-        if self.make is not None:
-            self.remove(group, view, now)
-        elif not group.is_removed:  # The application started the replica, and also removes it.
-            group.is_removed = True
-            self.touch(group)
-            group.raft.stop_campaigning(now)
-            self._batches.outputs.append(ReplicaRemoved(group.name, group.id))
-
-    def _announce(
-        self, name: str, source: str, servers: tuple[str, ...], view: View, now: float
-    ) -> None:
-        cluster_id = view.configuration.cluster_id
-        for server in servers if self.make is not None else ():
-            if host_of(server) != self.host and view.excludes(server, cluster_id):
-                self.announcements.add(Members(name, server, source, cluster_id, view), now)
+        if self.is_managed:
+            self.remove(replica, view, now)
+        elif replica.phase is not EXCLUDED:
+            replica.phase = EXCLUDED
+            self.touch(replica)
+            replica.raft.stop_campaigning(now)
+            self._batches.outputs.append(ReplicaRemoved(replica.name, replica.id))
 
     # --- configurations
 
@@ -323,101 +541,21 @@ class Replicas(Generic[M]):
         group.configure()
         # `Raft.unreachable` ignores a server that is not a member yet.
         self._report_down(group, now)
-        if self.make is not None or group.id in group.raft.configuration.removed:
-            self._announce(group.name, group.id, previous.members, group.view, now)
-            if group.view.excludes(group.id, group.cluster_id):
-                self._on_excluded(group, group.view, now)
+        if self.is_managed:
+            self.tombstones.announce(group.name, group.id, previous.members, group.view, now)
+        may_be_removed = self.is_managed or group.id in group.raft.configuration.removed
+        if may_be_removed and group.view.excludes(group.id, group.cluster_id):
+            self.on_excluded(group, group.view, now)
 
     def _report_down(self, group: Group[M], now: float) -> None:
         for host in self.down:
             for server in group.peers_on(host):
                 group.machine.unreachable(server, now)
 
-    # --- messages and notices
 
-    def _last_view(self, name: str, server: str, cluster_id: str) -> View | None:
-        """Return this host's latest view of a group if its replica `server` is gone for good."""
-        group = self.groups.get(name)
-        tombstone = self._records.get(name, _EMPTY).tombstone(server, cluster_id)
-        views = [] if tombstone is None else [tombstone.view]
-        if group is not None and host_of(server) != server and rank(server) < rank(group.id):
-            views.append(group.view)
-        return max(views, key=lambda view: (view.generation, view.index), default=None)
-
-    def on_stranger(self, group: Group[M], message: Message | Probe) -> None:
-        """Tell the sender of a message if it was removed."""
-        source, cluster_id = message.source, message.cluster_id
-        if group.view.excludes(source, cluster_id):
-            self._batches.notify(Members(group.name, source, group.id, cluster_id, group.view))
-
-    def answer_for_removed(self, name: str, message: Message | Notice) -> bool:
-        """Answer in place of a removed replica; return whether the receiver is one."""
-        to, source, cluster_id = message.to, message.source, message.cluster_id
-        view = self._last_view(name, to, cluster_id)
-        if view is None:
-            return False
-        is_asking = isinstance(message, (Probe, RequestPreVote, RequestVote))
-        is_newer = is_asking and view.index > getattr(message, "index", 0)
-        if is_newer or view.excludes(source, cluster_id):
-            self._batches.notify(Members(name, source, to, cluster_id, view))
-        if isinstance(message, (RequestPreVote, RequestVote)) and message.term > 1:
-            # The candidate may not know that the removal is committed, and so still need this vote.
-            denial = (False, Refusal.NOT_A_MEMBER, view.commit, view.commit_term)
-            response: Message = RequestVoteResponse(source, to, message.term, *denial)
-            if type(message) is RequestPreVote:
-                response = RequestPreVoteResponse(source, to, message.term - 1, *denial)
-            if (view.generation, view.configuration.cluster_id) == (rank(to)[0], cluster_id):
-                response.cluster_id = cluster_id
-                self._batches.send(name, response)
-        return True
-
-    def on_notice(self, notice: Notice, now: float) -> None:
-        """Handle a notice from another host."""
-        group = self.groups.get(notice.group)
-        if group is not None and group.id != notice.to:
-            group = None
-        if type(notice) is Gone:
-            self.announcements.acknowledged(notice.group, notice.source)
-        elif type(notice) is Members:
-            self._on_members(notice, now)
-        elif group is None:
-            if not self.answer_for_removed(notice.group, notice) and type(notice) is Invite:
-                self._on_invite(notice, now)
-        elif notice.cluster_id == group.cluster_id:
-            self._on_request(group, notice, now)
-
-    def _on_request(self, group: Group[M], notice: Notice, now: float) -> None:
-        self.touch(group)
-        if type(notice) is MoveRequest:
-            group.on_move_request(notice, now)
-        elif type(notice) is MoveRefused:
-            group.on_move_refused(notice)
-        elif type(notice) is Probe:
-            self.on_stranger(group, notice)
-            if group.raft.role is Role.LEADER:
-                group.raft.wake(now)
-
-    def _on_members(self, notice: Members, now: float) -> None:
-        name, server, view = notice.group, notice.to, notice.view
-        group, is_excluded = self.groups.get(name), view.excludes(server, notice.cluster_id)
-        if is_excluded:
-            self._batches.notify(Gone(name, notice.source, server, notice.cluster_id))
-        if group is not None:
-            if view.excludes(group.id, group.cluster_id):
-                self._on_excluded(group, view, now)
-            elif view.generation == group.view.generation and view.index > group.view.index:
-                group.probe(view)
-        elif self.make is not None and host_of(server) == self.host and is_excluded:
-            last = self._last_view(name, server, notice.cluster_id)
-            if last is None:
-                self._write_tombstone(name, server, view)  # An invitation may still arrive.
-            elif last.index < view.index == DROPPED and last.generation == view.generation:
-                self.drop(name, view.generation, now)  # This host may know newer members.
+def _stored_name(replica: Stopped) -> str:
+    return suspended_name(replica.name, replica.view.generation)
 
 
-def _check_same(bootstrap: Bootstrap, cluster_id: str, existing: str) -> None:
-    if cluster_id != existing:
-        raise ValueError(
-            f"generation {bootstrap.generation} of the group {bootstrap.group!r} was created with "
-            "other hosts or another state"
-        )
+def _failure(error: Exception | None) -> str:
+    return f"this host's replica could not start: {error!r}"

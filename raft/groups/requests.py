@@ -20,7 +20,7 @@ Outcome: TypeAlias = RequestCompleted | RequestFailed
 
 @define
 class Request:
-    """A pending `Groups.create`, and the base of `Move`.
+    """A pending `Groups.create` or `drop`, and the base of `Move`.
 
     Attributes:
         is_open_ended: Whether the caller gave no timeout, so that progress extends the deadline.

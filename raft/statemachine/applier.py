@@ -14,6 +14,7 @@ from typing import Any, Protocol, cast
 
 from raft.entries import NO_ENTRIES, Entries
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
+from raft.statemachine.backups import BackupHeader, write_backup
 from raft.statemachine.checkpoints import Checkpoints
 from raft.statemachine.control import CHECK, CONTROL, Control, check_range, unpack
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
@@ -111,7 +112,15 @@ class Applier(SessionState):
         ValueError: `supported_versions` is not a range of versions.
     """
 
-    __slots__ = ("_batch", "_checkpoints", "_is_chunked", "_requests", "_snapshots", "application")
+    __slots__ = (
+        "_batch",
+        "_checkpoints",
+        "_cluster_id",
+        "_is_chunked",
+        "_requests",
+        "_snapshots",
+        "application",
+    )
 
     def __init__(
         self, application: Application | ChunkedApplication, snapshots: SnapshotFiles | None = None
@@ -124,6 +133,7 @@ class Applier(SessionState):
             self.digested.add(self.name)
             self._has_news = True
         self._batch = NO_ENTRIES
+        self._cluster_id = ""
         if isinstance(application, type):
             raise TypeError(f"application must be an instance, not the class {application!r}")
         durable = ("load_checkpoint", "save_checkpoint")
@@ -261,6 +271,28 @@ class Applier(SessionState):
 
     def _chunks(self) -> Iterator[bytes]:
         yield self.header()
+        yield from self._application_chunks()
+
+    def backup(self) -> bytes:
+        """Return the application's state with its version, its cluster's ID and a checksum.
+
+        Pass the result as `initial_state`, or as the `state` of `raft.groups.Groups.create`. It
+        includes the commands that this server has applied; complete a query first to include all
+        acknowledged ones. Do not call this method while a task runs.
+
+        Raises:
+            ValueError: This server has no state yet.
+        """
+        return b"".join(self.backup_chunks())
+
+    def backup_chunks(self) -> Iterator[bytes]:
+        """Return a `backup` in chunks. Read them all before the next task runs."""
+        if not self.index or self._is_early:
+            raise ValueError("this server has no state to back up yet")
+        header = BackupHeader(self.control.version(self.name), self.index, self._cluster_id)
+        return write_backup(header, self._application_chunks())
+
+    def _application_chunks(self) -> Iterator[bytes]:
         if self._is_chunked:
             for chunk in self._copy("snapshot_chunks", self.control):
                 yield _check_bytes(chunk, "snapshot_chunks")
@@ -312,6 +344,9 @@ class Applier(SessionState):
         if self.halted is not None:
             return self.results()
         self._check_reached(entries.first_index - 1)
+        for _, configuration in entries.marks:
+            if configuration is not None:
+                self._cluster_id = configuration.cluster_id or self._cluster_id
         included, self._batch = self.index, entries
         results = self.apply_entries(entries)
         self._batch = NO_ENTRIES
@@ -324,6 +359,7 @@ class Applier(SessionState):
 
     def _install(self, snapshot: Snapshot) -> Results | None:
         """Restore a snapshot, unless the log is already applied up to the snapshot's index."""
+        self._cluster_id = snapshot.configuration.cluster_id
         if snapshot.index > self.index and self.halted is None:
             try:
                 if snapshot.file is not None:

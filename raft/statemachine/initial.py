@@ -6,11 +6,14 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 
 from raft.membership.configuration import Configuration
+from raft.statemachine.backups import BackupHeader, read_backup
 from raft.statemachine.control import UNDECLARED, Control
 from raft.statemachine.state import ReplicaStatus, SessionState
 
 #: A snapshot header has seven bytes for the index; half of that range is left for the log.
 FIRST_INDEX_MAX = 1 << 55
+#: A restore skips this many indexes, which the backup's cluster may have used since the backup.
+_INDEX_GAP = 1 << 32
 
 
 def first_configuration(initial: Configuration | Iterable[str]) -> Configuration:
@@ -20,40 +23,68 @@ def first_configuration(initial: Configuration | Iterable[str]) -> Configuration
     return Configuration(voters=initial, addresses=initial if isinstance(initial, Mapping) else {})
 
 
-def first_snapshot(
-    initial: Configuration,
-    state: bytes | Iterable[bytes] | None,
-    index: int,
-    version: int | None,
-    status: ReplicaStatus,
-) -> Iterator[bytes] | None:
-    """Return the chunks of a snapshot that has the application's `state` and no client sessions.
+class InitialState:
+    """The data that a cluster starts from: a backup, or a snapshot of the application.
 
-    The arguments are checked at once, but `state` is read only by the iterator.
+    The constructor checks its arguments without reading `state`.
+
+    Attributes:
+        index: The log index of the first snapshot. `read` may raise it.
+        version: The state's version; None if neither the caller nor a backup has given it.
+        backup: The header that `read` has found, if the state is a backup.
     """
+
+    def __init__(self, state: bytes | Iterable[bytes], index: int, version: int | None) -> None:
+        if isinstance(state, (bytes, bytearray, memoryview)):
+            state = [bytes(state)]
+        if isinstance(state, (str, Mapping)) or not isinstance(state, Iterable):
+            raise TypeError(
+                "the initial state must be bytes or chunks of bytes, as the application's snapshot"
+                f" is, not {type(state).__name__}"
+            )
+        if type(index) is not int or not 1 <= index <= FIRST_INDEX_MAX:
+            raise ValueError(f"first_index must be an integer from 1 to 2**55, not {index!r}")
+        self._state, self.index, self.version = state, index, version
+        self.backup: BackupHeader | None = None
+
+    def read(self) -> Iterator[bytes]:
+        """Read a backup's header, and return the chunks of the application's snapshot."""
+        self.backup, chunks = read_backup(iter(self._state))
+        if (backup := self.backup) is not None:
+            if self.version not in (None, backup.version):
+                raise ValueError(f"the backup has version {backup.version}, not {self.version}")
+            self.version = backup.version
+            self.index = min(max(self.index, backup.index + _INDEX_GAP), FIRST_INDEX_MAX)
+        return chunks
+
+    def header(self, name: str, version: int) -> bytes:
+        """Return the header of the first snapshot, which has no client sessions."""
+        header = SessionState()
+        header.index = self.index
+        if version > 1:
+            header.adopt(Control(active={name: version}))
+        return header.header()
+
+    def snapshot(self, status: ReplicaStatus) -> Iterator[bytes]:
+        """Return the chunks of the first snapshot for a replica with this status."""
+        chunks = self.read()
+        low, high = status.supported.get(status.name, UNDECLARED)
+        version = low if self.version is None and low == high else self.version
+        if type(version) is not int or not low <= version <= high:
+            subject = "the backup's version" if self.backup else "initial_version"
+            raise ValueError(
+                f"{subject} must be a version of the application, from {low} to {high}, not"
+                f" {version!r}"
+            )
+        return chain([self.header(status.name, version)], chunks)
+
+
+def first_state(
+    initial: Configuration, state: bytes | Iterable[bytes] | None, index: int, version: int | None
+) -> InitialState | None:
+    """Check the arguments with which a cluster starts from existing data; None without them."""
     if state is None and index == 1 and version is None:
         return None
     if state is None or not initial.members:
         raise ValueError("to start from existing data, pass both `initial` and `initial_state`")
-    if isinstance(state, (bytes, bytearray, memoryview)):
-        state = [bytes(state)]
-    if isinstance(state, (str, Mapping)) or not isinstance(state, Iterable):
-        raise TypeError(
-            "initial_state must be bytes or chunks of bytes, as the application's snapshot is, not"
-            f" {type(state).__name__}"
-        )
-    if type(index) is not int or not 1 <= index <= FIRST_INDEX_MAX:
-        raise ValueError(f"first_index must be an integer from 1 to 2**55, not {index!r}")
-    low, high = status.supported.get(status.name, UNDECLARED)
-    if version is None and low == high:
-        version = low
-    if type(version) is not int or not low <= version <= high:
-        raise ValueError(
-            f"initial_version must be the version of initial_state, from {low} to {high}, not"
-            f" {version!r}"
-        )
-    header = SessionState()
-    header.index = index
-    if version > 1:
-        header.adopt(Control(active={status.name: version}))
-    return chain([header.header()], state)
+    return InitialState(state, index, version)

@@ -43,8 +43,8 @@ from raft.outputs import (
 )
 from raft.raft import Raft
 from raft.statemachine.commands import Commands
-from raft.statemachine.control import CONTROL, HOLD, Control, control_entry
-from raft.statemachine.initial import first_configuration, first_snapshot
+from raft.statemachine.control import CONTROL, HOLD, UNDECLARED, Control, control_entry
+from raft.statemachine.initial import first_configuration, first_state
 from raft.statemachine.membership import Goal, Membership, Mode
 from raft.statemachine.monitor import Monitor
 from raft.statemachine.outbox import Outbox
@@ -138,12 +138,11 @@ class ReplicatedStateMachine:
             IDs to addresses, or as a `Configuration`. The argument is ignored unless `stored` is
             empty, so the cluster's first members can pass the same value at every start. Leave
             `initial` empty for a server that joins later.
-        initial_state: The data that a new cluster starts from, in the format of the application's
-            `snapshot` or `snapshot_chunks`. Every server restores it. Like `initial`, it is read
-            only if `stored` is empty. All first members must pass the same bytes; see
-            `Raft.bootstrap`.
-        first_index: The log index of `initial_state`. Commands get higher indexes.
-        initial_version: The version of `initial_state`, if the application supports several.
+        initial_state: The data that a new cluster starts from: an `Applier.backup`, or a snapshot
+            of the application, as bytes or chunks. Every server restores it. Like `initial`, it is
+            read only if `stored` is empty. All first members must pass the same bytes.
+        first_index: Commands get higher log indexes than this one, and than those in a backup.
+        initial_version: The version of a snapshot, if the application supports several.
         snapshot_due: A function without side effects that decides when to take a snapshot. If
             given, the function is called instead of `Settings.is_snapshot_due`, with the same
             arguments.
@@ -155,6 +154,8 @@ class ReplicatedStateMachine:
             Never call its `poll`, `propose`, `propose_many`, `forward`, `read` or `compact`.
         settings: The snapshot policy, timeouts and limits.
         now: The latest time that this object has accepted as a `now` argument, in seconds.
+        is_managed: Whether `raft.groups.Groups` starts this cluster's servers, and so `add_server`
+            refuses new ones.
     """
 
     def __init__(
@@ -175,7 +176,8 @@ class ReplicatedStateMachine:
     ) -> None:
         check_type(settings, Settings, "settings")
         initial = first_configuration(initial)
-        chunks = first_snapshot(initial, initial_state, first_index, initial_version, status)
+        state = first_state(initial, initial_state, first_index, initial_version)
+        self.is_managed = False
         self.settings = settings
         # Followers forward their control entries, whatever they do with commands.
         self._forwards = settings.forwarding or bool(status.supported or status.digested)
@@ -213,8 +215,8 @@ class ReplicatedStateMachine:
             self._applied = 0
             self._restore(stored.snapshot)
         if initial.members and not (raft.term or raft.last_index):
-            state = None if chunks is None else self._keep(chunks)
-            raft.bootstrap(initial, now, state=state, index=first_index)
+            data = None if state is None else self._keep(state.snapshot(status))
+            raft.bootstrap(initial, now, state=data, index=1 if state is None else state.index)
         self._leadership = (raft.leader, raft.term, raft.configuration_index)
         self.update(status, now)
 
@@ -233,6 +235,12 @@ class ReplicatedStateMachine:
     def control(self) -> Control:
         """The record of versions and digests, as of `applied_index`."""
         return self._monitor.status.control
+
+    @property
+    def supported_versions(self) -> tuple[int, int]:
+        """The lowest and the highest version that this server's application supports."""
+        status = self._monitor.status
+        return status.supported.get(status.name, UNDECLARED)
 
     @property
     def problem(self) -> str:
@@ -766,11 +774,21 @@ class ReplicatedStateMachine:
     def _request_membership(self, goal: Goal, context: Any, now: float) -> int:
         self._check_accepting(len(self._membership.pending))
         now, number = self._clock(now), self._next_number()
-        if refusal := self._refusal:
+        if refusal := self._refusal or self._managed_refusal(goal):
             self._outputs.append(RequestFailed(number, refusal, False, context))
         else:
             self._membership.request(number, goal, context, now)
         return number
+
+    def _managed_refusal(self, goal: Goal) -> str:
+        members, server = self.raft.configuration.members, goal.server
+        if not self.is_managed or server in members:
+            return ""
+        if goal.is_member:
+            return f"no host would start the server {server!r}: use `Groups.add_replica`"
+        if any(member.rpartition("#")[0] == server for member in members):
+            return f"{server!r} is a host, not a server ID: use `Groups.remove_replica`"
+        return ""
 
     # --- internals: events of Raft
 

@@ -10,7 +10,7 @@ from typing import Any, Final
 from attrs import define, field
 
 from raft.config import Config
-from raft.groups import GroupOutput, Groups, Replica, ReplicaRemoved, SendFrame
+from raft.groups import GroupOutput, Groups, Replica, ReplicaFailed, ReplicaRemoved, SendFrame
 from raft.outputs import EntriesCommitted, PersistGroups, Role, RoleChanged
 from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed, Settings
 from raft.stored import Stored
@@ -242,6 +242,8 @@ class GroupCluster(Network):
             self.events.append((name, output))
             if type(output) is ReplicaRemoved:
                 self._removed.add((output.group, output.replica))
+            elif type(output) is ReplicaFailed and isinstance(output.error, InvariantBroken):
+                raise output.error
 
     def _write(self, host: str, writes: list[PersistGroups], _: None) -> None:
         if self._unwritten.get(host) is writes and not self.held(

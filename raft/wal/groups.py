@@ -6,6 +6,8 @@ one record that belongs to one group. A record holds either a group's whole stat
 and the records after it, so a record is obsolete if it precedes the latest base of every group.
 A deletion with a tombstone counts as a base, and is kept for ever.
 
+Besides groups, the log holds the host's disk ID and its suspended replicas, under reserved names.
+
 Let `live` be the total size of all groups' current states. The constructor argument `slack_bytes`
 allows the log extra space. When the records that are not obsolete exceed `2 * live + slack_bytes /
 2` bytes, each write also appends new bases for the few groups whose bases are oldest. To let the
@@ -41,6 +43,23 @@ _BASE, _CHANGE, _DELETION = range(3)
 # The shared log stays in term 0 with entries of term 1, so that no `Raft` starts from it.
 _SHARED_STATE: Final = HardState()
 _SHARED_CONFIGURATION: Final = Configuration(voters=["groups"])
+
+DISK: Final = "\0disk"
+_SUSPENDED: Final = "\0suspended "
+
+
+def suspended_name(group: str, generation: int) -> str:
+    """Return the name under which a suspended replica is stored."""
+    return f"{_SUSPENDED}{generation} {group}"
+
+
+def group_of(name: str) -> str:
+    """Return the group to which a stored name belongs."""
+    return name.split(" ", 2)[2] if name.startswith(_SUSPENDED) else name
+
+
+def _is_reserved(name: str) -> bool:
+    return name == DISK or name.startswith(_SUSPENDED)
 
 
 class _State:
@@ -107,11 +126,12 @@ class _State:
 
 
 def _encode(kind: int, group: str, persist: Persist, identity: bytes) -> bytes:
+    """A change's identity comes second, because Shoal 0.4 takes a first one for a base."""
     snapshot = persist.snapshot
     marker = None if snapshot is None else SnapshotMarker.of(snapshot)
     body = encode_body(Body(persist.hard_state, marker, persist.truncate_from, persist.entries))
     data = b"" if snapshot is None else snapshot.data
-    extra = (identity,) if identity else ()
+    extra = () if not identity else (b"", identity) if kind == _CHANGE else (identity,)
     return bytes(msgpack.packb((_VERSION, kind, group, body, data, *extra)))
 
 
@@ -125,7 +145,8 @@ def _decode(record: bytes) -> tuple[int, str, Persist, bytes]:
         where = (marker.index, marker.term, marker.configuration, marker.configuration_index)
         snapshot = Snapshot(*where, data)
     persist = Persist(0, body.hard_state, body.entries, snapshot, body.truncate_from)
-    return kind, group, persist, extra[0] if extra and type(extra[0]) is bytes else b""
+    identity = [*extra, b"", b""][kind == _CHANGE]
+    return kind, group, persist, identity if type(identity) is bytes else b""
 
 
 class GroupStorage:
@@ -143,7 +164,6 @@ class GroupStorage:
 
     Raises:
         StoredInvalid: `log` was not written by a `GroupStorage` of this version.
-        WalDamaged: The file of a streamed snapshot is missing or truncated.
     """
 
     def __init__(
@@ -165,18 +185,20 @@ class GroupStorage:
         except (ValueError, TypeError) as error:
             raise StoredInvalid(f"the log is not a valid GroupStorage log: {error}") from None
         if self._files is not None:
-            kept = {self.snapshots(group).verify(self.stored(group)) for group in self._states}
-            self._files.delete_all_but(kept)
+            self._files.delete_all_but({self._path(name) for name in self._states})
 
     @property
     def groups(self) -> list[str]:
         """The names of the stored groups, sorted."""
-        return sorted(group for group, state in self._states.items() if not state.is_deleted)
+        states = self._states.items()
+        return sorted(
+            name for name, state in states if not (state.is_deleted or _is_reserved(name))
+        )
 
     @property
     def records(self) -> dict[str, bytes]:
         """The latest `PersistGroups.records` of each group, including removed groups."""
-        return {group: state.identity for group, state in self._states.items() if state.identity}
+        return {name: data for name, data in all_records(self).items() if not _is_reserved(name)}
 
     @property
     def is_streaming(self) -> bool:
@@ -184,16 +206,15 @@ class GroupStorage:
         return self._files is not None
 
     def stored(self, group: str) -> Stored:
-        """Return the stored state of the Raft group `group`; the state is empty for a new group."""
-        state = self._states.get(group) or _State()
-        whole = state.whole()
-        return Stored(
-            hard_state=whole.hard_state,
-            snapshot=whole.snapshot,
-            entries=whole.entries,
-            streaming=self.is_streaming,
-            group_record=state.identity,
-        )
+        """Return the stored state of the Raft group `group`; the state is empty for a new group.
+
+        Raises:
+            WalDamaged: The file of the group's streamed snapshot is missing or truncated.
+        """
+        stored = unverified(self, group)
+        if self._files is not None:
+            self.snapshots(group).verify(stored)
+        return stored
 
     def snapshots(self, group: str) -> SnapshotFiles:
         """Return the snapshot files of a group.
@@ -203,7 +224,13 @@ class GroupStorage:
         """
         if self._files is None:
             raise ValueError("streamed snapshots need a GroupStorage with a snapshot_disk")
-        return self._files.scoped(sha256(group.encode()).hexdigest()[:32] + "-")
+        return self._files.scoped(sha256(group_of(group).encode()).hexdigest()[:32] + "-")
+
+    def _path(self, name: str) -> str:
+        """Return the name of the snapshot file that a stored state refers to, or ""."""
+        state = self._states.get(name)
+        file = state.snapshot.file if state and state.snapshot else None
+        return "" if file is None else self.snapshots(name)._name(file.name)  # noqa: SLF001
 
     def write(self, writes: Iterable[PersistGroups]) -> int:
         """Make all of `writes` durable in one batch, and return the last write's `seq`.
@@ -231,20 +258,29 @@ class GroupStorage:
         ]
         for group, persist in with_files:
             self.snapshots(group).store_chunks([persist])
+        unused: list[tuple[str, str]] = []
         for write in writes:
-            records += self._apply(write)
+            records += self._apply(write, unused)
         records += self._rewrite(budget=2 * (self._position - position))
         entries = Entries(first, ((first, 1),), tuple(records))
         self._log.write([Persist(0, _SHARED_STATE, entries), *self._release()])
         for group, persist in with_files:
             self.snapshots(group).delete_obsolete([persist])
-        for write in writes:
-            for group in write.removed:
-                if self._files is not None:
-                    files = self.snapshots(group)
-                    files.delete_all_but([files.verify(self.stored(group))])
+        if self._files is not None:
+            for name, path in unused:
+                self._delete_files(name, path)
         self._has_failed = False
         return writes[-1].seq
+
+    def _delete_files(self, name: str, path: str) -> None:
+        """Delete the files of a state that is gone. `path` was its snapshot file."""
+        group = group_of(name)
+        kept = {self._path(each) for each in self._states if group_of(each) == group}
+        files = self.snapshots(group)
+        if group == name:
+            files.delete_all_but(kept)
+        elif path not in kept:  # The running replica may be writing other files.
+            files.scoped(path.rpartition(".")[0] + ".").delete_all_but(())
 
     def _check_tombstones(self, writes: tuple[PersistGroups, ...]) -> None:
         """After a restart, `Groups.add` sees a tombstone only through `Stored.group_record`."""
@@ -272,26 +308,36 @@ class GroupStorage:
             if kind != _CHANGE:
                 without_base.pop(group, None)
                 self._drop(group)
-            if kind == _BASE or identity:
-                self._states[group] = _State(identity, is_deleted=kind == _DELETION)
-            if group in self._states:
-                self._states[group].apply(persist)
+                if kind == _BASE or identity:
+                    self._states[group] = _State(is_deleted=kind == _DELETION)
+            if (state := self._states.get(group)) is not None:
+                state.identity = identity or state.identity
+                state.apply(persist)
             elif kind == _CHANGE:
                 without_base[group] = None
             self._count(kind, group, record, persist)
         if without_base:
             raise ValueError(f"the first records of group {next(iter(without_base))!r} are missing")
 
-    def _apply(self, write: PersistGroups) -> list[bytes]:
-        """Return the records of a write.
+    def _apply(self, write: PersistGroups, unused: list[tuple[str, str]]) -> list[bytes]:
+        """Return the records of a write, and add the states that it discards to `unused`.
 
-        A crash can keep any prefix of them, so a group that is both removed and written gets no
-        deletion record: its new base replaces the old state.
+        A crash can keep any prefix of the records. So a group that is both removed and written gets
+        no deletion record, but a new base, and suspended replicas are deleted last.
         """
         identities, records = dict(write.records), []
+        for source, target in write.copies:
+            state = _State(identities.pop(target))
+            state.apply(self._states[source].whole())
+            unused += [(target, "")] if target in self._states else []
+            self._drop(target)
+            self._states[target] = state
+            records.append(self._base(target, state))
         written = {group for group, _ in write.persists} if write.removed else ()
         replaced: dict[str, bytes] = {}
-        for group in write.removed:
+        last = [name for name in write.removed if group_of(name) != name]
+        for group in [name for name in write.removed if group_of(name) == name]:
+            unused.append((group, ""))
             if group in written:
                 self._drop(group)
                 replaced[group] = identities.pop(group, b"")
@@ -300,6 +346,9 @@ class GroupStorage:
         records += [self._identify(group, identity) for group, identity in identities.items()]
         for group, persist in write.persists:
             records.append(self._change(group, persist, replaced.get(group, b"")))
+        for name in last:
+            unused += [(name, path)] if (path := self._path(name)) else []
+            records.append(self._delete(name, b""))
         return records
 
     def _drop(self, group: str) -> None:
@@ -341,9 +390,13 @@ class GroupStorage:
         return self._base(group, state)
 
     def _identify(self, group: str, identity: bytes) -> bytes:
-        state = self._states.setdefault(group, _State())
-        state.identity, state.is_deleted = identity, False
-        return self._base(group, state)
+        state = self._states.get(group)
+        if state is None or state.is_deleted or not state.identity:
+            state = self._states.setdefault(group, _State())
+            state.identity, state.is_deleted = identity, False
+            return self._base(group, state)
+        state.identity, persist = identity, Persist(0, state.hard_state, NO_ENTRIES)
+        return self._count(_CHANGE, group, _encode(_CHANGE, group, persist, identity), persist)
 
     def _change(self, group: str, persist: Persist, identity: bytes) -> bytes:
         state = self._states.get(group)
@@ -392,3 +445,22 @@ class GroupStorage:
         self._released = position
         snapshot = Snapshot(index, 1, _SHARED_CONFIGURATION, 0, b"")
         return [Persist(0, _SHARED_STATE, NO_ENTRIES, snapshot)]
+
+
+def all_records(storage: GroupStorage) -> dict[str, bytes]:
+    """Return `storage.records`, including those with reserved names."""
+    states = storage._states.items()  # noqa: SLF001
+    return {name: state.identity for name, state in states if state.identity}
+
+
+def unverified(storage: GroupStorage, name: str) -> Stored:
+    """Return `storage.stored(name)`, whether or not its snapshot file exists."""
+    state = storage._states.get(name) or _State()  # noqa: SLF001
+    whole = state.whole()
+    return Stored(
+        hard_state=whole.hard_state,
+        snapshot=whole.snapshot,
+        entries=whole.entries,
+        streaming=storage.is_streaming,
+        group_record=state.identity,
+    )

@@ -147,11 +147,9 @@ class SnapshotFiles:
             WalDamaged: The file is missing or truncated.
         """
         file = None if stored.snapshot is None else stored.snapshot.file
-        if file is None:
-            return ""
-        if file.size and not self._read(file, file.size - 1, 1):
+        if file is not None and file.size and not self._read(file, file.size - 1, 1):
             raise self._damaged(file)
-        return self._name(file.name)
+        return "" if file is None else self._name(file.name)
 
     def delete_all_but(self, kept: Collection[str]) -> None:
         """Delete all snapshot files except `kept`, a collection of names that `verify` returned."""

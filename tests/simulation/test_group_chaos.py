@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from raft.groups.identity import Record
+from raft.groups.identity import Tombstone
 from raft.testing import GroupChaos, GroupCluster, InvariantBroken
 
 pytestmark = pytest.mark.simulation
@@ -23,7 +23,7 @@ def test_groups_are_safe_and_live_when_a_restore_replaces_running_replicas(seed)
 
 
 def test_two_leaders_are_found_without_tombstones(monkeypatch):
-    monkeypatch.setattr(Record, "tombstone", lambda *_: None)
+    monkeypatch.setattr(Tombstone, "covers", lambda *_: False)
     monkeypatch.setattr(GroupCluster, "_check_not_removed", lambda *_: None)
 
     def play_until_two_leaders():

@@ -226,6 +226,8 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "PersistGroups",
         "Replica",
         "ReplicaCreated",
+        "ReplicaFailed",
+        "ReplicaMissing",
         "ReplicaRemoved",
         "SendFrame",
         "UnknownGroup",

@@ -30,7 +30,7 @@ class Unmanaged(Hosts):
     def restart(self, host):
         super().restart(host)
         if not self.is_managed:
-            self.machines[host] = Groups()
+            self.machines[host], self._unwritten[host] = Groups(), []
             if self._storages[host].groups:
                 self.add(host)
 
@@ -201,7 +201,7 @@ def test_with_reused_ids_a_replica_is_neither_moved_nor_deleted():
     assert "reuse_ids" in hosts.ask("a", "move", "c", "d").reason
 
     group = hosts.machines["c"]._groups["g"]
-    hosts.machines["c"]._replicas._on_excluded(group, group.view, hosts.now)
+    hosts.machines["c"]._replicas.on_excluded(group, group.view, hosts.now)
 
     assert "c" in hosts.replicas("g")
 

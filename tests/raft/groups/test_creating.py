@@ -124,7 +124,7 @@ def test_an_empty_replica_keeps_its_cluster_id_through_a_restart():
     host.groups.receive(encode_batch([("g", Heartbeat("a#g1r1", "c#g1r1", 2, cluster_id="x"))]), 0)
 
     rejected = MessageRejected("c#g1r1", "Heartbeat", "another cluster")
-    assert host.pump() == [GroupOutput("g", rejected)]
+    assert of(GroupOutput, host.pump()) == [GroupOutput("g", rejected)]
     assert host.groups.leader("g") is None
 
 
@@ -148,10 +148,12 @@ def test_a_new_generation_never_accepts_a_replica_of_the_old_one(drops, streamin
 
 def test_an_invitation_replaces_an_older_generation():
     hosts = Hosts()
-    hosts.do("d", "create", ["c", "d"], generation=2)
+    backup = hosts.replicas("g")["a"].applier.backup()
+    hosts.do("a", "submit", b"given up")
+    hosts.do("d", "create", ["c", "d"], generation=2, state=backup)
 
     assert hosts.settles_on("cd")
-    assert hosts.do("c", "query", b"") == []
+    assert hosts.do("c", "query", b"") == [b"first"]
 
 
 def test_dropping_reaches_hosts_that_are_down_and_fails_pending_requests():

@@ -13,6 +13,7 @@ from raft.groups.notices import Invite, Members
 from raft.statemachine import RequestCompleted, RequestFailed
 from raft.testing import DiskStopped, SimulatedDisk
 from raft.wal import GroupStorage, WalStorage
+from raft.wal.groups import DISK, all_records
 from tests.raft.groups.support import CONFIG, Hosts, Lone, make
 from tests.raft.vocabulary import drain, of
 
@@ -111,10 +112,11 @@ def test_a_power_cut_leaves_a_host_with_the_old_generation_or_the_new_state(stre
         host = start(log, files)
         host.groups.create("g", ["a"], 0.0, state=b"old")
         host.pump()
-        log.stop_at = log.operations + seed % 5
+        log.stop_at = log.operations + seed % 16
         with suppress(DiskStopped):
             host.groups.create("g", ["a"], 0.0, generation=2, state=b"new" * 2000)
-            host.pump()
+            host.pump(3.0)
+            host.pump(6.0)
             assert len(files.names()) == streaming, seed
         log.crash()
         files.crash()
@@ -123,6 +125,7 @@ def test_a_power_cut_leaves_a_host_with_the_old_generation_or_the_new_state(stre
 
         assert "g" in host.groups, seed
         survivors.add((host.groups["g"].raft.id, *contents(host)))
+        assert len(files.names()) == streaming, seed
     assert survivors == {("a#g1r1", b"old"), ("a#g2r1", b"new" * 2000)}
 
 
@@ -145,11 +148,16 @@ def test_each_prefix_of_a_restore_holds_a_replica_and_the_last_holds_the_tombsto
     before = len(log.records)
 
     host.groups.create("g", ["a"], 0.0, generation=2, state=b"new")
-    host.pump()
+    for now in range(4):
+        host.pump(now)
 
     for count in range(before, len(log.records) + 1):
         storage = GroupStorage(Log(log.records[:count]))
-        assert storage.stored("g").snapshot is not None, count
+        restarted = Lone(storage=storage)
+        restarted.pump()
+        assert restarted.groups["g"].applier.application.commands in ([b"old"], [b"new"]), count
+        restarted.pump(5.0)
+        assert all_records(storage).keys() == {DISK, "g"}, count
     record = Record.decode(storage.records["g"])
     assert (record.replica, record.tombstones[0].replica) == ("a#g2r1", "a#g1r1")
 
@@ -196,13 +204,14 @@ def test_a_restore_that_make_rejects_keeps_the_old_generation():
     assert (host.groups["g"].raft.id, host.storage.groups) == ("a#g1r1", ["g"])
 
 
-def test_a_restore_that_is_dropped_at_once_reports_both_replicas():
+def test_a_restore_that_is_dropped_at_once_gives_way_to_the_old_generation():
     hosts = Hosts("a", streaming=True)
     hosts.request("a", "create", "g", ["a"], generation=2, state=b"new")
     hosts.give("a", "drop", ("g",), generation=2)
 
-    assert hosts.settles_on("")
-    assert hosts.lives("a") == ["+a#g1r1", "-a#g1r1", "+a#g2r1", "-a#g2r1"]
+    assert hosts.settles_on("a")
+    assert hosts.lives("a") == ["+a#g1r1", "-a#g2r1", "+a#g1r1"]
+    assert hosts.do("a", "query", b"") == [b"first"]
 
 
 def test_a_backup_is_restored_twice_while_a_host_is_down():
@@ -224,12 +233,12 @@ def test_a_creation_fails_when_a_later_generation_replaces_it():
     host = Lone()
     host.groups.create("g", ["a", "b"], 0.0)
     host.pump()
-    later = View(2, 1, Configuration(voters=["b#g2r1"], cluster_id="later"), 2, 2)
+    cluster_id = host.groups["g"].raft.cluster_id
 
-    outputs = host.notify(Members("g", "a#g1r1", "b#g2r1", "earlier", later))
+    outputs = host.notify(Invite("g", "a#g2r1", "b#g2r1", "later", (cluster_id,)))
 
     [failure] = of(RequestFailed, [each.output for each in of(GroupOutput, outputs)])
-    assert "dropped" in failure.reason
+    assert "later generation" in failure.reason
 
 
 def test_a_waiting_move_does_not_shorten_the_move_in_progress():
@@ -252,7 +261,7 @@ def test_failed_moves_to_a_dead_host_leave_one_notice():
     for _ in range(3):
         assert "rolled back" in hosts.ask("a", "move", "c", "d", timeout=1.0).reason
 
-    assert len(hosts.machines["a"]._replicas.announcements._hosts["d"].notices) == 1
+    assert len(hosts.machines["a"]._replicas.tombstones.announcements._hosts["d"].notices) == 1
 
 
 def test_the_newest_notice_is_repeated_until_its_own_acknowledgement():
@@ -264,7 +273,7 @@ def test_the_newest_notice_is_repeated_until_its_own_acknowledgement():
     )
     announcements.add(dropped, 0.0)
     announcements.add(older, 0.0)
-    announcements.acknowledged("g", older.to)
+    announcements.acknowledged("g", "id", older.to)
     sent.clear()
 
     announcements.handle_timeout(1.0)
@@ -289,8 +298,10 @@ def test_an_invitation_of_another_cluster_removes_nothing():
     host.pump()
     host.pump()  # the first election
 
-    assert host.notify(Invite("g", "a#g1r9", "b#g1r1", "other")) == []
-    assert "g" in host.groups
+    for server in ("a#g1r9", "a#g2r1"):
+        host.notify(Invite("g", server, "b#g1r1", "other", ("its predecessor",)))
+
+    assert host.groups["g"].raft.id == "a#g1r1"
 
 
 def test_a_view_that_removes_nothing_leaves_no_tombstone():
@@ -307,7 +318,7 @@ def test_an_acknowledgement_leaves_the_notices_of_other_groups():
         view = View(1, DROPPED, Configuration())
         announcements.add(Members(group, "d#g1r1", "a#g1r1", "id", view), 0.0)
 
-    announcements.acknowledged("g", "d#g1r1")
+    announcements.acknowledged("g", "id", "d#g1r1")
 
     assert announcements.due == 1.0
 

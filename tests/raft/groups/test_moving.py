@@ -336,7 +336,8 @@ def test_pending_requests_fail_when_their_replica_is_removed():
     hosts = Hosts()
     hosts.lead("a")
     hosts.partition(["a"])
-    requests = {"submit": [b"x"], "query": [b""], "execute": [b"x"], "add_server": ["x"]}
+    requests = {"submit": [b"x"], "query": [b""], "execute": [b"x"]}
+    requests["remove_server"] = ["b#g1r1"]
     calls = [hosts.request("a", method, "g", *arguments) for method, arguments in requests.items()]
 
     hosts.give("a", "remove", ("g",))

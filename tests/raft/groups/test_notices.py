@@ -11,9 +11,11 @@ from raft.codec import decode_batch, encode_batch
 from raft.groups import FrameRejected, Replica
 from raft.groups.identity import View
 from raft.groups.notices import (
+    Disks,
     Gone,
     Invite,
     Members,
+    Missing,
     MoveRefused,
     MoveRequest,
     Probe,
@@ -29,7 +31,9 @@ NOTICES = [
     Invite(*HEADER),
     Probe(*HEADER, 3),
     Members(*HEADER, VIEW),
-    Gone(*HEADER),
+    Gone(*HEADER, ("c#g1r1",)),
+    Missing(*HEADER, "no"),
+    Disks(*HEADER, ("c#g1r1",), ("disk",)),
     MoveRequest(*HEADER, 3, b"nonce", "a", "", 500),
     MoveRefused(*HEADER, 3, b"nonce", "no"),
 ]
@@ -51,7 +55,8 @@ def test_notices_are_split_into_frames_that_are_empty_batches():
 
 def test_unknown_kinds_and_extra_fields_are_ignored():
     assert decode_notices(encode_batch([])) == decode_notices(frame(99)) == []
-    assert decode_notices(frame(0, *HEADER, "later")) == [Invite(*HEADER)]
+    assert decode_notices(frame(1, *HEADER, 3, "later")) == [Probe(*HEADER, 3)]
+    assert decode_notices(frame(0, *HEADER)) == [Invite(*HEADER)]  # from Shoal 0.4
 
 
 @pytest.mark.parametrize(

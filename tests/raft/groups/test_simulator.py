@@ -6,7 +6,7 @@ import pytest
 
 from raft import Entries, EntriesCommitted, Entry, Role, RoleChanged
 from raft.groups import GroupOutput, ReplicaRemoved
-from raft.groups.identity import Record
+from raft.groups.identity import Tombstone
 from raft.groups.replicas import Replicas
 from raft.outputs import Cause
 from raft.testing import GroupChaos, InvariantBroken
@@ -87,7 +87,7 @@ def test_a_faulty_ledger_is_found(monkeypatch, method, mistake, found):
 
 
 def test_a_replica_that_outlives_its_removal_is_found(monkeypatch):
-    monkeypatch.setattr(Replicas, "_on_excluded", lambda *_: None)
+    monkeypatch.setattr(Replicas, "on_excluded", lambda *_: None)
 
     with pytest.raises(InvariantBroken, match="has not settled"):
         GroupChaos(1).play(30)
@@ -105,7 +105,7 @@ def test_a_replica_that_returns_is_found(monkeypatch):
     hosts = Hosts()
     hosts.do("a", "move", "c", "d")
     assert hosts.run_until(lambda: ("c", ReplicaRemoved("g", "c#g1r1")) in hosts.events, 10.0)
-    monkeypatch.setattr(Record, "tombstone", lambda *_: None)
+    monkeypatch.setattr(Tombstone, "covers", lambda *_: False)
 
     with pytest.raises(InvariantBroken, match="c#g1r1 of g was created again"):
         hosts.request("c", "create", "g", ["a", "b", "c"])
