@@ -46,6 +46,7 @@ from kvstore.snapshots.export import Scalar, View
 from kvstore.snapshots.importing import Continuation, Importer
 from kvstore.state.digest import EntriesDigest, header_hash, rows_hash, total
 from kvstore.state.invariants import check_invariants
+from kvstore.state.revoking import revoke_sessions
 from kvstore.state.sessions import Session
 from kvstore.state.state import State
 
@@ -283,7 +284,7 @@ class Store:
             raise ValueError("only a Configure command can change separator or counted_from")
         self.state.reconfigure(config)
 
-    def skip_to(self, revision: int, *, compact: bool = True) -> None:
+    def skip_to(self, revision: int, *, compact: bool = True, revoke: bool = False) -> None:
         """Make all future revisions exceed `revision`, after a restore from an outdated backup.
 
         The original cluster may have issued revisions, fencing tokens and session IDs that this
@@ -298,10 +299,12 @@ class Store:
             compact: Whether to discard the history. If true, a watch that resumes from an earlier
                 revision is reported as lost. If false, such a watch silently misses the changes
                 that the backup lacks.
+            revoke: Whether to prefix the ID of each session that has a TTL with `restored:`, so
+                that its client cannot renew it. The session keeps its keys for one more TTL.
 
         Raises:
             ValueError: `revision` is not an integer, is not above the newest revision, or is above
-                2**62.
+                2**62; or `revoke` is set without `compact`.
 
         >>> from kvstore.commands import Put
         >>> store = Store()
@@ -312,11 +315,16 @@ class Store:
         state = self.state
         if type(revision) is not int or not state.newest < revision <= 2**62:
             raise ValueError(f"revision must be from {state.newest + 1} to 2**62, not {revision!r}")
+        if revoke and not compact:
+            raise ValueError("revoke requires compact, because the history names the sessions")
         state.applied = max(state.applied, revision)
         if state.counted_from:
             state.reconfigure(attrs.evolve(state.config, counted_from=revision))
         if compact and revision > state.tree.history.floor + 1:
             state.tree.history.raise_floor(revision - 1)
+        if revoke:
+            revoke_sessions(state)
+            self._digest = EntriesDigest()
 
     def query(
         self, command: Command, *, actor: str | None = None, answer_max: int | None = None

@@ -312,7 +312,7 @@ class Acquisition:
         assert self.claim is not None
         try:
             await self.claim.monitor()
-            reason = "another client has deleted or acquired its key"
+            reason = "another client has deleted or acquired its key, or the store was restored"
         except Exception as error:  # noqa: BLE001 - a hold that is not watched must not be trusted
             reason = str(error) or repr(error)
         self._monitor = None
@@ -379,7 +379,7 @@ class Acquisition:
         await asyncio.wait([cleanup], timeout=timeout)
         was_held = cleanup.result() if cleanup.done() and not cleanup.cancelled() else None
         if self.loss is None and was_held is False:
-            self.loss = "another client has deleted or acquired its key"
+            self.loss = "another client has deleted or acquired its key, or the store was restored"
             self._report_loss()
         elif self.loss is None and was_held is None:
             text = "%s: the store has not acknowledged the release of the %s"

@@ -43,7 +43,7 @@ class FrontendReplica(Replica):
     __slots__ = ("changed", "size", "size_since")
 
     config = Config()
-    is_bounded = False
+    is_bounded = revokes_sessions = False
 
     def __init__(self) -> None:
         super().__init__()

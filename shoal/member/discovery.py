@@ -34,6 +34,9 @@ from shoal.serf.agent import SerfAgent
 #: `SEARCH_PAUSE_MAX`. Otherwise, the interval is `SEARCH_INTERVAL`.
 SEARCH_PAUSE, SEARCH_PAUSE_MAX, SEARCH_INTERVAL = 1.0, 4.0, 30.0
 
+#: Seconds for which a new client waits for its other seeds once one has responded.
+SEED_TIMEOUT = 0.5
+
 #: The interval in seconds between two checks of whether the host's IP address has changed.
 HOST_INTERVAL = 10.0
 
@@ -66,6 +69,7 @@ class Discovery:
             advertises its listening address, or the host's IP address in place of a wildcard.
         failure: The error messages from the last attempt to contact the seeds. The value is "" if
             there were no errors, or if this member knew another live member after the attempt.
+        on_resolved: Receives the current IP addresses of `seeds` and of those passed to `join`.
     """
 
     def __init__(
@@ -78,6 +82,9 @@ class Discovery:
         self.seeds = seeds
         self.advertised = advertised
         self.failure = ""
+        self.on_resolved: Callable[[Iterable[Address]], object] = bool
+        self._resolved: dict[tuple[Address, ...], list[Address]] = {}
+        self._searched = asyncio.Event()  # set when every seed has been tried once
         self._member = member
         self._log = log
         self._tasks: list[asyncio.Task[None]] = []
@@ -96,6 +103,7 @@ class Discovery:
         member has been found.
         """
         self._first_search = asyncio.Event()  # a restart may run on another event loop
+        self._searched = asyncio.Event()
         self._has_met = False
         if self.advertised is None and ip_address(self._bound[0]).is_unspecified:
             self._tasks.append(asyncio.create_task(self._follow_host()))
@@ -104,6 +112,22 @@ class Discovery:
         if self.seeds:
             self._tasks.append(asyncio.create_task(self._search()))
             await self._first_search.wait()
+
+    async def wait_for_seeds(self) -> None:
+        """Wait briefly for the seeds that have not responded, if `start` has returned early."""
+        if self.seeds:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(SEED_TIMEOUT):
+                    await self._searched.wait()
+
+    async def resolve_seeds(self) -> None:
+        """Resolve `seeds` again, for `on_resolved`."""
+        self._record(self.seeds, (await self._member.platform.resolve(self.seeds))[0])
+
+    def _record(self, seeds: tuple[Address, ...], addresses: list[Address]) -> None:
+        if addresses:  # a failed lookup changes nothing
+            self._resolved[seeds] = addresses
+            self.on_resolved(each for found in self._resolved.values() for each in found)
 
     def stop(self) -> None:
         while self._tasks:
@@ -215,7 +239,7 @@ class Discovery:
         return contacted
 
     async def _contact(
-        self, seeds: Iterable[Address], *, remember: bool = True
+        self, seeds: Sequence[Address], *, remember: bool = True
     ) -> tuple[int, dict[str, str]]:
         """Exchange member lists with each seed that is not already a known live member.
 
@@ -231,6 +255,8 @@ class Discovery:
         """
         member = self._member
         addresses, reasons = await member.platform.resolve(seeds)
+        if remember or seeds == self.seeds:  # not a periodic attempt with some of the seeds
+            self._record(tuple(seeds), addresses)
         self._face(addresses)
         ours = {member.address, self._bound}
         live = {each.address for each in member.members} - ours
@@ -262,6 +288,7 @@ class Discovery:
             except Refused as refusal:  # too many streams are open
                 reasons = {"not tried": str(refusal)}
             self._first_search.set()
+            self._searched.set()
             alone = len(member.members) == 1
             why = "; ".join(f"{where}: {reason}" for where, reason in reasons.items())
             self.failure = why if alone else ""

@@ -42,6 +42,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: a voter is down, so fewer failures are tolerated; restart, replace or remove it"
 
+      - alert: TwoClusters
+        expr: max by (job) (shoal_store_foreign_servers) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: servers of two clusters share a gossip pool; see `shoal store status`"
+
       - alert: MembersFail
         expr: >
           max by (job) (increase(shoal_members_failed_total[10m])) > 0

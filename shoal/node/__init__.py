@@ -11,7 +11,7 @@
 | `client` | requests (sans-I/O), their retries, and connections to the servers |
 | `admission` | the fair sharing of write capacity, in clients and servers (sans-I/O) |
 | `server` | the listener, peer connections and the log writer |
-| `cluster` | bootstrap, autopilot and detection of copied data directories (sans-I/O) |
+| `cluster` | bootstrap, autopilot, clone detection, and the choice of a cluster (sans-I/O) |
 | `state` | Raft and the store, snapshots, and the expiry of keys and sessions (sans-I/O) |
 | `objects` | replicated objects: an application's classes, replicated through the store's log |
 | `wire` | framing, messages and TLS |

@@ -28,12 +28,14 @@ class NodeApplication(Application):
             voters automatically.
         majority_after: Seconds after which a majority of `expect` servers may bootstrap a cluster;
             None to wait for all of them.
+        follows_replacement: Whether a client may move to an unrelated cluster; see `Affinity`.
     """
 
     driver_class: type[Driver[Any]] = GatewayDriver
     replica: type[Replica] = ObjectReplica
     roster: Roster | None = None
     majority_after: float | None = None
+    follows_replacement = False
 
     def server_tags(self, port: int) -> Mapping[str, str]:
         """Return extra gossip tags for a server whose store listens on `port`."""

@@ -30,6 +30,8 @@ from shoal.net.local_address import reachable
 from shoal.node.application import NodeApplication
 from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
+from shoal.node.cluster.affinity import Affinity
+from shoal.node.cluster.lineage import Relation
 from shoal.node.cluster.machine import NodeMachine, ServerOptions
 from shoal.node.cluster.outputs import (
     BootstrapStuck,
@@ -56,6 +58,16 @@ LOGGER = logging.getLogger("shoal.node")
 #: seconds between attempts to restart a server that stopped because its disk was full.
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 ROOM_INTERVAL = 2.0
+
+#: Seconds between lookups of a client's seeds while its gossip pool holds another cluster.
+RESOLVE_INTERVAL: Final = 5.0
+
+#: What to do about a server of another cluster.
+_ADVICE: Final = {
+    Relation.PREDECESSOR: "stop it, and restart it with an empty directory",
+    Relation.SUCCESSOR: "if that cluster replaces this one, stop this server",
+    Relation.UNRELATED: "the two can't be merged",
+}
 
 #: The `errno` values of a failed start that do not indicate a disk fault: the listening address is
 #: unavailable, or the process is short of file descriptors or memory.
@@ -127,6 +139,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._freeing: asyncio.Task[None] | None = None
         # The task that restarts the server after its disk was full.
         self._returning: asyncio.Task[None] | None = None
+        self._resolving: asyncio.Task[None] | None = None
 
     # --- assembly
 
@@ -172,10 +185,12 @@ class NodeCore(CoordinationAPI, MemberCore):
             now=now,
             tags=self._tags,
             keeping=keeping,
+            affinity=Affinity(follows_replacement=application.follows_replacement),
             **options,
             coordinates=vivaldi.Config.serf(),
             recovered=None if self._snapshot is None else self._snapshot.recovered,
         )
+        self._discovery.on_resolved = machine.set_seeds
         self._security = TlsPolicy(certificates, lambda: machine.keys)
         if opened is None:
             self._client = self.make_client(machine)
@@ -232,14 +247,15 @@ class NodeCore(CoordinationAPI, MemberCore):
         """
         client = self.platform.store_client(
             self.name,
-            lambda: machine.servers,
+            lambda: machine.own_servers,
             local,
             rng=Random(SystemRandom().getrandbits(64)),
             timeout=self.platform.request_timeout(self.settings.timeout),
             entry_size_max=self.settings.consensus.payload_size_max,
             encrypt=self._security.connecting,
+            cluster=lambda: machine.used_cluster,
         )
-        client.why_alone = self._why_alone
+        client.why_alone = lambda: machine.affinity.problem or self._why_alone()
         return client
 
     def _why_alone(self) -> str:
@@ -284,7 +300,20 @@ class NodeCore(CoordinationAPI, MemberCore):
     async def start(self) -> None:
         """Start the node, and return after the first join attempt; see `Member.start`."""
         await super().start()
+        if self.server is None:
+            try:
+                await self._discovery.wait_for_seeds()  # another seed may lead to a later cluster
+            except BaseException:
+                await self.close()
+                raise
         self.machine.searched(asyncio.get_running_loop().time())
+
+    async def _resolve_seeds(self, machine: NodeMachine) -> None:
+        """A seed's name may have moved to a recovered server; most members rarely look it up."""
+        while machine.foreign_servers and not self.has_ended:
+            await self._discovery.resolve_seeds()
+            await asyncio.sleep(RESOLVE_INTERVAL)
+        self._resolving = None
 
     async def close(self) -> None:
         """Stop the node without leaving the cluster. A server stays in the Raft configuration."""
@@ -308,6 +337,9 @@ class NodeCore(CoordinationAPI, MemberCore):
         # close.
         client, server, opened = self._client, self.server, self._opened
         self._client = self.server = self._opened = None
+        if self._resolving is not None:
+            self._resolving.cancel()
+            self._resolving = None
         async with AsyncExitStack() as stack:  # closes in reverse order
             stack.push_async_callback(super().close)
             if opened is not None:
@@ -409,18 +441,26 @@ class NodeCore(CoordinationAPI, MemberCore):
         else:
             super()._on_output(output)
 
-    def _handle(self, output: object) -> None:
-        if isinstance(output, MembersChanged) and self.server is not None:
+    def _members_changed(self) -> None:
+        if self.server is not None:
             self.server.service.servers_changed()
+            return
+        is_running = self._driver is not None and not self.has_ended
+        if is_running and self._resolving is None and self.machine.foreign_servers:
+            self._resolving = asyncio.create_task(self._resolve_seeds(self.machine))
+
+    def _handle(self, output: object) -> None:
+        if isinstance(output, MembersChanged):
+            self._members_changed()
         match output:
             case ClusterEntered(cluster, founders):
                 size = f"{len(founders)} servers" if len(founders) > 1 else "one server"
                 text = f"bootstrapping cluster {cluster} with {size}"
                 text = text if founders else f"belongs to cluster {cluster}"
                 LOGGER.info("%s: %s", self.name, text)
-            case ClusterForeign(name, cluster):
-                text = "%s: %s belongs to another cluster, %s: the two can't be merged"
-                LOGGER.error(text, self.name, name, cluster)
+            case ClusterForeign(name, cluster, relation):
+                text, what = "%s: %s belongs to %s (%s): %s", relation.description
+                LOGGER.error(text, self.name, name, what, cluster, _ADVICE[relation])
             case ServerTooOld(name):
                 text = "%s: %s runs Shoal 0.3 or earlier and cannot join this cluster: upgrade it"
                 LOGGER.error(text, self.name, name)

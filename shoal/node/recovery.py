@@ -1,15 +1,16 @@
 """Starts a new cluster from one data directory or a backup, after a majority is permanently lost.
 
 The server of that directory becomes the only voter, and its whole log is treated as committed. The
-cluster gets a new ID. If a lost server comes back, it still has the old cluster ID, and therefore
-cannot participate in the recovered cluster. New revisions are higher than all revisions of the lost
-cluster; see `shoal.node.server.skipping`.
+cluster gets a new ID (see `shoal.node.cluster.lineage`), so a lost server that comes back cannot
+participate. New revisions are higher than all revisions of the lost cluster; see
+`shoal.node.server.skipping`.
 """
 
 from __future__ import annotations
 
 import os
 import shutil
+import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
@@ -25,6 +26,7 @@ from raft.wal.names import snapshot_names
 from shoal.errors import CannotStart, describe_os_error
 from shoal.node.admin.backup_file import Header
 from shoal.node.cluster.bootstrap import BootstrapState
+from shoal.node.cluster.lineage import successor_id
 from shoal.node.cluster.server_tag import name_in
 from shoal.node.objects.replica import without_objects
 from shoal.node.server.bootstrap_file import BootstrapFile, id_suffix, read_bootstrap_state
@@ -125,11 +127,11 @@ def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:
         CannotStart: The directory has no store or no readable data, its server is running, or the
             recovery requires `accept_data_loss`.
     """
-    cluster = os.urandom(8).hex()
     with _using(directory) as path:
         with closing(Directory(path)) as files:
             summary, stored = _read(files, path)
             _check_recoverable(directory, summary, accept_data_loss=accept_data_loss)
+            cluster = _successor(summary.cluster or last_configuration(stored).cluster_id)
             if summary.damage:
                 with replacing(files, path, name_in(summary.id), cluster) as (log, bootstrap):
                     state = HardState(max(stored.hard_state.term, summary.term))
@@ -165,7 +167,7 @@ def restore(directory: Path, name: str, header: Header, data: bytearray) -> None
                     files.delete(leftover)
         with closing(LogDirectory(staged)) as log:
             bootstrap = BootstrapFile(log.files, name, log.log_id)
-            bootstrap.write(evolve(bootstrap.memory, cluster=os.urandom(8).hex()))
+            bootstrap.write(evolve(bootstrap.memory, cluster=_successor(header.cluster)))
             alone, index = Configuration(voters=[bootstrap.memory.id]), header.index
             snapshot = Snapshot(index, header.term, alone, index, memoryview(data).toreadonly())
             log.write([Persist(1, HardState(header.term, None, index), NO_ENTRIES, snapshot)])
@@ -179,6 +181,10 @@ def restore(directory: Path, name: str, header: Header, data: bytearray) -> None
         if not isinstance(error, DirectoryInUse):
             shutil.rmtree(staged, ignore_errors=True)
         raise CannotStart(f"cannot use {directory}: {describe_os_error(error)}") from error
+
+
+def _successor(cluster: str) -> str:
+    return successor_id(cluster, time.time_ns() // 1000, os.urandom(8))
 
 
 @contextmanager

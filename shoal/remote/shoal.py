@@ -6,10 +6,11 @@ The client fetches the list of servers from any cluster member, and does not joi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random, SystemRandom
+from typing import NamedTuple
 
 from memberlist.node import Address
 from memberlist.wire.security import Keyring
@@ -21,7 +22,8 @@ from shoal.net.addresses import format_address
 from shoal.net.race import AllFailed, addresses_of, race
 from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
-from shoal.node.cluster.server_tag import ServerInfo, Stage, known_servers
+from shoal.node.cluster.affinity import Affinity
+from shoal.node.cluster.server_tag import ServerInfo, Stage, list_servers, servers_of
 from shoal.node.revisions import above_lost_numbers
 from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind
@@ -43,6 +45,17 @@ REFRESH = 5.0
 #: addresses in the URL.
 CANDIDATES_MAX = 8
 
+#: Seconds for which a new client waits for its other addresses once one has responded.
+ADDRESS_TIMEOUT = 0.5
+
+
+class Listing(NamedTuple):
+    """What the member `responder` knows: the servers, and the addresses of the live members."""
+
+    responder: str
+    servers: list[ServerInfo]
+    members: list[Address]
+
 
 class ShoalServers(ShoalBackend, RemoteStore):
     """A client of a Shoal cluster's key-value store; see `shoal.connect` for the arguments."""
@@ -57,6 +70,10 @@ class ShoalServers(ShoalBackend, RemoteStore):
         self._encrypt = _encrypting(self._key, tls)
         self._servers: dict[str, ServerInfo] = {}
         self._members: list[Address] = []
+        self._affinity = Affinity()
+        self._affinity.settle()
+        self._tried: set[Address] = set()  # the addresses whose query ended during `open`
+        self._comparing: asyncio.Task[None] | None = None
         self._gateways = Gateways(url.addresses, self._verify)
         # Whether a URL address has led to a member that advertises another address.
         self._is_translated = False
@@ -77,19 +94,19 @@ class ShoalServers(ShoalBackend, RemoteStore):
             timeout=self._timeout,
             encrypt=self._encrypt,
             dial=self._gateways.dial,
+            cluster=lambda: self._affinity.cluster,
         )
 
     async def _resolve(self, address: Address) -> list[Address]:
         return await addresses_of(address)
 
-    async def _fetch(self, address: Address) -> tuple[dict[str, ServerInfo], list[Address]]:
-        """Fetch the member list from the member at `address`.
-
-        Return the servers that host the store, and the addresses of all live members.
-        """
+    async def _fetch(self, address: Address) -> Listing:
         nodes = await list_remote_members(address, key=self._key, timeout=min(self._timeout, 5.0))
         members = [decode_member(node) for node in nodes]
-        return known_servers(members), [it.address for it in members if it.status is Status.ALIVE]
+        live = {it.address: it.name for it in members if it.status is Status.ALIVE}
+        # Behind address translation, rely on a Shoal member listing itself first.
+        responder = live.get(address) or next(iter(live.values()), "")
+        return Listing(responder, list_servers(members), list(live))
 
     async def open(self) -> None:
         """Fetch the list of servers from an address in the store's URL.
@@ -98,6 +115,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
         address may still be starting.
         """
         self._connection = self._make_client()
+        self._connection.why_alone = lambda: self._affinity.problem
         now = asyncio.get_running_loop().time
         until = now() + min(START, self._timeout)
         while (errors := await self._discover()) and not self._servers:
@@ -105,6 +123,8 @@ class ShoalServers(ShoalBackend, RemoteStore):
             if now() > until or not is_starting:
                 raise Unreachable("; ".join(map(str, errors))) from errors[0].__cause__
             await asyncio.sleep(AGAIN)
+        self._comparing = self.spawn(self._compare(skip=self._tried))
+        await asyncio.wait([self._comparing], timeout=ADDRESS_TIMEOUT)
         self.spawn(self._refresh())
 
     async def disconnect(self) -> None:
@@ -142,7 +162,22 @@ class ShoalServers(ShoalBackend, RemoteStore):
             await race(attempts, Unreachable)
         except AllFailed as failed:
             return failed.errors
+        if self._comparing is not None and self._comparing.done():
+            known = set(self._members) if self._affinity.is_formed else ()
+            self._comparing = self.spawn(self._compare(skip=known))
         return []
+
+    async def _compare(self, skip: Collection[Address]) -> None:
+        """Query the URL's addresses, because any of them may lead to a later cluster."""
+
+        async def query(address: Address) -> None:
+            with suppress(Unreachable):
+                await self._query(address)
+
+        async def query_name(name: Address) -> None:
+            await asyncio.gather(*(query(it) for it in await self._resolve(name) if it not in skip))
+
+        await asyncio.gather(*map(query_name, self._url.addresses))
 
     async def _query_name(self, name: Address) -> None:
         addresses = await self._resolve(name)
@@ -155,26 +190,61 @@ class ShoalServers(ShoalBackend, RemoteStore):
             raise
 
     async def _query(self, address: Address, *, is_in_url: bool = True) -> None:
-        found, members = await self._fetch(address)
-        if not found:
+        try:
+            listing = await self._fetch(address)
+        except Unreachable:
+            self._note_tried(address)
+            raise
+        self._note_tried(address)
+        where = f"the member at {format_address(address)}"
+        if not listing.servers:
             raise Unreachable(
-                f"the member at {format_address(address)} knows no store server: start a server "
-                "with `shoal serve`, or with a `shoal.Node` that has a directory"
+                f"{where} knows no store server: start a server with `shoal serve`, or with a "
+                "`shoal.Node` that has a directory"
             )
+        is_peer = any(it.server.id in self._servers for it in listing.servers)
+        if is_in_url or (is_peer and not self._affinity.cluster):
+            self._choose_cluster(listing)
+        cluster = self._affinity.cluster
+        found = servers_of(cluster, listing.servers)
+        foreign = {
+            (it.host, it.gossip_port)
+            for it in listing.servers
+            if it.is_alive and it.server.joined not in ("", cluster) and cluster
+        }
+        if is_in_url:
+            is_ours = not foreign or any(it.server.cluster == cluster for it in found.values())
+        else:
+            is_ours = not found.keys().isdisjoint(self._servers)
+        if not is_ours:
+            self._servers = {
+                id_: _failed(it) if (it.host, it.gossip_port) in foreign else it
+                for id_, it in self._servers.items()
+            }
+            raise Unreachable(f"{where} is in another cluster")
         if is_in_url:
             self._gateways.latest = address
-            self._is_translated |= address not in members
-        elif found.keys().isdisjoint(self._servers):
-            raise Unreachable(f"the member at {format_address(address)} is in another cluster")
+            self._is_translated |= address not in listing.members
         # A partitioned member may have forgotten other servers, and one of them may be the leader
         # by now.
-        names = {known.name for known in found.values()}
+        names = {known.name for known in listing.servers}
         lost = {id_: known for id_, known in self._servers.items() if known.name not in names}
-        self._servers = found | {id_: it._replace(status=Status.FAILED) for id_, it in lost.items()}
-        self._members = members
+        self._servers = found | {id_: _failed(it) for id_, it in lost.items()}
+        self._members = [each for each in listing.members if each not in foreign]
         ready = [it for it in found.values() if it.is_alive and it.server.stage is not Stage.NEW]
         if 2 * len(ready) <= max(it.server.expect for it in found.values()):
-            raise Unreachable(f"the member at {format_address(address)} knows too few servers")
+            raise Unreachable(f"{where} knows too few servers")
+
+    def _note_tried(self, address: Address) -> None:
+        if self._comparing is None:
+            self._tried.add(address)
+
+    def _choose_cluster(self, listing: Listing) -> None:
+        former = self._affinity.cluster
+        direct = [known for known in listing.servers if known.name == listing.responder]
+        self._affinity.observe(listing.servers, direct)
+        if former not in ("", self._affinity.cluster):
+            self._servers = {}
 
     async def _verify(self, known: ServerInfo) -> None:
         """Behind address translation, another cluster may use the same addresses on this side."""
@@ -182,7 +252,9 @@ class ShoalServers(ShoalBackend, RemoteStore):
             return
         for address in [each for each in self._members if each[0] == known.host]:
             with suppress(Unreachable):
-                if known.server.id in (await self._fetch(address))[0]:
+                if any(
+                    it.server.id == known.server.id for it in (await self._fetch(address)).servers
+                ):
                     return
         raise ConnectionError("neither that address nor a tunnel from the URL leads to the server")
 
@@ -194,6 +266,10 @@ class ShoalServers(ShoalBackend, RemoteStore):
             pause = min(2 * pause, REFRESH)
             some = self._rng.sample(self._members, min(len(self._members), CANDIDATES_MAX))
             await self._discover([each for each in some if each not in self._url.addresses])
+
+
+def _failed(known: ServerInfo) -> ServerInfo:
+    return known._replace(status=Status.FAILED)
 
 
 def _encrypting(keyring: Keyring, tls: Tls) -> Callable[[], TlsStream | None]:

@@ -4,7 +4,17 @@ from __future__ import annotations
 
 import pytest
 
-from kvstore import Config, Lock, Put, SessionOpen, SnapshotReader, SnapshotWriter, Store
+from kvstore import (
+    Config,
+    Lock,
+    Put,
+    SessionOpen,
+    SessionRenew,
+    SnapshotReader,
+    SnapshotWriter,
+    Store,
+    Tick,
+)
 from kvstore.errors import CompactedRevision
 
 
@@ -51,3 +61,29 @@ def test_the_history_can_be_kept(store):
 def test_a_revision_that_is_not_ahead_or_out_of_range_is_rejected(store, revision):
     with pytest.raises(ValueError, match="revision must be from"):
         store.skip_to(revision)
+
+
+def test_a_revoked_session_keeps_its_keys_for_one_ttl_and_cannot_be_renewed(store):
+    long = "x" * 4096
+    for id_, ttl in (("app", 10_000), (long, 10_000), ("restored:app", None)):
+        store.apply(SessionOpen(id_, ttl), now=0)
+    store.apply(Lock("lock", "app"), now=0)
+    store.apply(Put("owned", owner=long), now=0)
+    store.apply(Lock("forever", "restored:app"), now=9000)
+    before, _ = store.get("lock"), store.digest()
+    with pytest.raises(ValueError, match="revoke requires compact"):
+        store.skip_to(1000, compact=False, revoke=True)
+
+    store.skip_to(1000, revoke=True)
+
+    assert store.digest() == copy_of(store).digest()
+    assert store.get("lock")._replace(lock_session="app") == before
+    for each in (copy_of(store), store):
+        each.check_invariants()
+        renewal = each.apply(SessionRenew(("app", long, "restored:app")), now=9000).result
+        assert renewal.missing == ("app", long)
+        deadline = 9000 + 10_000 * each.config.session_grace
+        assert not each.apply(Tick(), now=deadline - 1).result.sessions
+        each.apply(Tick(), now=deadline)
+        assert (each.get("lock").lock_session, each.get("owned")) == ("", None)
+        assert each.get("forever").lock_session == "restored:app"

@@ -50,6 +50,7 @@ class ConsulNode(GossipKeys, EmbeddedNode):
     """
 
     replica = ConsulReplica
+    follows_replacement = True
     core: NodeCore
 
     def __init__(

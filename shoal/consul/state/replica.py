@@ -93,7 +93,7 @@ class ConsulReplica(Replica):
     """
 
     tells_waiting = False
-    is_bounded = False
+    is_bounded = revokes_sessions = False
 
     __slots__ = (
         "_keys_index",

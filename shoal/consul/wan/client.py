@@ -23,6 +23,8 @@ from shoal.errors import NotRunning, Refused, ShoalError
 from shoal.node.client.client import StoreClient
 from shoal.node.client.connection import Channel, OnResponse
 from shoal.node.client.request import Request, Unsent
+from shoal.node.cluster.affinity import Affinity
+from shoal.node.cluster.server_tag import list_servers
 from shoal.node.wire import responses as answers
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer
@@ -121,12 +123,21 @@ class _DistantRequests(StoreClient):
 
     def __init__(self, pool: WanClient, datacenter: str, name: str, timeout: float) -> None:
         rng = Random(SystemRandom().getrandbits(64))
-        super().__init__(name, dict, None, rng=rng, timeout=timeout)
+        affinity = Affinity(follows_replacement=True)
+        affinity.settle()
+
+        def cluster() -> str:
+            affinity.observe(
+                list_servers(it for it in pool.peers if it.tags.get("dc") == datacenter)
+            )
+            return affinity.cluster
+
+        super().__init__(name, dict, None, rng=rng, timeout=timeout, cluster=cluster)
         self._datacenter = datacenter
         self._relay = _RelayChannel(pool, datacenter)
 
-    def route(self, request: Request, last: str) -> tuple[str, Channel]:  # noqa: ARG002
-        return self._datacenter, self._relay
+    def route(self, request: Request, last: str) -> tuple[str, Channel]:
+        return self._datacenter, super().route(request, last)[1] or self._relay
 
     def _channel(self, server: str) -> Channel:  # noqa: ARG002
         return self._relay
@@ -148,6 +159,9 @@ class _RelayChannel:
     def cancel(self, number: int) -> bool:
         if number in self._tasks:
             self._tasks[number].cancel()
+        return True
+
+    def is_sent(self, number: int) -> bool:  # noqa: ARG002
         return True
 
     async def _send(self, kind: RequestKind, data: bytes, on_response: OnResponse) -> None:

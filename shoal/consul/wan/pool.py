@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping
 from contextlib import suppress
 from random import Random, SystemRandom
 from typing import Final
@@ -25,7 +24,15 @@ from shoal.errors import CannotJoin, Refused
 from shoal.member.core import MemberCore
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
-from shoal.node.cluster.server_tag import TAG, ServerInfo, Stage, known_servers, parse_server
+from shoal.node.cluster.affinity import Affinity
+from shoal.node.cluster.server_tag import (
+    TAG,
+    ServerInfo,
+    Stage,
+    list_servers,
+    parse_server,
+    servers_of,
+)
 
 LOGGER = logging.getLogger("shoal.consul.wan")
 
@@ -137,18 +144,26 @@ class WanPool:
         """Return the client that sends requests directly to the servers of `datacenter`."""
         if datacenter not in self._requests:
             certificates = agent_certificates(self._settings, self.keys, datacenter)
+            affinity = Affinity(follows_replacement=True)
+            affinity.settle()
+
+            def cluster() -> str:
+                affinity.observe(self._servers(datacenter))
+                return affinity.cluster
+
             self._requests[datacenter] = StoreClient(
                 self._member.name,
-                lambda: self._servers(datacenter),
+                lambda: servers_of(cluster(), self._servers(datacenter)),
                 None,
                 rng=Random(SystemRandom().getrandbits(64)),
                 timeout=self._settings.rpc_hold_timeout,
                 encrypt=certificates.connecting if certificates else lambda: None,
+                cluster=cluster,
             )
         return self._requests[datacenter]
 
-    def _servers(self, datacenter: str) -> Mapping[str, ServerInfo]:
-        return known_servers(peer for peer in self.peers if peer.tags.get("dc") == datacenter)
+    def _servers(self, datacenter: str) -> list[ServerInfo]:
+        return list_servers(peer for peer in self.peers if peer.tags.get("dc") == datacenter)
 
     async def join(self, address: str) -> None:
         """Join the WAN gossip pool through the server at `address`.

@@ -42,6 +42,7 @@ class EtcdReplica(FrontendReplica):
     __slots__ = ("state",)
 
     config = CONFIG
+    has_numeric_cluster = True
 
     def __init__(self) -> None:
         super().__init__()

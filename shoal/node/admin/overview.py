@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
+
+from msgspec import structs
 
 from raft import Status
 from shoal.net.addresses import format_address
 from shoal.node.admin.messages import Follower, Overview, Report, ServerStatus
+from shoal.node.cluster.lineage import relation
 from shoal.node.cluster.server_tag import ServerInfo, name_in
 
 
@@ -24,7 +27,11 @@ def followers(status: Status, within: float) -> dict[str, Follower]:
 
 
 def combine(
-    cluster: str, own: Report, reports: Mapping[str, Report | str], known: Mapping[str, ServerInfo]
+    cluster: str,
+    own: Report,
+    reports: Mapping[str, Report | str],
+    known: Mapping[str, ServerInfo],
+    foreign: Iterable[ServerInfo] = (),
 ) -> Overview:
     """Return the status of a cluster.
 
@@ -33,6 +40,7 @@ def combine(
         own: The report of this server, whose view applies if no leader has reported.
         reports: By server ID, its report, or why it sent no report.
         known: The servers that gossip lists.
+        foreign: The live servers of other clusters, whose IDs may equal those in `known`.
     """
     leaders = [it for id_, it in reports.items() if isinstance(it, Report) and it.leader == id_]
     view = max(leaders, key=lambda report: report.term, default=own)
@@ -44,6 +52,13 @@ def combine(
     healthy = sum(not each.problem for each in servers if each.id in view.voters)
     spare = healthy - (len(view.voters) // 2 + 1)
     has_quorum = leader is not None and spare >= 0
+    listed = [each for each in servers if each.role != "none" or _is_running(each, known)]
+    outside = structs.replace(view, voters=(), learners=())
+    listed += (
+        _server(each.server.id, foreign_problem(cluster, each), outside, None, each)
+        for each in foreign
+        if known.get(each.server.id) != each
+    )
     return Overview(
         cluster=cluster,
         leader=next((each.name for each in servers if each.id == leader), None),
@@ -51,8 +66,12 @@ def combine(
         failure_tolerance=spare if has_quorum else 0,
         active_versions=view.active_versions,
         versions_held=view.versions_held,
-        servers=tuple(each for each in servers if each.role != "none" or _is_running(each, known)),
+        servers=tuple(listed),
     )
+
+
+def foreign_problem(cluster: str, known: ServerInfo) -> str:
+    return f"belongs to {relation(cluster, known.server.cluster).description}"
 
 
 def _is_running(server: ServerStatus, known: Mapping[str, ServerInfo]) -> bool:

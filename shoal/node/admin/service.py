@@ -21,7 +21,7 @@ from shoal.node.admin.client import AdminClient
 from shoal.node.admin.errors import TryAgain
 from shoal.node.admin.membership import LeaderCommands
 from shoal.node.admin.messages import ANY, LEADER, AnyCommand, Overview, Report
-from shoal.node.admin.overview import combine, followers
+from shoal.node.admin.overview import combine, followers, foreign_problem
 from shoal.node.cluster.server_tag import Stage, name_in
 from shoal.node.state.versions import COMPLETE
 from shoal.node.wire import responses
@@ -74,7 +74,9 @@ class AdminService:
         self._backups.close()
 
     def metrics(self) -> Iterator[Family]:
-        """Yield the leader's view of the voters; nothing on another server."""
+        """Yield the number of servers of other clusters, and the leader's view of the voters."""
+        foreign = [it for it in self._machine.foreign_servers if it.server.stage is Stage.MEMBER]
+        yield gauge("shoal_store_foreign_servers", "Live servers of other clusters.", len(foreign))
         if self._raft.role is not Role.LEADER:
             return
         voters = self._raft.configuration.voters
@@ -250,12 +252,12 @@ class AdminService:
         reports = await asyncio.gather(*map(self._report_of, others))
         own = self._report()
         by_id = {self._raft.id: own, **dict(zip(others, reports, strict=True))}
-        return combine(machine.cluster, own, by_id, machine.servers)
+        return combine(machine.cluster, own, by_id, machine.servers, machine.foreign_servers)
 
     async def _report_of(self, server: str) -> Report | str:
         known = self._machine.servers.get(server)
         if known and known.server.stage is Stage.MEMBER and not self._is_ours(server):
-            return "belongs to another cluster"
+            return foreign_problem(self._machine.cluster, known)
         try:
             async with asyncio.timeout(REPORT_TIMEOUT):
                 return await self._peers.ask(server, messages.GetReport(), Report)

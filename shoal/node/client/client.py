@@ -28,7 +28,7 @@ from shoal.net.addresses import format_address
 from shoal.node.admission import Admission
 from shoal.node.client.batch import Batch, next_batch
 from shoal.node.client.call import Call
-from shoal.node.client.connection import Channel, ConnectionPool, Dial, resolve
+from shoal.node.client.connection import Channel, ConnectionPool, Dial, OnResponse, resolve
 from shoal.node.client.leader import LeaderTracker
 from shoal.node.client.pending import Decode, PendingRequest, plain
 from shoal.node.client.request import (
@@ -41,13 +41,12 @@ from shoal.node.client.request import (
     outcome_of,
 )
 from shoal.node.client.watch_failover import NO_HISTORY, find_history
-from shoal.node.cluster.server_tag import ServerInfo, Stage
+from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.state.versions import VERSIONS, usable_version
 from shoal.node.wire.batches import BYTES_MAX, COMMAND_BYTES_MAX, COMMANDS_MAX, Batching
-from shoal.node.wire.capabilities import encode_greeting
 from shoal.node.wire.framing import ENTRY_BYTES_MAX, ENTRY_HEAD_MAX
-from shoal.node.wire.messages import Hello, RequestKind
-from shoal.node.wire.responses import Answer, Retry
+from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.responses import Answer, Gone, Retry
 from shoal.node.wire.tls import TlsStream
 
 if TYPE_CHECKING:
@@ -68,8 +67,6 @@ SESSIONS_MAX: Final = 16
 
 #: Seconds that `close` waits for the servers to close the client's sessions.
 CLOSE_TIMEOUT: Final = 0.5
-
-_BOOTSTRAPPING: Final = (Stage.NEW, Stage.PROMISED)
 
 #: How a renewal begins: the array's header, the format and the kind of the command.
 _RENEWAL: Final = encode_command(SessionRenew(()))[:3]
@@ -97,6 +94,25 @@ class LocalChannel:
         return True
 
 
+class _EndedSession:
+    """The `Channel` of a write whose session must not be named to the client's new cluster."""
+
+    def __init__(self) -> None:
+        self._response: asyncio.Handle | None = None
+
+    def submit(self, _kind: RequestKind, _data: bytes, on_response: OnResponse, /) -> int:
+        self._response = asyncio.get_running_loop().call_soon(on_response, Gone())
+        return 0
+
+    def cancel(self, number: int) -> bool:  # noqa: ARG002
+        assert self._response is not None
+        self._response.cancel()
+        return False
+
+    def is_sent(self, number: int) -> bool:  # noqa: ARG002
+        return False
+
+
 class StoreClient:
     """Sends this node's requests to the store.
 
@@ -109,6 +125,8 @@ class StoreClient:
         entry_size_max: Maximum size of a log entry, in bytes.
         encrypt: Returns the TLS stream for a new connection, or None for plaintext.
         dial: Connects to a server; by default, at the address that the server advertises.
+        cluster: Returns the ID of the cluster to use, or "". When it changes, the client abandons
+            its connections and sessions.
 
     Attributes:
         timeout: The default request timeout, in seconds.
@@ -129,6 +147,7 @@ class StoreClient:
         entry_size_max: int = ENTRY_BYTES_MAX,
         encrypt: Callable[[], TlsStream | None] = lambda: None,
         dial: Dial | None = None,
+        cluster: Callable[[], str] = str,
     ) -> None:
         self._name = name
         self._servers = servers
@@ -141,8 +160,9 @@ class StoreClient:
         self.why_alone: Callable[[], str] = str
         self._size_max = entry_size_max - ENTRY_HEAD_MAX
         self.tracker = LeaderTracker(servers, self._local_id, rng, self.clock)
-        hello = encode_greeting(Hello("client", name))
-        self._connections = ConnectionPool(hello, encrypt, self.clock, dial)
+        self._cluster = cluster
+        self._has_moved = False
+        self._connections = ConnectionPool(name, encrypt, self.clock, dial)
         self._sessions = ClientSessions()
         self._sessions_max = 1 if local is None else SESSIONS_MAX
         self._registration: Call[bytes] | None = None
@@ -165,9 +185,8 @@ class StoreClient:
 
     @property
     def clusters(self) -> frozenset[str]:
-        """The cluster IDs that live servers advertise. Bootstrapping servers are ignored."""
-        tags = (known.server for known in self._servers().values() if known.is_alive)
-        return frozenset(tag.cluster for tag in tags if tag.stage not in _BOOTSTRAPPING) - {""}
+        """The ID of the client's cluster, if it has one."""
+        return frozenset({self._cluster()}) - {""}
 
     @property
     def store_version(self) -> int | None:
@@ -311,6 +330,7 @@ class StoreClient:
 
         If closing a session fails, the servers evict it when they need room in their table.
         """
+        self._follow()
         sessions, self._sessions.open = self._sessions.open, []
         try:
             with suppress(OSError):
@@ -344,6 +364,7 @@ class StoreClient:
 
     async def _attempt(self, server: str, kind: RequestKind, data: bytes) -> Answer:
         """Send a request once; raise `ConnectionError`, or its subclass `Unsent`, on failure."""
+        self._follow()
         channel = None if self._over else self._channel(server)
         if channel is None:
             raise Unsent(self._over or "the server is no longer known")
@@ -358,6 +379,16 @@ class StoreClient:
         finally:
             del self._attempts[future]
 
+    def _follow(self) -> None:
+        """Move to the current cluster, where a session's ID may belong to another client."""
+        connections = self._connections
+        former, connections.cluster = connections.cluster, self._cluster()
+        if former and former != connections.cluster:
+            LOGGER.warning("%s: moving from cluster %s to %s", self._name, former, self._cluster())
+            self._has_moved, self._sessions.open = True, []
+            self.tracker.leader = self._local_id
+            connections.close()
+
     def _channel(self, server: str) -> Channel | None:
         if server == self._local_id:
             return self._local
@@ -367,6 +398,10 @@ class StoreClient:
 
     def route(self, request: Request, last: str) -> tuple[str, Channel | None]:
         """Return the server for the next attempt and its channel, given the previous server."""
+        if self._cluster() != self._connections.cluster:
+            self._follow()
+        if self._has_moved and request.has_lost_session:
+            return last, _EndedSession()
         server = self.tracker.choose(request.kind, last)
         return server, self._local if server == self._local_id else self._channel(server)
 

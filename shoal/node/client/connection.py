@@ -16,11 +16,17 @@ from memberlist import Address
 from shoal.engine.deadlines import DeadlineClock, Timer
 from shoal.node.client.request import Unsent
 from shoal.node.cluster.server_tag import ServerInfo
-from shoal.node.wire.capabilities import STATEMENT, UNSTATED, Capabilities, decode_capabilities
+from shoal.node.wire.capabilities import (
+    STATEMENT,
+    UNSTATED,
+    Capabilities,
+    decode_capabilities,
+    encode_greeting,
+)
 from shoal.node.wire.connection import CONNECT_TIMEOUT, FramedConnection
 from shoal.node.wire.framing import WireError
-from shoal.node.wire.messages import RequestKind, decode_part, decode_reply, encode_request
-from shoal.node.wire.responses import Answer, Done, Refused
+from shoal.node.wire.messages import Hello, RequestKind, decode_part, decode_reply, encode_request
+from shoal.node.wire.responses import Answer, Done, Refused, Retry
 from shoal.node.wire.tls import TlsStream
 
 #: Seconds between two checks of a connection that has pending requests. After an interval without
@@ -62,6 +68,7 @@ class ClientConnection(FramedConnection):
         on_closed: Called when the connection has ended, or could not be established.
         session: The TLS stream that encrypts the connection; None for plaintext.
         clock: Measures timeouts, excluding time during which the event loop was blocked.
+        cluster: The cluster that `greeting` names.
 
     Attributes:
         address: The server's address.
@@ -76,8 +83,10 @@ class ClientConnection(FramedConnection):
         on_closed: Callable[[], None],
         session: TlsStream | None = None,
         clock: DeadlineClock | None = None,
+        cluster: str = "",
     ) -> None:
         super().__init__()
+        self._cluster = cluster
         self.session = session
         self.address = address
         self.is_open = False
@@ -263,10 +272,18 @@ class ClientConnection(FramedConnection):
         if (parts := self._parts.pop(number, None)) is not None and isinstance(answer, Done):
             answer = Done(b"".join((parts, answer.result)))
         if (on_response := self._pending.pop(number, None)) is not None:
-            on_response(answer)
+            if type(answer) is Retry and self._is_foreign:
+                on_response(Unsent(answer.reason))  # such a server executes nothing
+            else:
+                on_response(answer)
         elif number == STATEMENT and type(answer) is Done:
             self.server = decode_capabilities(answer.result)
             self._release_held()
+
+    @property
+    def _is_foreign(self) -> bool:
+        stated = "" if self.server is None else self.server.cluster
+        return bool(self._cluster) and stated not in ("", self._cluster)
 
     def _take_part(self, number: int, data: bytes) -> None:
         """Buffer one part of a large response, if its request is still pending."""
@@ -309,21 +326,25 @@ class ConnectionPool:
     """A client's connections, at most one per server.
 
     Args:
-        greeting: The frames that begin each connection.
+        name: The client's name.
         encrypt: Returns the TLS stream for a connection to a server, or None for plaintext.
         clock: The clock for timeouts. This clock pauses while the event loop is blocked.
         dial: Connects to a server; None to use the address that the server advertises.
+
+    Attributes:
+        cluster: The only cluster that serves new connections; "" for any.
     """
 
     def __init__(
         self,
-        greeting: bytes,
+        name: str,
         encrypt: Callable[[], TlsStream | None],
         clock: DeadlineClock,
         dial: Dial | None = None,
     ) -> None:
+        self.cluster = ""
         self._dial = dial
-        self._greeting = greeting
+        self._name = name
         self._encrypt = encrypt
         self._clock = clock
         self._channels: dict[str, ClientConnection] = {}
@@ -338,11 +359,12 @@ class ConnectionPool:
             return channel
         moved = channel
         channel = self._channels[server] = ClientConnection(
-            self._greeting,
+            encode_greeting(Hello("client", self._name, self.cluster)),
             known.address,
             lambda: self._closed(server, channel),
             self._encrypt(),
             self._clock,
+            self.cluster,
         )
         channel.open(None if self._dial is None else partial(self._dial, known))
         if moved is not None:

@@ -74,6 +74,11 @@ class Request:
         """Get ready for an attempt; return False if the request must wait for a session."""
         return True
 
+    @property
+    def has_lost_session(self) -> bool:
+        """Whether the prepared request is in a session that has ended."""
+        return False
+
     def handle(self, response: Answer | ConnectionError) -> Outcome | None:
         """Return the outcome of the request, or None if it needs another attempt."""
         if type(response) is Done:
@@ -136,6 +141,10 @@ class Write(Request):
                 return False
             self._session, self._serial, self.data = assigned
         return True
+
+    @property
+    def has_lost_session(self) -> bool:
+        return all(each is not self._session for each in self._sessions.open)
 
     def give_up(self, why: str, *, is_in_flight: bool) -> ShoalError:
         """Return `OutcomeUnknown` if an attempt may have been applied, and otherwise `NoAnswer`."""

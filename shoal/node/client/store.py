@@ -149,9 +149,8 @@ class ShoalBackend(Backend):
     def position(self, revision: int) -> Position:
         """Return the `Position` from which a watch receives the changes after `revision`.
 
-        The position's `origin` is the set of cluster IDs that the live servers currently advertise.
-        If all the IDs that the servers advertise later are outside that set, the cluster has been
-        replaced, and the watch raises `WatchLost`.
+        The position's `origin` holds the client's cluster ID. Once the client has moved to another
+        cluster, the watch raises `WatchLost`.
         """
         return Position(revision, self._client().clusters)
 

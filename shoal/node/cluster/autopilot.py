@@ -232,7 +232,8 @@ class Autopilot:
     ) -> str | None:
         """Return the ID of a server to remove from the Raft configuration, or None.
 
-        A server that has left is removed. A dead server is removed in any of these cases:
+        A server that has left is removed, and so is a learner that has joined another cluster. A
+        dead server is removed in any of these cases:
 
         - The server is a learner.
         - A new server with the same name is already a voter.
@@ -249,6 +250,9 @@ class Autopilot:
             has_left = id_ in servers and servers[id_].status is MemberStatus.LEFT
             is_replaced = id_ not in servers and name_in(id_) in voting
             is_useless = id_ in learners or is_one_too_many or is_replaced
+            if id_ in learners and id_ in servers:
+                tag = servers[id_].server
+                has_left |= tag.stage is Stage.MEMBER and tag.cluster != self._cluster
             if has_left or (id_ in dead and is_useless):
                 return id_
         return None

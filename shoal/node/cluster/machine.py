@@ -13,7 +13,7 @@ Source: Consul's server_serf.go, leader.go and autopilot.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from random import Random
 from typing import Any, Final
@@ -24,6 +24,7 @@ import memberlist
 import raft
 import serfevents
 from memberlist import Address, JoinFinished, PingCompleted
+from memberlist.node import canonical
 from raft import (
     AlreadyBootstrapped,
     Configuration,
@@ -31,6 +32,7 @@ from raft import (
     Stored,
 )
 from serfevents import MembersChanged, NameConflictDecided, NameConflictSeen
+from shoal.node.cluster.affinity import Affinity
 from shoal.node.cluster.bootstrap import (
     BootstrapState,
     is_chosen,
@@ -47,7 +49,15 @@ from shoal.node.cluster.outputs import (
 )
 from shoal.node.cluster.reconciler import Reconciler
 from shoal.node.cluster.roster import Roster
-from shoal.node.cluster.server_tag import TAG, ServerInfo, Stage, find_clone, known_servers
+from shoal.node.cluster.server_tag import (
+    TAG,
+    ServerInfo,
+    Stage,
+    by_id,
+    find_clone,
+    list_servers,
+    servers_of,
+)
 from shoal.node.state.limits import Limits
 from shoal.node.state.replica import Replica
 from shoal.node.state.replicated_store import ReplicatedStore
@@ -128,11 +138,14 @@ class NodeMachine(SerfAgent):
         tags: The application's tags. The tag name `shoal` is reserved.
         keeping: The settings and persisted state of the store server; None if this member is not a
             server.
+        affinity: Chooses the cluster of a client, or the one that a new server joins.
         options: Further arguments of `SerfAgent`.
 
     Attributes:
         store: The replicated store; None if this member is not a server.
-        servers: All known servers of the store, by ID.
+        servers: All known servers, by ID.
+        own_servers: Those that belong to `used_cluster`, or may still join it.
+        foreign_servers: The live servers of other clusters.
         reconcile_interval: The maximum seconds between comparisons of the known servers with Raft's
             configuration.
 
@@ -151,8 +164,11 @@ class NodeMachine(SerfAgent):
         now: float,
         tags: Mapping[str, str] | None = None,
         keeping: ServerOptions | None = None,
+        affinity: Affinity | None = None,
         **options: Any,
     ) -> None:
+        self.affinity = affinity or Affinity()
+        self._seeds: frozenset[Address] = frozenset()
         self._tags = check_tags(tags or {})
         # Without `stored`, so that the snapshot and the entries are freed once they are replaced.
         self._server_options = keeping and evolve(keeping, stored=Stored())
@@ -188,6 +204,8 @@ class NodeMachine(SerfAgent):
             )
             self._is_led = self.store.raft.commit_index > 1
         self.servers: dict[str, ServerInfo] = {}
+        self.own_servers: dict[str, ServerInfo] = {}
+        self.foreign_servers: list[ServerInfo] = []
         super().__init__(
             name, address, config, events, rng=rng, now=now, tags=self._all_tags(), **options
         )
@@ -200,6 +218,11 @@ class NodeMachine(SerfAgent):
     def cluster(self) -> str:
         """The ID of this server's cluster; "" if there is none yet."""
         return self._cluster
+
+    @property
+    def used_cluster(self) -> str:
+        """The ID of the cluster that receives this member's requests; "" if there is none yet."""
+        return self._cluster or self.affinity.cluster
 
     @property
     def is_led(self) -> bool:
@@ -260,24 +283,22 @@ class NodeMachine(SerfAgent):
         `server` is the sender, and `cluster` is the sender's cluster ID. If the local server has no
         cluster yet, this call can make the local server join `cluster`. The local server joins only
         if the sender's gossip tag shows that the sender belongs to `cluster`, and that `cluster`
-        has had a leader. This method keeps returning False until the new cluster ID has been
-        persisted.
+        has had a leader, and only the cluster that a new client would use. This method keeps
+        returning False until the new cluster ID has been persisted.
         """
         if not self._advance(now) or not self.takes_part:
             return False
         if self._cluster:
             return self._cluster == cluster
-        memory, known = self._memory, self.servers.get(server)
+        memory, known = self._memory, self.own_servers.get(server)
         if memory is None:
             return False
         if memory.cluster:
             if memory.cluster == cluster and self._is_written:
                 self._enter(self._now)  # the sender has seen that the cluster is chosen
             return bool(self._cluster)
-        if known is not None and (known.server.stage, known.server.cluster) == (
-            Stage.MEMBER,
-            cluster,
-        ):
+        is_member = known is not None and known.server.stage is Stage.MEMBER
+        if is_member and cluster == self.affinity.cluster:
             self._remember(BootstrapState(memory.id, memory.promises, cluster))
         return False
 
@@ -326,6 +347,14 @@ class NodeMachine(SerfAgent):
         if self._advance(now):
             self._clone_detector.ended()
             self._reconcile_at = self._now
+            if self.store is None:
+                self.affinity.settle()
+
+    def set_seeds(self, addresses: Iterable[Address]) -> None:
+        """Record the IP addresses through which this member was told to join."""
+        if (seeds := frozenset(map(canonical, addresses))) != self._seeds:
+            self._seeds = seeds
+            self._members_changed()
 
     def hand_over(self, now: float) -> None:
         """If this server is the leader, transfer leadership before the server stops.
@@ -445,6 +474,7 @@ class NodeMachine(SerfAgent):
         assert store is not None
         assert self._server_options is not None
         self._cluster = memory.cluster
+        self._members_changed()
         self._reconciler = Reconciler(store, memory, self._server_options.roster)
         is_new = not store.raft.last_index
         founders = memory.founders if is_new else ()
@@ -478,7 +508,7 @@ class NodeMachine(SerfAgent):
             self._is_led, self._has_regressed = is_led, has_regressed
             self._announce()
         assert self._reconciler is not None
-        self._outputs.extend(self._reconciler.care(self.servers, self._now))
+        self._outputs.extend(self._reconciler.care(self.servers, self.foreign_servers, self._now))
 
     def _found(self, memory: BootstrapState, options: ServerOptions) -> None:
         """Advance the cluster's bootstrap by one step, if possible.
@@ -535,10 +565,19 @@ class NodeMachine(SerfAgent):
             raise
 
     def _members_changed(self) -> None:
-        members = self.events.members
-        self.servers = known_servers(members)
-        if self._memory is not None:
-            self._clone_detector.members_changed(find_clone(members, self._memory.id, self.name))
+        pool, affinity = list_servers(self.events.members), self.affinity
+        if not self._cluster:
+            direct = [each for each in pool if (each.host, each.gossip_port) in self._seeds]
+            affinity.observe(pool, direct)
+        cluster = self.used_cluster
+        self.servers, self.own_servers = by_id(pool, cluster), servers_of(cluster, pool)
+        self.foreign_servers = [
+            each for each in pool if each.is_alive and each.server.joined not in ("", cluster)
+        ]
+        if (memory := self._memory) is not None:
+            self._clone_detector.members_changed(
+                find_clone(pool, memory.id, self.name, self._cluster)
+            )
 
     def _all_tags(self) -> dict[str, str]:
         """Return the application's gossip tags plus, for a server, the reserved tag `shoal`.

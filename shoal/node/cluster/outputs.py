@@ -5,6 +5,7 @@ from __future__ import annotations
 from attrs import frozen
 
 from shoal.node.cluster.bootstrap import BootstrapState
+from shoal.node.cluster.lineage import Relation
 
 
 @frozen
@@ -59,10 +60,12 @@ class ClusterForeign:
     Attributes:
         name: The other server's member name.
         cluster: The other server's cluster ID.
+        relation: What that cluster is to this server's.
     """
 
     name: str
     cluster: str
+    relation: Relation = Relation.UNRELATED
 
 
 @frozen

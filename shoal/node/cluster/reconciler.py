@@ -8,13 +8,14 @@ gossip has discovered but that belong to another Raft cluster.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 
 import raft
 from raft import CampaignRefused, ChangePending, ChangeRefused, ProposalDropped
 from shoal.node.cluster.autopilot import Autopilot
 from shoal.node.cluster.bootstrap import BootstrapState
+from shoal.node.cluster.lineage import relation
 from shoal.node.cluster.outputs import ClusterForeign, ServerTooOld
 from shoal.node.cluster.removals import is_removed
 from shoal.node.cluster.roster import Roster
@@ -55,17 +56,18 @@ class Reconciler:
         # configuration is at index 1.
         self._confirmed = 1
         self._reported: set[str] = set()
+        self._foreign: set[tuple[str, str]] = set()
         self.hurries = False
 
     def care(
-        self, servers: Mapping[str, ServerInfo], now: float
+        self, servers: Mapping[str, ServerInfo], foreign: Iterable[ServerInfo], now: float
     ) -> Iterator[ClusterForeign | ServerTooOld]:
         """Reconcile this server's Raft state with `servers`, the servers known from gossip.
 
         A server that has not yet seen a leader may start an early election. The leader may propose
         a configuration change.
 
-        Yield one `ClusterForeign` event for each newly discovered live server of another cluster.
+        Yield one `ClusterForeign` event for each server in `foreign` that is new to this call.
         """
         self.hurries = False
         self._knew_leader = self._knew_leader or self._store.raft.leader is not None
@@ -79,12 +81,10 @@ class Reconciler:
                     yield ServerTooOld(servers[id_].name)
             eligible = {id_: known for id_, known in servers.items() if id_ not in too_old}
             self._change_membership(eligible, now)
-        for id_, known in servers.items():
-            server = known.server
-            foreign = server.stage is Stage.MEMBER and server.cluster != self._memory.cluster
-            if foreign and known.is_alive and id_ not in self._reported:
-                self._reported.add(id_)
-                yield ClusterForeign(known.name, server.cluster)
+        found = {(it.name, it.server.cluster) for it in foreign if it.server.stage is Stage.MEMBER}
+        new, self._foreign = found - self._foreign, found
+        for name, cluster in sorted(new):
+            yield ClusterForeign(name, cluster, relation(self._memory.cluster, cluster))
 
     def _may_vote(self, server: str, *, replaces: bool) -> bool:
         replica = self._store.replica

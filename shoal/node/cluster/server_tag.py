@@ -77,6 +77,11 @@ class ServerTag(NamedTuple):
     has_objects: bool = False
     has_versions: bool = False
 
+    @property
+    def joined(self) -> str:
+        """The ID of the cluster that the server belongs to; "" if it has only made a promise."""
+        return "" if self.stage in (Stage.NEW, Stage.PROMISED) else self.cluster
+
     def encode(self) -> str:
         """Return the fields as one space-separated string, which is the value of the gossip tag."""
         stage, cluster = self.stage.value, self.cluster or "-"
@@ -143,12 +148,14 @@ class ServerInfo(NamedTuple):
         name: The member's name.
         host: The member's host.
         status: The member's status.
+        gossip_port: The member's port.
     """
 
     server: ServerTag
     name: str
     host: str
     status: Status
+    gossip_port: int = 0
 
     @property
     def address(self) -> Address:
@@ -171,36 +178,45 @@ class ServerInfo(NamedTuple):
         return self.is_alive + (self.is_alive and self.server.stage is not Stage.LOOKING)
 
 
-def known_servers(members: Iterable[Member | RemoteMember]) -> dict[str, ServerInfo]:
-    """Return the gossip members that advertise a store server, keyed and sorted by server ID.
-
-    Two members can advertise the same server ID, for example after a server has moved or was
-    renamed. A live member then takes precedence over a failed or departed member. If both members
-    are alive, a member that participates in Raft takes precedence over a member that does not
-    (`Stage.LOOKING`).
-    """
-    found: dict[str, ServerInfo] = {}
+def list_servers(members: Iterable[Member | RemoteMember]) -> list[ServerInfo]:
+    """Return the gossip members that advertise a store server."""
+    found = []
     for member in members:
         text = member.tags.get(TAG)
-        server = None if text is None else parse_server(text)
-        if server is None:
-            continue
-        known = ServerInfo(server, member.name, member.address[0], member.status)
-        if server.id not in found or known.rank >= found[server.id].rank:
-            found[server.id] = known
-    return dict(sorted(found.items()))
+        if text is not None and (server := parse_server(text)) is not None:
+            host, port = member.address
+            found.append(ServerInfo(server, member.name, host, member.status, port))
+    return found
 
 
-def find_clone(members: Iterable[Member], id_: str, own: str) -> str:
-    """Return the name of a live member that advertises the server ID `id_`; "" if there is none.
+def by_id(servers: Iterable[ServerInfo], cluster: str = "") -> dict[str, ServerInfo]:
+    """Key and sort servers by ID.
 
-    `own` is the local member's name, and that member is ignored. Members in `Stage.LOOKING` are
-    also ignored, because they do not participate in Raft. Such a member is still checking for a
-    clone, or has found one.
+    Two members can advertise one ID, for example after a server was renamed or a copy of its
+    directory was recovered. The member in `cluster` then wins, or else that of the higher `rank`.
     """
-    for member in members:
-        if member.name != own and member.status is Status.ALIVE:
-            server = parse_server(member.tags.get(TAG, ""))
-            if server is not None and server.id == id_ and server.stage is not Stage.LOOKING:
-                return member.name
+    ranked = sorted(servers, key=lambda it: (it.server.id, not _is_foreign(it, cluster), it.rank))
+    return {known.server.id: known for known in ranked}
+
+
+def servers_of(cluster: str, servers: Iterable[ServerInfo]) -> dict[str, ServerInfo]:
+    """Return the servers that belong to `cluster` or may still join it, by ID."""
+    return by_id(known for known in servers if not _is_foreign(known, cluster))
+
+
+def _is_foreign(known: ServerInfo, cluster: str) -> bool:
+    return bool(cluster) and known.server.joined not in ("", cluster)
+
+
+def find_clone(servers: Iterable[ServerInfo], id_: str, own: str, cluster: str) -> str:
+    """Return the name of another live member that is the server `id_` of `cluster`, or "".
+
+    `own` is the local member's name. Members in `Stage.LOOKING` do not participate in Raft, and
+    are ignored.
+    """
+    for known in servers:
+        is_active = known.is_alive and known.server.stage is not Stage.LOOKING
+        is_same = known.server.id == id_ and not _is_foreign(known, cluster)
+        if is_active and is_same and known.name != own:
+            return known.name
     return ""

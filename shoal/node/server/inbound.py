@@ -55,6 +55,10 @@ class Host(Protocol):
     def capabilities(self) -> Capabilities:
         """The server's statement to its clients."""
 
+    @property
+    def cluster(self) -> str:
+        """The server's cluster ID; "" if it has none yet."""
+
     def take_in(self, receive: Callable[[bytes], None], data: bytes) -> None:
         """Call `receive(data)`, then send any resulting responses and Raft messages."""
 
@@ -108,6 +112,7 @@ class InboundConnection(FramedConnection):
         self._parser = FrameParser(GREETING_BYTES_MAX)
         self._server = server
         self._greeting: Hello | None = None
+        self._cluster = ""  # the client's, until the server is known to belong to it
         self.client = UNSTATED
         self._has_begun = False
         self._epoch = 0  # see `TlsPolicy`
@@ -211,7 +216,7 @@ class InboundConnection(FramedConnection):
 
     def _greet(self, greeting: Hello) -> None:
         self._close_in(None)
-        self._greeting = greeting
+        self._greeting, self._cluster = greeting, greeting.cluster
         self._parser.limit = FRAME_BYTES_MAX
         self._server.limiter.greeted(self)
         if greeting.role == "server" and not self._server.admit(greeting):
@@ -232,7 +237,9 @@ class InboundConnection(FramedConnection):
             raise WireError("two requests have the same request number")
         elif len(requests) >= REQUESTS_MAX:
             self._reply_now(number, Retry("this client has too many requests in flight"))
-        elif refusal := self._server.refuse(kind, data):
+        elif refusal := (self._cluster and self._check_cluster()) or self._server.refuse(
+            kind, data
+        ):
             self._reply_now(number, refusal)
         else:
             requests[number] = 0
@@ -244,6 +251,12 @@ class InboundConnection(FramedConnection):
                 self._write_bytes += len(data)
                 if self._write_bytes > WRITE_BYTES_MAX and self.transport is not None:
                     self.transport.pause_reading()
+
+    def _check_cluster(self) -> Answer | None:
+        if (own := self._server.cluster) == self._cluster:
+            self._cluster = ""  # a server never changes its cluster
+            return None
+        return Retry("the server belongs to another cluster") if own else None
 
     def _finished(self, number: int) -> None:
         was_paused = self._write_bytes > WRITE_BYTES_MAX

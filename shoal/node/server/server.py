@@ -201,6 +201,10 @@ class StoreServer:
         return self._store.replica.usable_version
 
     @property
+    def cluster(self) -> str:
+        return self._machine.cluster
+
+    @property
     def capabilities(self) -> Capabilities:
         """This server's statement to its clients."""
         return OWN._replace(store_version=self.store_version, cluster=self._machine.cluster)

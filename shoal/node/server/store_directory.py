@@ -31,6 +31,7 @@ from raft.wal import Files, WalDamaged, read_log
 from raft.wal.names import WATERMARK, segment_numbers, snapshot_names
 from shoal.errors import CannotStart
 from shoal.node.cluster.bootstrap import BootstrapState
+from shoal.node.cluster.lineage import numeric_id
 from shoal.node.server import bootstrap_file
 from shoal.node.server.bootstrap_file import BootstrapFile, id_suffix, read_bootstrap_state
 from shoal.node.server.skipping import is_skip_pending, skip_lost_numbers
@@ -77,7 +78,10 @@ def open_store(
     if not is_skip_pending(log):
         return log, bootstrap
     with closing(log):
-        skip_lost_numbers(log, bootstrap.memory.id, replica())
+        empty, memory = replica(), bootstrap.memory
+        if empty.has_numeric_cluster:
+            bootstrap.write(evolve(memory, cluster=numeric_id(memory.cluster)))
+        skip_lost_numbers(log, memory.id, empty)
     return _open(path, name)
 
 

@@ -129,6 +129,12 @@ class Replica(SessionState):
     #: Whether the limits of `shoal.node.state.limits` apply. The compatible servers have their own.
     is_bounded = True
 
+    #: Whether a recovery makes sessions unrenewable. etcd's leases and Consul's sessions survive.
+    revokes_sessions = True
+
+    #: Whether clients are given the cluster ID as a 64-bit number.
+    has_numeric_cluster = False
+
     def __init__(self) -> None:
         super().__init__({STORE: (min(VERSIONS), max(VERSIONS)), COMPLETE: (1, 1)})
         self.store = Store()
@@ -310,7 +316,7 @@ class Replica(SessionState):
         """
         self.drop_digest()
         self.adopt(Control(self.control.active, is_held=self.control.is_held))
-        self.store.skip_to(index)
+        self.store.skip_to(index, revoke=self.revokes_sessions)
         self.sessions = Sessions()
         self.index = index
 

@@ -72,7 +72,8 @@ class Hello(NamedTuple):
         role: "server" if the connection carries Raft messages; "client" if it carries requests.
         id: The sender's server ID if `role` is "server", or the sender's name if `role` is
             "client".
-        cluster: The cluster ID if `role` is "server"; "" if `role` is "client".
+        cluster: The sender's cluster ID, which is "" for a client that has none yet. A server of
+            another cluster refuses the client's requests, unless it runs Shoal 0.4.
     """
 
     role: str

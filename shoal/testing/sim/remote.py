@@ -19,9 +19,8 @@ from memberlist import Address
 from shoal.errors import Unreachable
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
-from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.node import Node
-from shoal.remote.shoal import ShoalServers
+from shoal.remote.shoal import Listing, ShoalServers
 from shoal.testing.sim.host import Host, current
 from shoal.testing.sim.nodes import TIMEOUT_MAX, SimulatedRequests
 from shoal.testing.sim.trace import Kind
@@ -187,7 +186,12 @@ class SimulatedServers(ShoalServers):
 
     def _make_client(self) -> StoreClient:
         return SimulatedRequests(
-            self._host.name, lambda: self._servers, None, rng=self._rng, timeout=self._timeout
+            self._host.name,
+            lambda: self._servers,
+            None,
+            rng=self._rng,
+            timeout=self._timeout,
+            cluster=lambda: self._affinity.cluster,
         )
 
     async def _resolve(self, address: Address) -> list[Address]:
@@ -205,7 +209,7 @@ class SimulatedServers(ShoalServers):
             world.stores["shoal"] = ShoalCluster(world)
         return cast("Host", world.hosts[world.stores["shoal"].server_at(address)])
 
-    async def _fetch(self, address: Address) -> tuple[dict[str, ServerInfo], list[Address]]:
+    async def _fetch(self, address: Address) -> Listing:
         host, source = self._host_at(address), self._host.name
         network, where = host.world.network, format_address(address)
         await asyncio.sleep(2 * network.lag(source, host.name))
@@ -216,5 +220,6 @@ class SimulatedServers(ShoalServers):
         for name in host.members:
             if servers := getattr(network.machines.get(name), "servers", None):
                 others = (host.world.members.get(each.name) for each in servers.values())
-                return dict(servers), [(each.host.address, 7946) for each in others if each]
+                members = [(each.host.address, 7946) for each in others if each]
+                return Listing(name, list(servers.values()), members)
         raise Unreachable(f"can't reach {where}: Connection refused") from ConnectionRefusedError()

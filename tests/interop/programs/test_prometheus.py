@@ -143,6 +143,7 @@ SERIES = {
         'shoal_store_voters_down{instance="1"}': "0 1x20",
         'consul_autopilot_healthy{instance="1"}': "1 0x20",
     },
+    "TwoClusters": {'shoal_store_foreign_servers{instance="1"}': "0 1x20"},
     "MembersFail": {
         'shoal_members_failed_total{instance="1"}': "0 0 1x20",
         'consul_serf_member_failed{instance="1"}': "0 0 1x20",
@@ -204,5 +205,6 @@ def test_alerts_fire_for_nodes_and_agents_without_false_positives(
     healthy['shoal_store_quota_bytes{instance="1"}'] = "0x20"  # no quota
     healthy['shoal_store_memory_limit_bytes{instance="1"}'] = "3x20"
     healthy[EXPIRY] = "2000000x20"
+    healthy |= dict.fromkeys(SERIES["TwoClusters"], "0x20")
     healthy |= dict.fromkeys(SERIES["StateDiverged"] | SERIES["ServerBlocked"], "0x20")
     assert told(healthy | {'shoal_store_voters_down{instance="1"}': "0x20"}) == set()

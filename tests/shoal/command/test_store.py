@@ -272,7 +272,7 @@ def test_a_command_ends_when_its_lock_is_lost(at: list[str]) -> None:
     main(["kv", "delete", "mine", *at])
 
     holder.wait_for("ended")
-    holder.wait_for("^shoal kv: lock 'mine': another client has deleted or acquired its key$")
+    holder.wait_for("^shoal kv: lock 'mine': another client has deleted or acquired its key, or")
     assert holder.wait() == (1, "")
 
 

@@ -60,6 +60,7 @@ def test_a_client_that_outlives_the_cluster_gets_higher_tokens_and_loses_its_wat
             client = await stack.enter_async_context(node("client", join=[where(behind)]))
             await behind.put("first", b"")
             await behind.get("first")
+            address = where(behind)
             await behind.close()
             watch = client.watch_all("watched/")
             for number in range(20):
@@ -70,7 +71,7 @@ def test_a_client_that_outlives_the_cluster_gets_higher_tokens_and_loses_its_wat
                 await server.close()
 
             assert main(["store", "recover", str(tmp_path / "n3")]) == 0
-            recovered = node("n3", tmp_path, expect=3, join=[where(client)])
+            recovered = node("n3", tmp_path, expect=3, bind=address, join=[where(client)])
             await stack.enter_async_context(recovered)
 
             assert await recovered.get("first")

@@ -1,0 +1,154 @@
+"""A cluster and its recovery or restore never share a client, and never disturb each other."""
+
+import asyncio
+import json
+import shutil
+from contextlib import AsyncExitStack
+from itertools import count
+
+import pytest
+
+import shoal
+from shoal.command.main import main
+from shoal.node.revisions import MARGIN
+from tests.support.admin import _no_signal_handlers, cluster, is_ready, store  # noqa: F401
+from tests.support.nodes import node, play, where
+from tests.support.ports import free_port
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+NUMBERS = count()
+
+
+def client(kind, *addresses, **options):
+    if kind == "node":
+        return node(f"client{next(NUMBERS)}", join=addresses, **options)
+    return shoal.connect(f"shoal://{','.join(addresses)}", **options)
+
+
+async def is_recovered(each):
+    return (await each.put("probe", b"")).mod_revision > MARGIN
+
+
+async def restore(server, path, name):
+    assert await store(server, "backup", str(path / "backup")) == 0
+    assert main(["store", "restore", str(path / "backup"), str(path / name), "--name", name]) == 0
+
+
+def test_the_lost_majority_returns(tmp_path, caplog, capsys):
+    async def story():
+        async with AsyncExitStack() as stack:
+            start = stack.enter_async_context
+            old = await cluster(stack, tmp_path, 3)
+            seeds = {each.name: where(each) for each in old}
+            for each in old:
+                await each.close()
+            assert main(["store", "recover", str(tmp_path / "n3")]) == 0
+            n1, n2, n3 = [
+                await start(node(name, tmp_path, bind=seeds[name], join=list(seeds.values())))
+                for name in sorted(seeds)
+            ]
+            await until(lambda: "shoal_store_foreign_servers 2" in n3.metrics())
+            await until(lambda: all("foreign_servers 1" in it.metrics() for it in (n1, n2)))
+
+            assert [await is_recovered(each) for each in (n1, n2, n3)] == [False, False, True]
+            for kind in ("node", "connect"):
+                for names, expected in (("n3", True), ("n1", False), ("n1 n2 n3", True)):
+                    async with client(kind, *map(seeds.get, names.split())) as each:
+                        assert await is_recovered(each) == expected, (kind, names)
+
+            n4 = await start(node("n4", tmp_path, join=[seeds["n3"]]))
+            await until(lambda: is_ready(n4))
+            assert n4.machine.cluster == n3.machine.cluster
+            await until(lambda: not n1.machine.store.raft.configuration.learners)
+
+            for at, other, text in ((n3, "n1", "from before"), (n1, "n3", "a later recovery")):
+                capsys.readouterr()
+                await store(at, "status", "--json")
+                rows = {it["name"]: it for it in json.loads(capsys.readouterr().out)["servers"]}
+                assert text in rows[other]["problem"]
+                assert f"{at.name}: {other} belongs to another cluster, {text}" in caplog.text
+
+    play(story)
+
+
+def test_a_recovered_copy_in_the_same_pool_does_not_affect_the_original(tmp_path, capsys):
+    async def story():
+        async with node("n1", tmp_path) as original:
+            await original.put("key", b"")
+        shutil.copytree(tmp_path / "n1", tmp_path / "test")
+        assert main(["store", "recover", "--accept-data-loss", str(tmp_path / "test")]) == 0
+        async with AsyncExitStack() as stack:
+            start = stack.enter_async_context
+            port = free_port()
+            at = {"bind": f"0.0.0.0:{port}", "advertise": f"127.0.0.1:{port}"}
+            original = await start(node("n1", tmp_path, **at))
+            running = await start(client("node", where(original)))
+            copy = await start(node("test", tmp_path, join=[where(original)]))
+            await until(lambda: running.machine.foreign_servers and is_ready(copy))
+            await until(lambda: "shoal_store_foreign_servers 1" in original.metrics())
+            direct = await start(client("connect", f"127.0.0.2:{original.address[1]}"))
+
+            assert [await is_recovered(it) for it in (original, running, direct)] == [False] * 3
+            assert await is_recovered(copy)
+            capsys.readouterr()
+            assert await store(original, "status", "--json") == 0
+            rows = json.loads(capsys.readouterr().out)["servers"]
+            assert {it["name"]: it["role"] for it in rows} == {"n1": "leader", "test": "none"}
+
+    play(story)
+
+
+@pytest.mark.parametrize("kind", ["node", "connect"])
+def test_a_running_client_follows_a_restore_and_loses_its_holds(tmp_path, kind):
+    async def story():
+        async with AsyncExitStack() as stack:
+            start = stack.enter_async_context
+            old = await start(node("n1", tmp_path))
+            at, port = where(old), next(iter(old.machine.servers.values())).server.port
+            app = await start(client(kind, at))
+            await (held := app.lock("held", ttl=4)).acquire()
+            async with app.lock("released", ttl=4):
+                (tmp_path / "new").mkdir()
+                await restore(old, tmp_path / "new", "n1")
+            await old.close()
+            new = await start(node("n1", tmp_path / "new", bind=at, store_port=port))
+            began = asyncio.get_running_loop().time()
+
+            assert await is_recovered(app)
+            async with new.lock("released", timeout=30), new.lock("held", timeout=30):
+                assert asyncio.get_running_loop().time() - began > 4
+                assert not held.is_held
+
+            await new.close()
+            await start(node("n1", tmp_path, bind=at, store_port=port))
+            with pytest.raises(TimeoutError):
+                async with asyncio.timeout(1.5):
+                    await is_recovered(app)
+
+    play(story)
+
+
+def test_a_client_does_not_use_a_new_cluster_at_its_address(tmp_path):
+    async def story():
+        async with AsyncExitStack() as stack:
+            start = stack.enter_async_context
+            old = await start(node("n1", tmp_path))
+            at, port = where(old), next(iter(old.machine.servers.values())).server.port
+            await old.put("ready", b"")
+            app = await start(client("connect", at, timeout=1))
+            await app.put("first", b"")
+            await old.close()
+            new = await start(node("n1", tmp_path / "new", bind=at, store_port=port))
+            await new.put("other", b"")  # its session has the ID of the client's
+
+            async def is_explained():
+                with pytest.raises(TimeoutError) as raised:
+                    await app.put("key", b"")
+                return "restart the client" in str(raised.value)
+
+            await until(is_explained)
+            assert await new.get("key") is None
+
+    play(story)
