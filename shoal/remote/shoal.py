@@ -27,7 +27,9 @@ from shoal.node.cluster.server_tag import ServerInfo, Stage, list_servers, serve
 from shoal.node.revisions import above_lost_numbers
 from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind
+from shoal.node.wire.responses import Done
 from shoal.node.wire.skip import encode_skip
+from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
 from shoal.node.wire.tls import TlsStream
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.gateways import Gateways
@@ -40,6 +42,10 @@ START, AGAIN = 10.0, 0.1
 #: Seconds between updates of the server list. The first updates come sooner, because newly started
 #: servers may not have discovered each other yet.
 REFRESH = 5.0
+
+#: The average seconds between updates while a server reports the same status and no request is
+#: retried. An update costs a member a new connection, and the status only a request.
+REFRESH_MAX = 120.0
 
 #: The maximum number of live members that one update of the server list queries, in addition to the
 #: addresses in the URL.
@@ -78,6 +84,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
         # Whether a URL address has led to a member that advertises another address.
         self._is_translated = False
         self._connection: StoreClient | None = None
+        self._polled = ""
         self._rng = Random(SystemRandom().getrandbits(64))
 
     def _running_client(self) -> StoreClient:
@@ -260,12 +267,32 @@ class ShoalServers(ShoalBackend, RemoteStore):
 
     async def _refresh(self) -> None:
         """Refresh the server list regularly, because servers may be replaced over time."""
-        pause = AGAIN
+        now, client = asyncio.get_running_loop().time, self._running_client()
+        pause, due, known = AGAIN, 0.0, None
         while True:
             await asyncio.sleep(pause)
             pause = min(2 * pause, REFRESH)
-            some = self._rng.sample(self._members, min(len(self._members), CANDIDATES_MAX))
-            await self._discover([each for each in some if each not in self._url.addresses])
+            status = await self._poll(client) if pause == REFRESH else None
+            if status is None or (status, client.repeated) != known or now() >= due:
+                known = status, client.repeated
+                some = self._rng.sample(self._members, min(len(self._members), CANDIDATES_MAX))
+                errors = await self._discover([it for it in some if it not in self._url.addresses])
+                due = now() + (0 if errors else self._rng.uniform(0.5, 1.5) * REFRESH_MAX)
+
+    async def _poll(self, client: StoreClient) -> ClusterStatus | None:
+        """Return one server's status; None unless it has a leader and lists only known servers."""
+        server = self._polled or client.tracker.choose(RequestKind.STALE, "")
+        self._polled = ""
+        try:
+            answer = await client.read_from(server, STATUS_REQUEST)
+        except ConnectionError:
+            return None
+        status = decode_status(answer.result, has_quorum=False) if type(answer) is Done else None
+        if status is None or status.leader is None:
+            return None
+        self._polled = server  # an idle client keeps one connection
+        names = {known.name for known in self._servers.values()}
+        return status if names.issuperset(status.voters + status.learners) else None
 
 
 def _failed(known: ServerInfo) -> ServerInfo:

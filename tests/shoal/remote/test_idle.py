@@ -1,0 +1,44 @@
+"""An idle client costs the servers little, and still follows changes of the cluster."""
+
+import asyncio
+
+import pytest
+
+import shoal
+from shoal.testing.sim.remote import SimulatedServers
+from tests.support.simulated_store import URL, with_servers
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def fetches(monkeypatch):
+    """Return the times at which a client has fetched the member list."""
+    times, fetch = [], SimulatedServers._fetch
+
+    def timed(self, address):
+        times.append(asyncio.get_running_loop().time())
+        return fetch(self, address)
+
+    monkeypatch.setattr(SimulatedServers, "_fetch", timed)
+    return times
+
+
+@pytest.mark.parametrize("change", ["leader", "connection"])
+def test_an_idle_client_fetches_the_member_list_only_after_a_change(fetches, change):
+    async def story(cluster, nodes):
+        async with shoal.connect(URL) as client:
+            await asyncio.sleep(12)
+            fetches.clear()
+            await asyncio.sleep(20)
+            assert not fetches
+
+            if change == "leader":
+                store = next(iter(nodes.values())).machine.store
+                store.step_down(store.machine.now)
+            else:
+                cluster._world.kill(cluster._world.hosts[client._backend._polled.partition(".")[0]])
+            await asyncio.sleep(8)
+            assert fetches
+
+    with_servers(story)
