@@ -27,6 +27,9 @@ from shoal.engine.public import PublicObject
 #: The prefix of all barrier keys in a store that supports hidden keys.
 BARRIERS: Final = "\0shoal/barrier/"
 
+#: The number of tickets that a party reads while there are too few to open the barrier.
+_OLDEST: Final = 8
+
 
 class _Party(Ticket):
     """One caller that waits at a barrier.
@@ -48,31 +51,40 @@ class _Party(Ticket):
         Raises:
             TicketLost: This party's key or session may have been lost before the barrier opened.
         """
-        reads = Get(self._gate), Range(self.prefix, sort="create")
+        reads = self._reads(Range(self.prefix, sort="create", limit=_OLDEST))
         written, *found = expect(await self.create(b"%d" % self._parties, *reads), TxnOk).results
         self._created = revision = expect(written, PutOk).entry.create_revision
         position = self.store.position(revision)
         while True:
-            gate, tickets = expect(found[0], GetOk).entry, expect(found[1], RangeOk).entries
+            gate, tickets = expect(found[0], GetOk).entry, expect(found[1], RangeOk)
             if self._admits(gate):
                 break
             try:
-                if all(ticket.key != self.key for ticket in tickets):
+                if expect(found[2], GetOk).entry is None:
                     if await self._was_admitted(position, revision):
                         break
                     raise TicketLost
-                if not await self._open(gate, tickets):
+                passed, read = 0 if gate is None else int(gate.value), reads
+                if tickets.more and (
+                    tickets.count >= self._parties or tickets.entries[-1].create_revision <= passed
+                ):
+                    waiting = Range(self.prefix, sort="create", min_create_revision=passed + 1)
+                    read = self._reads(waiting)
+                elif not await self._open(gate, tickets.entries):
                     on_wait()
                     is_admitted, position = await self._follow(position, self.recheck)
                     if is_admitted:
                         break
-                found = list(expect(await self.store.read(Txn(then=reads)), TxnOk).results)
+                found = list(expect(await self.store.read(Txn(then=read)), TxnOk).results)
                 revision = expect(found[1], RangeOk).revision
             except NoSpace:
                 raise
             except (NoAnswer, OutcomeUnknown):
                 on_wait()  # the caller's timeout limits the retries
         self.has_passed = True
+
+    def _reads(self, tickets: Range) -> tuple[Get, Range, Get]:
+        return Get(self._gate), tickets, Get(self.key)
 
     def _admits(self, gate: Entry | None) -> bool:
         return gate is not None and int(gate.value) >= self._created

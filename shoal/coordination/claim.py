@@ -26,6 +26,8 @@ from contextlib import suppress
 from typing import Final, TypeAlias
 from uuid import uuid4
 
+from attrs import evolve
+
 from kvstore.change import Event
 from kvstore.commands import Check, Delete, Get, Operation, Put, Range, Txn
 from kvstore.entry import Entry
@@ -229,7 +231,7 @@ class Claim(Ticket):
                 lost. The caller must release this claim and retry with a new claim.
         """
         if on_wait is None:  # read first: a ticket of a failed attempt could block other attempts
-            found = expect(await self.store.read(self._line()), RangeOk)
+            found = await self._completed(expect(await self.store.read(self._line()), RangeOk))
             if self._blocker(found.entries) is not None:
                 return False
         self.held, ahead = await self._enqueue()
@@ -253,7 +255,8 @@ class Claim(Ticket):
         Return the new ticket's entry, and the entries of the earlier tickets that may block the new
         ticket, newest first.
         """
-        written, line = expect(await self.create(self._value, self._line()), TxnOk).results
+        read = evolve(self._line(), limit=None) if self._is_shared else self._line()
+        written, line = expect(await self.create(self._value, read), TxnOk).results
         return expect(written, PutOk).entry, expect(line, RangeOk).entries[1:]
 
     async def _take(self, on_wait: OnWait) -> bool:
@@ -270,15 +273,22 @@ class Claim(Ticket):
         A ticket is the key that represents one contender in the wait queue. Only earlier tickets
         can block this claim. The command returns the newest ticket first.
         """
-        limit = max(self._permits + 2, SHORT_LINE + 1 if self.store.has_deletion_logs else 0)
+        is_longer = self._is_shared or self.store.has_deletion_logs
         return Range(
             self.prefix,
             sort="create",
             descending=True,
-            limit=None if self._is_shared else limit,
+            limit=max(self._permits + 2, SHORT_LINE + 1 if is_longer else 0),
             max_create_revision=self._created or None,
             keys_only=not self._is_semaphore,
         )
+
+    async def _completed(self, found: RangeOk, *, stale: bool = False) -> RangeOk:
+        """Extend a result of `_line` while its limit may hide the blocker of a shared ticket."""
+        while self._is_shared and found.more and self._blocker(found.entries) is None:
+            longer = evolve(self._line(), limit=4 * len(found.entries))
+            found = expect(await self.store.read(longer, stale=stale), RangeOk)
+        return found
 
     def _blocker(self, ahead: Sequence[Entry]) -> Entry | None:
         """Return the queue entry that the caller must wait for, or None if there is none.
@@ -374,6 +384,7 @@ class Claim(Ticket):
         None instead of the tickets.
         """
         found = expect(await self.store.read(self._line(), stale=stale), RangeOk)
+        found = await self._completed(found, stale=stale)
         return found.entries[1:] if self.key in found.keys[:1] else None, found.revision
 
     async def monitor(self) -> None:

@@ -12,9 +12,12 @@ from kvstore.refusals import Malformed, Unsupported
 from kvstore.results import GetOk, PutOk, TxnOk
 from shoal.coordination.backend import Backend, expect
 
-#: The base and the maximum, in seconds, of the exponential backoff after a failed compare-and-swap.
-#: The delay is a random time up to the current backoff. The first retry has no delay.
-_BACKOFF: Final = (0.002, 0.25)
+#: The longest random delays after successive conflicts, in round trips, because about one attempt
+#: per round trip can succeed. They repeat, so that new callers have no advantage over old ones.
+_BACKOFF: Final = (2, 8, 32, 128)
+
+#: The seconds to which a round trip is limited, in case it included an outage.
+_ROUND_TRIP_MAX: Final = 0.1
 
 
 def attempt(key: str, value: bytes | None, by: int) -> Txn:
@@ -35,14 +38,17 @@ async def increment(store: Backend, key: str, by: int) -> int:
             raise ValueError(native.reason)
         if not isinstance(native, Unsupported):  # otherwise store version 2 is not active yet
             return int(expect(native, PutOk).entry.value)
-    value, conflicts = None, 0
+    now = asyncio.get_running_loop().time
+    value, conflicts, round_trip = None, 0, _ROUND_TRIP_MAX
     while True:
+        began = now()
         result = expect(await store.write(attempt(key, value, by)), TxnOk)
         if result.branch:
             return int(expect(result.results[0], PutOk).entry.value)
         found = expect(result.results[0], GetOk)
+        round_trip = min(round_trip, now() - began)
         if conflicts:
-            longest = min(_BACKOFF[0] * 2 ** min(conflicts, 10), _BACKOFF[1])
+            longest = round_trip * _BACKOFF[(conflicts - 1) % len(_BACKOFF)]
             await asyncio.sleep(SystemRandom().uniform(0, longest))
             found = expect(await store.read(Get(key)), GetOk)
         value, conflicts = None if found.entry is None else found.entry.value, conflicts + 1

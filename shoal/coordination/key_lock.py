@@ -14,7 +14,8 @@ With this handoff, passing on the lock takes one write instead of two.
 
 Only one session at a time can lock a key. The holders of a shared lock therefore lock the key with
 a common session, called the group session. Every holder renews the group session. The last holder
-to leave unlocks the key.
+to leave unlocks the key. A contender that was just joining the group then locks the key with the
+same session, so that concurrent contenders do not race with new sessions.
 
 A key that was created only for locking is deleted when the lock is released, unless a client has
 since written a value to the key. If the holder dies, `sweep_lock_keys` deletes such a key. The
@@ -83,6 +84,9 @@ HANDOFFS_MAX: Final = 15
 #: lock the key. In the ID, the session's TTL in milliseconds follows the prefix.
 GROUP: Final = "shoal readers "
 
+#: The `flags` of a shared ticket, by which one `Check` shows that a wait queue has no other kind.
+_READER: Final = 1 << 32
+
 
 class _KeyLock(Claim):
     """Base class for a contender, which is one attempt to acquire an exclusive or shared lock."""
@@ -140,6 +144,13 @@ class _KeyLock(Claim):
     def _is_locked(self) -> Check:
         return Check(self._name, "lock", "=", self._locker)
 
+    def _is_stored(self) -> tuple[Check, Check]:
+        """Return the conditions that the key is unlocked and was not created only for locking.
+
+        A key that this module created only for locking has `LOCK_ONLY` in its `flags` field.
+        """
+        return Check(self._name, "lock", "=", ""), Check(self._name, "flags", "!=", LOCK_ONLY)
+
     async def _read_key(self, *, retry: bool = True) -> GetOk:
         while True:  # the loss of the session ends this loop
             try:
@@ -167,13 +178,6 @@ class ExclusiveKeyLock(_KeyLock):
         self._displaced: bytes | None = None  # the stored value that `value` replaces
         self._successor: Entry | None = None  # the next ticket, as last seen
         self._handoffs = 0
-
-    def _is_stored(self) -> tuple[Check, Check]:
-        """Return the conditions that the key is unlocked and was not created only for locking.
-
-        A key that this module created only for locking has `LOCK_ONLY` in its `flags` field.
-        """
-        return Check(self._name, "lock", "=", ""), Check(self._name, "flags", "!=", LOCK_ONLY)
 
     def _try_unseen(self) -> tuple[Operation, ...]:
         """Return transaction operations that try to lock the key without reading the key first."""
@@ -319,6 +323,7 @@ class SharedKeyLock(_KeyLock):
     def __init__(self, store: Backend, session: Lease, name: str) -> None:
         super().__init__(store, session, name, is_shared=True)
         self._group: Lease | None = None
+        self._seen: GetOk | None = None  # the lock's key, if the last write has read it
 
     @property
     def sessions(self) -> Sequence[Lease]:
@@ -338,9 +343,28 @@ class SharedKeyLock(_KeyLock):
         prefix = self.store.line_prefix("reader", self._locker)
         return prefix + self.key.removeprefix(self.prefix), prefix
 
+    async def _enqueue(self) -> tuple[Entry, Sequence[Entry]]:
+        """Join the wait queue, and read it only if it may contain an exclusive ticket."""
+        put = Put(self.key, flags=_READER, owner=self.session.id)
+        are_shared = Check(prefix=self.prefix, target="flags", operand=_READER)
+        line = Txn((Check(prefix=self.prefix),), (self._line(),))
+        txn = Txn(then=(put, Txn((are_shared,), (), (line,)), Get(self._name)))
+        written, read, key = expect(await self._create_with(txn), TxnOk).results
+        ticket, found = expect(written, PutOk).entry, expect(read, TxnOk).results
+        if not found or not expect(found[0], TxnOk).branch:
+            self._seen = expect(key, GetOk)
+            return ticket, ()
+        self._created = ticket.create_revision
+        nearest = await self._completed(expect(expect(found[0], TxnOk).results[0], RangeOk))
+        if self.key not in nearest.keys[:1]:
+            raise TicketLost
+        return ticket, nearest.entries[1:]
+
     async def _take(self, on_wait: OnWait) -> bool:
         while True:
-            found = await self._read_key(retry=on_wait is not None)
+            found, self._seen = self._seen, None
+            if found is None:
+                found = await self._read_key(retry=on_wait is not None)
             holder = "" if found.entry is None else found.entry.lock_session
             if holder and not _group_ttl(holder):
                 if on_wait is None:
@@ -357,8 +381,11 @@ class SharedKeyLock(_KeyLock):
                     return False
                 on_wait()
                 await asyncio.sleep(delay)
-            elif (joined := expect(expect(result, TxnOk).results[0], TxnOk)).branch:
-                self.held = expect(joined.results[-1], GetOk).entry
+                continue
+            _, entered, key = expect(result, TxnOk).results
+            self._seen = expect(key, GetOk)
+            if (reader := expect(entered, GetOk).entry) is not None:
+                self.held, self.fencing = self._seen.entry, reader.mod_revision
                 return True
 
     def _use_group(self, group: Lease) -> None:
@@ -376,9 +403,16 @@ class SharedKeyLock(_KeyLock):
         """
         group = self.store.sessions.create(_group_ttl(holder))
         group.id = holder
-        await group.renew()
+        is_open = await group.renew()
         self._use_group(group)
-        return await self._enter(self._is_locked())
+        name, again = self._name, []
+        if is_open:
+            # A remaining holder has been revoked, which locking the key again would hide from it.
+            has_left = Check(prefix=self._reader()[1], operand=False)
+            keep = self._entering((has_left, *self._is_stored()), (Lock(name, holder),))
+            create = self._create(self.store.name.encode())
+            again.append(self._entering((has_left, Check(name, operand=False)), create, keep))
+        return await self._enter(self._entering((self._is_locked(),), (), *again))
 
     async def _lead(self, entry: Entry | None) -> Result:
         """Try to become the first holder of the shared lock.
@@ -393,15 +427,14 @@ class SharedKeyLock(_KeyLock):
         take: tuple[Operation, ...] = (Lock(self._name, group.id),)
         if entry is None or entry.flags == LOCK_ONLY or _only_locks_wrote(entry):
             take = self._create(self.store.name.encode())
-        seen = 0 if entry is None else entry.mod_revision
-        return await self._enter(Check(self._name, "mod", "=", seen), *take)
+        is_unchanged = Check(self._name, "mod", "=", 0 if entry is None else entry.mod_revision)
+        return await self._enter(self._entering((is_unchanged,), take))
 
-    async def _enter(self, condition: Check, *take: Operation) -> Result:
-        enter = Put(self._reader()[0], owner=self.session.id)
-        result = await self.update(Txn((condition,), (enter, *take, Get(self._name))))
-        if isinstance(result, TxnOk) and (done := expect(result.results[0], TxnOk)).branch:
-            self.fencing = expect(done.results[0], PutOk).entry.mod_revision
-        return result
+    def _entering(self, when: tuple[Check, ...], take: Sequence[Operation], *otherwise: Txn) -> Txn:
+        return Txn(when, (Put(self._reader()[0], owner=self.session.id), *take), otherwise)
+
+    async def _enter(self, attempt: Txn) -> Result:
+        return await self.update(attempt, Get(self._reader()[0]), Get(self._name))
 
     def cleanup(self) -> Txn:
         """Return the transaction that removes this contender from the lock's wait queue.
