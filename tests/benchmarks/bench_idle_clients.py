@@ -1,0 +1,45 @@
+"""Measure the CPU time of a server whose clients are connected and idle.
+
+    python -m tests.benchmarks.bench_idle_clients [CLIENTS] [SECONDS]
+
+One `shoal serve` process has all the clients, which start over ten seconds and write once. The
+measurement begins 20 seconds later. It reads `/proc`, so it needs Linux.
+"""
+
+import asyncio
+import resource
+import sys
+import tempfile
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+import shoal
+from tests.benchmarks.processor_time import used
+from tests.support.serve import serve
+
+
+async def measure(process, address, clients, seconds):
+    async with AsyncExitStack() as stack:
+        for _ in range(clients):
+            store = await stack.enter_async_context(shoal.connect(f"shoal://{address}"))
+            await asyncio.gather(store.put("key", b""), asyncio.sleep(10 / clients))
+        await asyncio.sleep(20)
+        before = used([process])
+        await asyncio.sleep(seconds)
+        print(f"{clients} idle clients: {(used([process]) - before) / seconds:.1%} of a core")
+
+
+def main(clients=1000, seconds=120):
+    _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
+    with tempfile.TemporaryDirectory() as folder:
+        server = serve(Path(folder))
+        try:
+            address = server.wait_for(r"127\.0\.0\.1:\d+")[0]
+            asyncio.run(measure(server._process.pid, address, clients, seconds))
+        finally:
+            server.end()
+
+
+if __name__ == "__main__":
+    main(*map(int, sys.argv[1:]))
