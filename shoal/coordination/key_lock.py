@@ -28,6 +28,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 from attrs import evolve
@@ -151,13 +152,10 @@ class _KeyLock(Claim):
         """
         return Check(self._name, "lock", "=", ""), Check(self._name, "flags", "!=", LOCK_ONLY)
 
-    async def _read_key(self, *, retry: bool = True) -> GetOk:
+    async def _read_key(self) -> GetOk:
         while True:  # the loss of the session ends this loop
-            try:
+            with suppress(NoAnswer):
                 return expect(await self.store.read(Get(self._name)), GetOk)
-            except NoAnswer:
-                if not retry:
-                    raise
 
     async def _wait_until_free(self, found: GetOk) -> None:
         """Wait for a change to the lock's key.
@@ -351,20 +349,21 @@ class SharedKeyLock(_KeyLock):
         txn = Txn(then=(put, Txn((are_shared,), (), (line,)), Get(self._name)))
         written, read, key = expect(await self._create_with(txn), TxnOk).results
         ticket, found = expect(written, PutOk).entry, expect(read, TxnOk).results
-        if not found or not expect(found[0], TxnOk).branch:
-            self._seen = expect(key, GetOk)
-            return ticket, ()
         self._created = ticket.create_revision
-        nearest = await self._completed(expect(expect(found[0], TxnOk).results[0], RangeOk))
-        if self.key not in nearest.keys[:1]:
-            raise TicketLost
-        return ticket, nearest.entries[1:]
+        if found and (listed := expect(found[0], TxnOk).results):
+            nearest = await self._completed(expect(listed[0], RangeOk))
+            if self.key not in nearest.keys[:1]:
+                raise TicketLost
+            if self._blocker(nearest.entries) is not None:
+                return ticket, nearest.entries[1:]
+        self._seen = expect(key, GetOk)
+        return ticket, ()
 
     async def _take(self, on_wait: OnWait) -> bool:
         while True:
             found, self._seen = self._seen, None
             if found is None:
-                found = await self._read_key(retry=on_wait is not None)
+                found = await self._read_key()
             holder = "" if found.entry is None else found.entry.lock_session
             if holder and not _group_ttl(holder):
                 if on_wait is None:

@@ -2,8 +2,8 @@
 
     python -m tests.benchmarks.bench_idle_clients [CLIENTS] [SECONDS]
 
-One `shoal serve` process has all the clients, which start over ten seconds and write once. The
-measurement begins 20 seconds later. It reads `/proc`, so it needs Linux.
+One `shoal serve` process has all the clients, of which 25 start each second and write once. The
+measurement begins a minute later. It reads `/proc`, so it needs Linux.
 """
 
 import asyncio
@@ -20,10 +20,14 @@ from tests.support.serve import serve
 
 async def measure(process, address, clients, seconds):
     async with AsyncExitStack() as stack:
-        for _ in range(clients):
+
+        async def start(delay):
+            await asyncio.sleep(delay)
             store = await stack.enter_async_context(shoal.connect(f"shoal://{address}"))
-            await asyncio.gather(store.put("key", b""), asyncio.sleep(10 / clients))
-        await asyncio.sleep(20)
+            await store.put("key", b"")
+
+        await asyncio.gather(*(start(number / 25) for number in range(clients)))
+        await asyncio.sleep(60)
         before = used([process])
         await asyncio.sleep(seconds)
         print(f"{clients} idle clients: {(used([process]) - before) / seconds:.1%} of a core")
@@ -35,7 +39,7 @@ def main(clients=1000, seconds=120):
     with tempfile.TemporaryDirectory() as folder:
         server = serve(Path(folder))
         try:
-            address = server.wait_for(r"127\.0\.0\.1:\d+")[0]
+            address = server.wait_for(r"listens on ([\d.:]+)")[1]
             asyncio.run(measure(server._process.pid, address, clients, seconds))
         finally:
             server.end()

@@ -18,6 +18,7 @@ import shoal.testing
 from kvstore import Compact, Config, Put
 from shoal import txn
 from shoal.coordination import claim, key_lock
+from shoal.coordination.lease import Lease
 from shoal.node.client.store import ShoalBackend
 from shoal.testing.runner.decorator import play
 from tests.support.recipes import client, record, simulated, started
@@ -870,7 +871,7 @@ async def test_a_barrier_with_timeout_zero_does_not_retry_during_an_outage(node)
 
 
 @simulated
-async def test_a_shared_lock_with_timeout_zero_does_not_retry_during_an_outage(node):
+async def test_a_shared_lock_with_timeout_zero_needs_no_read_that_could_be_retried(node):
     read = ShoalBackend.read
 
     async def fail(store, request, **options):
@@ -879,5 +880,41 @@ async def test_a_shared_lock_with_timeout_zero_does_not_retry_during_an_outage(n
             raise shoal.NoAnswer("outage", sent=False)
         return await read(store, request, **options)
 
-    with mock.patch.object(ShoalBackend, "read", fail), pytest.raises(shoal.NoAnswer):
-        await node.lock("document", shared=True).acquire(timeout=0)
+    with mock.patch.object(ShoalBackend, "read", fail):
+        async with node.lock("document", shared=True, timeout=0) as hold:
+            assert hold.is_held  # the key is read in the write that joins the wait queue
+
+
+@simulated
+async def test_a_reader_waits_for_a_writer_that_is_far_ahead_in_the_queue(node):
+    readers = [node.lock("document", shared=True) for _ in range(40)]
+    async with node.lock("document"):
+        waiting = [asyncio.create_task(reader.acquire()) for reader in readers]
+        await asyncio.sleep(1)
+        assert not await node.lock("document", shared=True).acquire(timeout=0)
+        with mock.patch("shoal.coordination.key_lock.SharedKeyLock._take") as take:
+            await asyncio.sleep(12)  # the waiters read the queue again
+        take.assert_not_called()
+    assert all(await asyncio.gather(*waiting))
+    await asyncio.gather(*(reader.release() for reader in readers))
+    assert not await all_keys(node)
+
+
+@simulated
+async def test_a_joining_reader_does_not_hide_a_revocation(node):
+    first, second, renew = (*(node.lock("document", shared=True) for _ in "12"), Lease.renew)
+    await first.acquire()
+
+    async def revoke(session):
+        if session.id.startswith("shoal readers"):
+            await node.delete("document")
+        return await renew(session)
+
+    with mock.patch.object(Lease, "renew", revoke):
+        await second.acquire()
+
+    assert await first.wait_lost(timeout=10)
+    assert second.is_held
+    await second.release()
+    with pytest.raises(shoal.LockLost):
+        await first.release()
