@@ -58,9 +58,9 @@ RECIPES = {
 
 class Figures(NamedTuple):
     rate: float
-    requests: float  # for each operation, like `size`
-    size: float
-    rounds: float  # the operations for each caller, until every caller had completed some
+    requests: float  # for each operation
+    size: float  # the mean bytes of a request and its response
+    rounds: float  # the mean operations of a caller, over those of the slowest
 
 
 @cache
@@ -89,14 +89,15 @@ def measure(recipe, callers):
             await asyncio.gather(*(store.put("warm", b"") for store in stores))
             sizes.clear()
             began, least = cluster.now, max(1, 20 // callers)
-            tasks = [asyncio.create_task(repeat(stores[n % 10], n)) for n in range(callers)]
+            work = (repeat(stores[n % CLIENTS_MAX], n) for n in range(callers))
+            tasks = [*map(asyncio.create_task, work)]
             while min(done) < least or cluster.now < began + 2:
                 assert cluster.now < began + 90, f"a caller starves: {done}"
                 assert not any(task.done() and task.result() for task in tasks)
                 await asyncio.sleep(0.05)
             total = sum(done)
             rate, rounds = total / (cluster.now - began), total / callers / min(done)
-            figures.append(Figures(rate, len(sizes) / total, sum(sizes) / total, rounds))
+            figures.append(Figures(rate, len(sizes) / total, sum(sizes) / len(sizes), rounds))
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
@@ -117,7 +118,7 @@ def test_many_callers_get_as_much_done_as_one(recipe, callers):
     print(f"{recipe}: {one} alone, {many} with {callers} callers")
     assert many.rate >= 0.8 * one.rate
     assert many.requests < 20
-    assert many.size < 8000
+    assert many.size < 1500
     assert many.rounds < 8
 
 
