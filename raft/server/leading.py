@@ -64,6 +64,7 @@ class Leader:
         # Last index and size of each batch of proposals that is not applied yet, because it waits
         # for a quorum or for the local disk.
         self._backlog: deque[tuple[int, int]] = deque()
+        self._backlog_size = 0
         self._dropping = False
         # The log at the beginning of the term may contain a change that has not taken effect yet.
         self._pending_change_index = core.log.last_index
@@ -105,7 +106,7 @@ class Leader:
         """
         self._check_no_transfer()
         core, config = self._core, self._core.config
-        waiting, waiting_size = core.log.last_index - core.applied, self.replication.backlog_size
+        waiting, waiting_size = core.log.last_index - core.applied, self._backlog_size
         if waiting + count > config.uncommitted_entries_max or (
             waiting_size and size and waiting_size + size > config.uncommitted_size_max
         ):
@@ -123,7 +124,7 @@ class Leader:
         core, config = self._core, self._core.config
         waiting = core.log.last_index - core.applied
         if waiting < config.uncommitted_entries_max and (
-            self.replication.backlog_size < config.uncommitted_size_max
+            self._backlog_size < config.uncommitted_size_max
         ):
             self._dropping = False
             core.emit(BacklogDrained())
@@ -134,7 +135,7 @@ class Leader:
 
     def _appended(self, size: int) -> None:
         """Schedule the disk write and replication of new log entries, which total `size` bytes."""
-        self.replication.backlog_size += size
+        self._backlog_size += size
         self._backlog.append((self._core.log.last_index, size))
         self._durability.changed(size)
         self.replication.nudge_all()
@@ -174,7 +175,7 @@ class Leader:
         """
         backlog, core = self._backlog, self._core
         while backlog and backlog[0][0] <= core.applied:
-            self.replication.backlog_size -= backlog.popleft()[1]
+            self._backlog_size -= backlog.popleft()[1]
         if self._dropping:
             self._report_room()
         if core.configuration.auto_leave and core.applied >= self._pending_change_index:
@@ -398,7 +399,7 @@ class Leader:
         core = self._core
         self.replication.check_invariants()
         assert core.log.term_at(self.first_index) in (core.term, None)
-        assert self.replication.backlog_size == sum(size for _, size in self._backlog)
+        assert self._backlog_size == sum(size for _, size in self._backlog)
         self.rounds.check_invariants(transferring=self._transfer.to is not None)
         assert all(
             peer.state is not PROBE or len(peer.ends) == 0

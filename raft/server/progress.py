@@ -71,7 +71,7 @@ class Progress:
         is_regressed: Whether the follower reported that it has lost acknowledged entries. Such a
             follower does not vote.
         priority: The election priority (`Config.priority`) that the follower reported.
-        window: Limits the snapshot chunks and the committed entries in flight.
+        window: Limits the entries and snapshot chunks in flight.
         advanced_at: When the follower last acknowledged new entries or a snapshot chunk.
         snapshot_backoff: Seconds to wait after the next snapshot that the follower rejects.
         snapshot_after: No snapshot transfer begins before this time.

@@ -14,6 +14,7 @@ raft.go for the handling of each response.
 from __future__ import annotations
 
 import math
+from typing import Final
 
 from raft.config import Config
 from raft.entries import NO_ENTRIES, Entries
@@ -41,8 +42,11 @@ from raft.server.message_size import trim_entries
 from raft.server.progress import PROBE, REPLICATE, SNAPSHOT, Progress
 from raft.server.snapshot_sending import BACKOFF_MAX, SnapshotSending
 from raft.server.transfer import Transfer
-from raft.server.window import WINDOW_MIN, Window
+from raft.server.window import WINDOW_FIRST, WINDOW_MIN, Window
 from raft.stored import SnapshotFile
+
+#: The most bytes of entries in a probe that follows a heartbeat, and so may be one of many copies.
+_REPEATED_PROBE_SIZE: Final = 256
 
 
 def _window(config: Config) -> tuple[int, int, int]:
@@ -60,8 +64,6 @@ class Replication:
 
     Attributes:
         peers: The replication progress of every other cluster member, by server ID in sorted order.
-        backlog_size: The size of this term's proposals that are not applied yet. That much may be
-            in flight in addition to a follower's window, so the window never delays a commit.
     """
 
     def __init__(
@@ -73,7 +75,6 @@ class Replication:
         self._transfer = transfer
         self._render = self._render_next
         self.peers: dict[str, Progress] = {}
-        self.backlog_size = 0
         # Members that the current configuration removed, and that were not yet notified.
         self._departed: dict[str, Progress] = {}
         # The leader's own progress as a voter. The leader is always considered active.
@@ -83,6 +84,8 @@ class Replication:
         self._voters: list[Progress] = []
         self._outgoing: list[Progress] = []
         self.update_members(core.log.last_index + 1)
+        for peer in self.peers.values():
+            peer.window.size = WINDOW_FIRST
 
     # --- members
 
@@ -291,7 +294,7 @@ class Replication:
         if (
             first <= last
             and peer.inflight_size < config.inflight_size_max
-            and peer.inflight_size < peer.window.size + self.backlog_size
+            and peer.inflight_size < peer.window.size
             and len(peer.ends) < config.inflight_messages_max
         ):
             if first <= log.base_index:
@@ -299,7 +302,9 @@ class Replication:
             if first == last:
                 entries = log.entries(first, last)
             else:
-                entries = self._next_batch(peer, peer.window.piece(4) + self.backlog_size)
+                # The window grows to twice the usual batch of proposals, which then stays whole.
+                piece = peer.window.piece(2 if first > self._core.commit else 4)
+                entries = self._next_batch(peer, min(piece, peer.window.size - peer.inflight_size))
             message = self._append_message(peer, entries)
             peer.sent(first + len(entries.payloads) - 1, entries.size)
             if 2 * peer.inflight_size > peer.window.size or peer.inflight_size > 4 * WINDOW_MIN:
@@ -327,8 +332,9 @@ class Replication:
         peer.paused = True
         if first == 1 and not (self._core.may_replay or peer.is_witness):
             return self._instead_of_replay(peer)
-        entries = self._next_batch(peer, WINDOW_MIN) if first <= last else NO_ENTRIES
-        return self._append_message(peer, entries if entries.size <= WINDOW_MIN else NO_ENTRIES)
+        room = _REPEATED_PROBE_SIZE if peer.probe_due else WINDOW_MIN
+        entries = self._next_batch(peer, room) if first <= last else NO_ENTRIES
+        return self._append_message(peer, entries if entries.size <= room else NO_ENTRIES)
 
     def _instead_of_replay(self, peer: Progress) -> InstallSnapshot | None:
         """Send a snapshot to a follower with an empty log, or request one if there is none."""

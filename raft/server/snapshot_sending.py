@@ -118,7 +118,7 @@ class SnapshotSending:
             self._stuck_at = offset
             return self.retry(now)
         inflight = self._inflight
-        if inflight and self.acked >= self._recovered_at:  # Otherwise the chunk may be a copy.
+        if inflight and not self._backoff:  # Otherwise the response may be to either copy.
             self._round_trip = max(now - inflight[0][1], 0.875 * self._round_trip)
         # The last chunk is acknowledged by an `AppendEntriesResponse`.
         self._inflight = [each for each in inflight if each[0] > offset or each[0] == self.size]
@@ -142,14 +142,16 @@ class SnapshotSending:
         limit = max(BACKOFF_MAX * self._config.election_timeout, 2 * self._round_trip)
         self._backoff = min(2 * (self._backoff or self._silence()), limit)
         self._window.position = 0
-        if self.acked and self.acked >= self._recovered_at:
-            self._window.lost()
+        if self.acked >= self._recovered_at:
+            self._recovered_at = self.sent
+            if self.acked:
+                self._window.lost()
         if self._stuck_at is not None and self._stuck_at < self.acked:
-            self.acked = self.sent = self._stuck_at
+            self.acked = self.sent = self._recovered_at = self._stuck_at
             self._inflight.clear()
         else:
             self._is_resend_due = True
-        self._stuck_at, self._recovered_at = None, self.sent
+        self._stuck_at = None
         return True
 
     def _timeout(self) -> float:

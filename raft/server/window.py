@@ -1,13 +1,13 @@
 """The congestion window of one follower: how much bulk data may be in flight to it.
 
-Heartbeats share a link with snapshots and with the entries of a follower that catches up. The
-window grows while a round trip takes less than a quarter of the election timeout, and shrinks when
-it takes longer, so that the link is busy and its queue is short.
+Heartbeats share a link with entries and snapshots. The window grows while a round trip takes less
+than a quarter of the election timeout, and shrinks when it takes longer, so that the link is busy
+and its queue is short.
 
 One message at a time is timed. Its acknowledgement also waits for the follower's disk, so the round
 trip of a later heartbeat counts instead if it is shorter.
 
-Source: RFC 6817 (LEDBAT) for the delay target; RFC 5681 for slow start.
+Source: RFC 6817 (LEDBAT) for the delay target; RFC 5681 and RFC 6928 for slow start.
 """
 
 from __future__ import annotations
@@ -15,8 +15,10 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-#: The first and the smallest window, in bytes.
+#: The smallest window in bytes. Transfers start with it, because many may start at once.
 WINDOW_MIN: Final = 4096
+#: The window of each follower when a term begins.
+WINDOW_FIRST: Final = 16384
 
 
 class Window:

@@ -81,7 +81,7 @@ BUGS = (
             Edit(
                 _LEADER + "__init__",
                 "self._backlog: deque[tuple[int, int]] = deque()",
-                "self._backlog = deque()\n    self.replication.backlog_size = core.stats.proposed",
+                "self._backlog = deque()\n    self._backlog_size = core.stats.proposed",
             ),
         ),
         (

@@ -1,0 +1,120 @@
+"""Entries and snapshots on a slow link: they fill it, and heartbeats still pass."""
+
+from random import Random
+
+import pytest
+
+from raft import AddLearner, Config, RoleChanged, SendMessage
+from raft.messages import AppendEntries, Heartbeat, HeartbeatResponse
+from raft.server.window import WINDOW_MIN, Window
+from raft.testing import Cluster, Journal, make_raft
+
+RATE = 125_000
+
+
+class Large(Journal):
+    def snapshot(self):
+        return super().snapshot() + Random(1).randbytes(500_000)
+
+    def restore(self, data):
+        assert data[-500_000:] == Random(1).randbytes(500_000)
+        super().restore(data[:-500_000])
+
+
+def started(make=make_raft, **options):
+    cluster = Cluster(make, seed=1, latency=(0.025, 0.025), check=False, **options)
+    cluster.start(3)
+    cluster.elect("n1")
+    cluster.run(0.5)
+    cluster.trace.clear()
+    return cluster
+
+
+def longest_heartbeat(cluster, until, within):
+    """Run until the condition holds; return the longest round trip of a heartbeat."""
+    sent, delays = {}, []
+
+    def on_output(_, output):
+        if type(output) is SendMessage and type(output.message) is Heartbeat:
+            sent.setdefault(output.message.round, cluster.now)
+
+    def on_input(_, method, arguments):
+        if method == "receive" and type(arguments[0]) is HeartbeatResponse:
+            delays.append(cluster.now - sent.get(arguments[0].round, cluster.now))
+
+    cluster._on_output, cluster._on_input = on_output, on_input
+    assert cluster.run_until(until, within)
+    assert cluster.events(RoleChanged, at="n2") == []
+    return max(delays)
+
+
+def test_a_burst_of_proposals_delays_no_heartbeat():
+    cluster = started()
+    cluster.throttle("n1", RATE, queue_size=1 << 22)
+
+    cluster.propose(*[bytes(1000)] * 300)
+
+    assert longest_heartbeat(cluster, cluster.agreed, 1.5 * 600_000 / RATE) < 0.5
+    assert cluster.links["n1"][0].bytes < 1.1 * 600_000
+
+
+def test_a_usual_batch_of_proposals_travels_in_one_message():
+    cluster = started()
+    for _ in range(5):
+        sent = []
+        cluster._on_output = lambda _, output, sent=sent: sent.append(output)
+        cluster.propose(*[bytes(1000)] * 100)
+        assert cluster.run_until(cluster.agreed, 1.0)
+
+    messages = [output.message for output in sent if type(output) is SendMessage]
+    sizes = [each.entries.size for each in messages if type(each) is AppendEntries]
+    assert [size for size in sizes if size] == [100_000] * 2
+
+
+def add_learner(cluster):
+    cluster.propose(b"x")
+    cluster.run(0.5)
+    cluster.compact("n1")
+    cluster.add("n4")
+    cluster.change(AddLearner("n4"))
+    return lambda: cluster.application("n4").count == 1
+
+
+@pytest.mark.parametrize("streaming", [False, True])
+@pytest.mark.parametrize("queue_size", [1 << 14, 1 << 22])
+def test_a_snapshot_fills_the_link_and_delays_no_heartbeat(streaming, queue_size):
+    cluster = started(application=Large, config=Config(trailing_entries=0), streaming=streaming)
+    cluster.throttle("n1", RATE, queue_size=queue_size)
+
+    assert longest_heartbeat(cluster, add_learner(cluster), 1.5 * 500_000 / RATE) < 0.5
+    assert cluster.links["n1"][0].bytes < 1.15 * 500_000
+
+
+def test_a_snapshot_resumes_after_a_partition():
+    cluster = started(application=Large, config=Config(trailing_entries=0))
+    has_arrived = add_learner(cluster)
+    cluster.throttle("n4", RATE)
+    cluster.run(3.0)
+    assert cluster.links["n4"][1].bytes > 250_000
+
+    cluster.partition(["n4"])
+    cluster.run(20.0)
+    cluster.heal()
+
+    assert cluster.run_until(has_arrived, 8.0)
+    assert cluster.links["n4"][1].bytes < 1.15 * 500_000
+
+
+def test_a_long_path_is_not_taken_for_a_queue():
+    window = Window()
+    for now, delay in enumerate([0.01, 0.45, 0.45, 0.45, 0.45]):
+        window.sent(now + 1, window.size, now)
+        window.acknowledged(now + 1, now + delay, 1.0)
+    smallest = window.size
+
+    for now in range(5, 15):
+        window.sent(now + 1, window.size, now)
+        window.acknowledged(now + 1, now + 0.45, 1.0)
+
+    assert smallest < 2 * WINDOW_MIN
+    assert window.size > 5 * WINDOW_MIN
