@@ -84,6 +84,7 @@ class Mover:
     def _start(self, now: float, timeout: float) -> None:
         self._deadline = now + timeout
         self._healthy_at = now
+        self._too_slow_at = inf
         self._catch_up: CatchUp | None = None
 
     def request(self, request: MoveRequest, now: float) -> str:
@@ -171,7 +172,9 @@ class Mover:
         ):
             leaving = [DemoteVoter(old), self._mark_leaving(old)] if old in voters else []
             return [PromoteLearner(new), UpdateMember(new, metadata=b""), *leaving]
-        is_advancing = any(
+        if readiness is Readiness.TOO_SLOW:  # Such a learner can advance forever.
+            self._too_slow_at = min(self._too_slow_at, now)
+        is_advancing = now < self._too_slow_at + STALL_TIMEOUT and any(
             peer.id == new and peer.stalled_for < STALL_TIMEOUT for peer in status.peers
         )
         if is_advancing and readiness in (Readiness.CATCHING_UP, Readiness.TOO_SLOW):

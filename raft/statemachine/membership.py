@@ -11,7 +11,8 @@ out.
 
 The leader removes a voter only after a majority of the remaining voters has responded. Otherwise it
 appends a refusal, from which the requesting server learns the outcome. When an addition times out,
-the requesting server and the leader each undo it, in case the other one has failed.
+the requesting server and the leader each undo it, in case the other one has failed. While a learner
+catches up, the leader appends progress reports, which restart the default timeout on both.
 
 Source: Raft dissertation 4.2.1.
 """
@@ -43,9 +44,13 @@ from raft.promotion import CatchUp, Readiness
 from raft.raft import Raft
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
+from raft.statemachine.settings import STALL_TIMEOUT
 from raft.statemachine.state import MEMBERSHIP
+from raft.status import Status
 
 _NONCE_BYTES = 8
+#: Seconds between two progress reports.
+_REPORT_INTERVAL = STALL_TIMEOUT / 10
 _NO_QUORUM = (
     "removing {} would leave no live majority of voters: remove the failed servers first, or pass"
     " force=True"
@@ -53,7 +58,7 @@ _NO_QUORUM = (
 
 
 class Mode(IntEnum):
-    """The variant of a removal. Servers that do not know a mode ignore the entry."""
+    """The variant of an entry. Servers that do not know a mode ignore the entry."""
 
     NORMAL = 0
     FORCE = 1
@@ -62,6 +67,8 @@ class Mode(IntEnum):
     """Remove the server only if it is a learner, and allow its ID to be added again."""
     REFUSED = 3
     """Not a request: the leader has refused to remove the server."""
+    PROGRESS = 4
+    """Not a request: the learner is catching up."""
 
 
 @frozen
@@ -158,7 +165,9 @@ class _Assignment:
     began: float
     deadline: float
     is_new: bool
+    reported_at: float
     catch_up: CatchUp | None = None
+    was_too_slow: bool = False
 
 
 class Membership:
@@ -223,6 +232,9 @@ class Membership:
                 if waiting.is_committed and waiting.goal == Goal(goal.server, False):
                     waiting.is_refused = True
             return
+        if goal.mode is Mode.PROGRESS:
+            self._restart_timeouts(goal.server, now)
+            return
         is_new = goal.is_member and goal.server not in raft.configuration.members
         if (request := self.pending.get(entry)) is not None and not request.is_committed:
             request.is_committed, request.is_new = True, is_new
@@ -230,8 +242,15 @@ class Membership:
             known = self._assignments.get(goal.server)
             if known is None or (known.goal, known.term) != (goal, term):
                 deadline = now + self._timeout
-                self._assignments[goal.server] = _Assignment(goal, term, now, deadline, is_new)
+                self._assignments[goal.server] = _Assignment(goal, term, now, deadline, is_new, now)
             self.due = min(self.due, now + raft.config.heartbeat_interval)
+
+    def _restart_timeouts(self, learner: str, now: float) -> None:
+        tasks: list[_Request | _Assignment] = [*self.pending.values(), *self._assignments.values()]
+        for task in tasks:
+            is_addition = task.goal.is_member and task.goal.server == learner
+            if is_addition and self._timeout is STALL_TIMEOUT:
+                task.deadline = now + STALL_TIMEOUT
 
     def handle_timeout(self, now: float) -> None:
         """Process the pending membership requests; do nothing if `now` is before `self.due`.
@@ -289,7 +308,7 @@ class Membership:
             return False
         if not self._keeps_quorum(assignment, now):
             is_waiting = now - assignment.began < raft.config.election_timeout
-            return is_waiting or not self._refuse(assignment.goal, now)
+            return is_waiting or not self._report(assignment.goal, Mode.REFUSED, now)
         if not isinstance(step, PromoteLearner) or (
             self._has_caught_up(assignment, now) and self._unsupported(step.id) == ""
         ):
@@ -305,10 +324,10 @@ class Membership:
         within = min(now - assignment.began, raft.config.election_timeout)
         return raft.status().keeps_quorum(without=goal.server, within=within)
 
-    def _refuse(self, goal: Goal, now: float) -> bool:
-        """Append the refusal of a removal; return whether the log has accepted it."""
+    def _report(self, goal: Goal, mode: Mode, now: float) -> bool:
+        """Append a report on a request; return whether the log has accepted it."""
         try:
-            self._raft.propose(evolve(goal, mode=Mode.REFUSED).encode(bytes(_NONCE_BYTES)), now)
+            self._raft.propose(evolve(goal, mode=mode).encode(bytes(_NONCE_BYTES)), now)
         except RaftError:
             return False
         return True
@@ -318,9 +337,21 @@ class Membership:
         rounds = assignment.catch_up or CatchUp(
             assignment.goal.server, raft.config.election_timeout
         )
-        readiness = rounds.observe(raft.status(), now)
+        status = raft.status()
+        readiness = rounds.observe(status, now)
         assignment.catch_up = None if readiness is Readiness.TOO_SLOW else rounds
+        # A learner that is slower than the writes advances forever.
+        assignment.was_too_slow |= readiness is Readiness.TOO_SLOW
+        if readiness is Readiness.CATCHING_UP and not assignment.was_too_slow:
+            self._report_progress(assignment, status, now)
         return readiness is Readiness.READY
+
+    def _report_progress(self, assignment: _Assignment, status: Status, now: float) -> None:
+        goal, elapsed = assignment.goal, now - assignment.reported_at
+        [learner] = (peer for peer in status.peers if peer.id == goal.server)
+        is_due = learner.stalled_for < _REPORT_INTERVAL <= elapsed
+        if is_due and self._report(goal, Mode.PROGRESS, now):
+            assignment.reported_at = now
 
     def _refusal(self, step: SingleChange) -> str:
         """Return why the current configuration forbids the change `step`, or "" if it does not.

@@ -9,6 +9,8 @@ from math import inf
 
 from raft.errors import ProposalDropped
 from raft.raft import Raft
+from raft.server.snapshot_sending import BACKOFF_MAX
+from raft.server.window import WINDOW_FIRST
 
 
 class Outbox:
@@ -23,6 +25,7 @@ class Outbox:
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
         self._retry_at: dict[bytes, float] = {}
+        self._size = 0
         # The leader and the term that received the entries.
         self._leadership: tuple[str | None, int] = (None, 0)
         self.due = inf
@@ -30,11 +33,13 @@ class Outbox:
     def add(self, entry: bytes, now: float) -> None:
         """Propose an entry through the leader, if one is known; retry until `discard` is called."""
         self.follow_leader(now)
+        self._size += 0 if entry in self._retry_at else len(entry)
         self._send(entry, now)
 
     def discard(self, entry: bytes) -> None:
         """Stop resending `entry` to the leader. A copy that was already sent may still commit."""
-        self._retry_at.pop(entry, None)
+        if self._retry_at.pop(entry, None) is not None:
+            self._size -= len(entry)
         if not self._retry_at:
             self.due = inf
 
@@ -63,7 +68,9 @@ class Outbox:
                 raft.propose(entry, now)
             elif raft.leader is not None:
                 raft.forward((entry,), now)
-                retry_at = now + raft.config.election_timeout
+                # Copies of large entries would fill a slow link, and the log.
+                timeouts = min(1 + self._size // WINDOW_FIRST, BACKOFF_MAX)
+                retry_at = now + timeouts * raft.config.election_timeout
         except ProposalDropped:
             retry_at = now + raft.config.heartbeat_interval
         self._retry_at[entry] = retry_at

@@ -538,3 +538,16 @@ def test_initial_must_name_the_server_itself():
         ReplicatedStateMachine("n1", rng=Random(), now=0.0, initial="n1")
     with pytest.raises(ValueError, match="n1"):
         ReplicatedStateMachine("n1", rng=Random(), now=0.0, initial=["n2"])
+
+
+def test_large_commands_on_a_slow_link_are_forwarded_once():
+    service = Service()
+    service.request("n2", "submit", b"opens the session")
+    service.throttle("n2", 64_000)
+    before = service.machine("n1").last_index
+
+    numbers = [service.call("n2", "submit", bytes(8000)) for _ in range(12)]
+
+    assert {type(service.outcome("n2", number)) for number in numbers} == {RequestCompleted}
+    service.run(3.0)
+    assert service.machine("n1").last_index - before <= 14
