@@ -163,6 +163,8 @@ class Downloads:
         self._backoff: dict[str, tuple[float, float]] = {}
         # The round trip to the last source that was alone, and so saw no other source's queue.
         self._base_delay = 0.0
+        # A message transport drops a piece that overflows its queue, before any delay shows.
+        self._piece_max = PIECE_MAX
 
     def offer(self, peer: Node, stamps: Iterable[Stamp], *, is_rumour: bool) -> None:
         """Queue states. Anti-entropy moves a queued state to `peer`, in case its source is slow."""
@@ -252,6 +254,8 @@ class Downloads:
             if download is not source.download:  # The source has since begun another response.
                 pass
             elif fetched is None or (piece := decode(fetched.data)[1]) == BUSY:
+                if fetched is None and fetch.limit > PIECE_FIRST:
+                    self._piece_max = max(PIECE_FIRST, fetch.limit // 4)
                 self._interrupt(source, is_busy=fetched is not None)
             elif isinstance(piece, Piece) and self._is_valid(piece, fetch, download):
                 self._backoff.pop(source.node.name, None)
@@ -289,7 +293,8 @@ class Downloads:
         target = max(0.6 * timeout - base, 0.3 * timeout)
         fitting = int(size * target / max(delay - base, target / 3))
         piece = max(source.piece, fitting) if fitting >= size else min(source.piece, fitting)
-        source.piece = max(PIECE_MIN, min(piece, PIECE_MAX))
+        self._piece_max = min(self._piece_max + PIECE_MIN // 4, PIECE_MAX)
+        source.piece = max(PIECE_MIN, min(piece, self._piece_max))
         source.is_congested = piece < 2 * PIECE_MIN
 
     def _store(self, source: _Source, fetch: Fetch, piece: Piece) -> None:
