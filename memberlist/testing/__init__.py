@@ -10,7 +10,7 @@ process.
     start(5) / add("n6") / join("n6", "n1")     start and join members
     call(name, "leave") ...                     call any input method by name
     crash(name) / restart(name, address=)       crash and restart a member
-    cut / partition / heal / slow / pause / resume / conditions(loss=, duplication=, ...)
+    cut / partition / heal / slow / throttle / pause / resume / conditions(loss=, ...)
     run(seconds) / run_until(condition, within)
     machine(name) / events(kind) / converged() / informed(name) / detections / digest()
 

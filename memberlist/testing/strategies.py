@@ -45,6 +45,7 @@ from memberlist.testing.steps import (
     Resume,
     Run,
     Step,
+    Throttle,
     Wait,
 )
 
@@ -61,6 +62,7 @@ __all__ = [
     "Restart",
     "Resume",
     "Step",
+    "Throttle",
     "Wait",
     "calls",
     "faults",
@@ -92,15 +94,17 @@ def calls(method: str, *args: SearchStrategy[Any], members: int = MEMBERS) -> Se
 def faults(members: int = MEMBERS) -> SearchStrategy[Step]:
     """Return a Hypothesis strategy for one simulation step: a fault, a recovery, a join or a wait.
 
-    The steps are `Crash`, `Restart`, `Pause`, `Resume`, `Cut`, `Isolate`, `Heal`, `Join` and
-    `Wait`.
+    The steps are `Crash`, `Restart`, `Pause`, `Resume`, `Cut`, `Isolate`, `Throttle`, `Heal`,
+    `Join` and `Wait`.
     """
     names = _names(members)
     return _one_of(
         st.builds(Crash, names) | st.builds(Pause, names),
         st.builds(Restart, names) | st.builds(Resume, names),
         st.builds(Join, names, names),
-        st.builds(Isolate, names) | st.builds(Cut, names, names),
+        st.builds(Isolate, names)
+        | st.builds(Cut, names, names)
+        | st.builds(Throttle, names, st.sampled_from([None, 4000, 125_000])),
         st.builds(Heal),
         st.builds(Wait, st.sampled_from([1.0, 10.0])),
     )
@@ -177,6 +181,7 @@ def _recover(cluster: Cluster) -> None:
         if name not in cluster.machines:
             cluster.restart(name, remembered=True)
         cluster.slow(name, 0.0)
+        cluster.throttle(name, None)
         cluster.resume(name)
     here = [name for name in cluster.names if not cluster.has_left(name)]
     for name in here[1:]:

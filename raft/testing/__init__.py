@@ -11,7 +11,7 @@ methods and attributes of `Cluster` are:
     propose(b"x", b"y")             propose at the leader; also `read(name)`, `change(...)`
     call(name, "transfer", "n3")    call any input method of a server
     crash / crash_after / restart   crash now or between two outputs; restart from disk
-    cut / partition / heal / slow / pause / resume / conditions(loss=, duplication=, ...)
+    cut / partition / heal / slow / throttle / pause / resume / conditions(loss=, ...)
     set_clock(name, 1.05) / set_sync(name, (0.1, 0.2)) / compact(name) / checkpoint(name)
     run(seconds) / run_until(condition, within)
     machine(name) / application(name) / leader / committed(log_id) / agreed() / trace / digest()

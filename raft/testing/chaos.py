@@ -31,14 +31,14 @@ from raft.membership.changes import (
     SingleChange,
     Transition,
 )
-from raft.outputs import ForwardFinished
+from raft.outputs import ForwardFinished, SendMessage
 from raft.testing.cluster import Cluster, make_raft
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
 from raft.testing.host import Application, Birth, Journal
 from raft.testing.invariants import InvariantBroken
 from raft.testing.mixes import Mix, draw_config
-from raft.testing.progress import check_agreement, check_rest, standing
+from raft.testing.progress import Traffic, check_agreement, check_rest, standing
 from raft.testing.wal_disk import WalDisk
 
 #: A function that runs client operations at a server. The function's return value is recorded in
@@ -121,6 +121,8 @@ class Chaos:
             mix = evolve(mix, witness=False)
         # Most runs may add a removed server again, which allows more configuration changes.
         mix = evolve(mix, config=evolve(mix.config, reuse_ids=seed % 4 != 3))
+        if seed % 5 == 0:
+            mix = evolve(mix, weights=mix.weights | {"throttle": 4.0})
         self.mix = mix
         self.told: deque[str] = deque(maxlen=TOLD)
         self.cluster = Cluster(
@@ -145,13 +147,14 @@ class Chaos:
         self._proposed = 0
         self._forwards: set[tuple[str, int, int]] = set()
         self._reloaded: set[str] = set()
+        self._traffic: Traffic | None = None
 
     def play(self) -> None:
         """Run the simulation.
 
         Raises:
-            InvariantBroken: A rule that `Invariants` lists is broken, or a liveness check fails
-                after all faults are healed.
+            InvariantBroken: A rule that `Invariants` lists is broken, or the healed cluster
+                is too slow or sends too much for the data that its servers lack.
         """
         self._start()
         cluster, rng, pace = self.cluster, self._rng, 1 / self.mix.pace
@@ -209,6 +212,8 @@ class Chaos:
         if type(output) is ForwardFinished:
             life = self.cluster.machines[name].life
             self._forwards.discard((name, life, output.request))
+        elif self._traffic is not None and type(output) is SendMessage:
+            self._traffic.count(output.message)
 
     def _any(self) -> str | None:
         """Return a random running server that is not paused."""
@@ -230,10 +235,10 @@ class Chaos:
         if self._use is not None:
             return f"at {name}: {self._use(cluster, name, rng)}"
         count = rng.choice((1, 1, 1, 2, 5, 20))
-        payloads = []
+        payloads, longest = [], 3000 if cluster.links else 50
         for _ in range(count):
             self._proposed += 1
-            payloads.append(b"%d" % self._proposed + b"." * rng.choice((0, 0, 10, 50)))
+            payloads.append(b"%d" % self._proposed + b"." * rng.choice((0, 0, 10, longest)))
         leader = cluster.leader
         if leader is not None and not cluster.is_paused(leader) and rng.random() < 0.7:
             name = leader
@@ -314,6 +319,12 @@ class Chaos:
         if name is not None:
             self.cluster.slow(name, self._rng.choice((0.0, 0.1, 0.5)))
         return name
+
+    def _throttle(self) -> str | None:
+        name, rate = self._victim(), self._rng.choice((None, 32_000, 125_000))
+        if name is not None:
+            self.cluster.throttle(name, rate, queue_size=self._rng.choice((1 << 15, 1 << 18)))
+        return name and f"{name} to {rate} bytes/s"
 
     def _pause(self) -> str | None:
         name = self._victim()
@@ -449,7 +460,7 @@ class Chaos:
     # --- recovery
 
     def _heal_all(self) -> None:
-        """Remove all faults, and restart the crashed servers.
+        """Remove all faults but the slow links, and restart the crashed servers.
 
         Two groups of servers do not run afterwards. If check-quorum is disabled, servers that are
         not cluster members are shut down (see `_removed`). A random subset of the crashed servers
@@ -465,6 +476,8 @@ class Chaos:
         self._shut_down(down)
         for name in cluster.names:
             cluster.slow(name, 0.0)
+            if self._use is not None:  # Its commands may be too large for a slow link.
+                cluster.throttle(name, None)
             cluster.set_sync(name, None)
             if name in cluster.machines:
                 cluster.machines[name].fuse = 0
@@ -529,7 +542,9 @@ class Chaos:
             self._order(name, "wake")
             if name in self._reloaded:
                 self._load(name, config)
+        self._traffic = Traffic()
         check_agreement(cluster, self._is_settled)
+        self._traffic.check()
         self._shut_down({*self._removed()})  # A configuration change may have completed.
         last = self._use_once_more()
         for name in cluster.machines:

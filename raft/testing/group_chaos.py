@@ -13,6 +13,7 @@ from raft.membership.configuration import Configuration
 from raft.statemachine import InlineStateMachine, Settings
 from raft.testing.group_cluster import Call, GroupCluster, Ledger
 from raft.testing.invariants import InvariantBroken
+from raft.testing.transfer_chaos import TransferChaos
 
 _HOSTS: Final = "abcde"
 #: Each step's method, and its weight.
@@ -31,6 +32,7 @@ _STEPS: Final = {
     "partition": 2,
     "heal": 2,
     "degrade": 1,
+    "throttle": 1,
     "replay": 3,
 }
 
@@ -45,8 +47,12 @@ class _Bootstrap:
 class GroupChaos:
     """Adds, moves and removes replicas under random faults, and checks that the groups recover.
 
-    The faults are crashes, partitions, loss, slow disks, and old frames that arrive again, also
-    from removed replicas. Groups are created repeatedly, dropped, and created under the same name.
+    The faults are crashes, partitions, loss, slow disks and links, and old frames that arrive
+    again, also from removed replicas. Groups are created repeatedly, dropped, and created under
+    the same name.
+
+    With the default application, every fourth seed also copies large states over slow links, and
+    checks the time and the traffic against their size.
 
     Args:
         seed: The same seed reproduces the same run.
@@ -97,6 +103,8 @@ class GroupChaos:
             self._recover()
             for group in self._bootstraps:
                 self._check(group)
+            if self._is_ledger and self._seed % 4 == 0:
+                TransferChaos(self.cluster).play()
         except Exception as error:
             error.add_note(f"seed {self._seed}, at {self.cluster.now:.3f} s")
             raise
@@ -197,6 +205,12 @@ class GroupChaos:
         self.cluster.heal()
         self.cluster.conditions(loss=0, duplication=0, reordering=0)
         self.cluster.sync = (0.001, 0.01)
+        for host in self.cluster.links:
+            self.cluster.throttle(host, None)
+
+    def _throttle(self, _: str) -> None:
+        rate = self._rng.choice((4000, 16_000))
+        self.cluster.throttle(self._rng.choice(_HOSTS), rate, queue_size=2 * rate)
 
     def _degrade(self, _: str) -> None:
         self.cluster.conditions(loss=0.15, duplication=0.1, reordering=0.3)

@@ -9,6 +9,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from raft.messages import AppendEntries, InstallSnapshot, Message
+from raft.server.window import WINDOW_FIRST
 from raft.testing.invariants import InvariantBroken
 
 if TYPE_CHECKING:
@@ -21,6 +23,34 @@ LIVENESS_TIMEOUTS = 20
 #: The maximum duration of one network round trip plus one disk sync in a cluster without faults, in
 #: seconds.
 ROUND_TRIP = 0.05
+#: Without faults, data may take this many times its size divided by the bandwidth, and be sent this
+#: many times.
+SLOWDOWN_MAX = 2
+WASTE_MAX = 2
+
+
+class Traffic:
+    """Compares the entries and snapshot chunks that are sent with one copy for each receiver."""
+
+    def __init__(self) -> None:
+        self._sent = 0
+        self._entries: dict[tuple[str, int], int] = {}
+        self._snapshots: dict[str, int] = {}
+
+    def count(self, message: Message) -> None:
+        if type(message) is AppendEntries:
+            self._sent += message.entries.size
+            for index, payload in enumerate(message.entries.payloads, message.prev_index + 1):
+                self._entries[message.to, index] = len(payload)
+        elif type(message) is InstallSnapshot:
+            self._sent += len(message.chunk)
+            self._snapshots[message.to] = message.size
+
+    def check(self) -> None:
+        useful = sum(self._entries.values()) + sum(self._snapshots.values())
+        receivers = {to for to, _ in self._entries} | self._snapshots.keys()
+        if self._sent > WASTE_MAX * useful + WINDOW_FIRST * len(receivers):
+            raise InvariantBroken("waste", f"{self._sent} bytes were sent to copy {useful} bytes")
 
 
 def end_faults(cluster: Cluster) -> None:
@@ -29,6 +59,7 @@ def end_faults(cluster: Cluster) -> None:
     cluster.conditions(loss=0.0, duplication=0.0, reordering=0.0)
     for name in cluster.names:
         cluster.slow(name, 0.0)
+        cluster.throttle(name, None)
         cluster.set_clock(name, 1.0)
         if name not in cluster.machines:
             cluster.restart(name)
@@ -47,7 +78,7 @@ def check_agreement(cluster: Cluster, is_settled: Callable[[], bool] | None = No
         InvariantBroken: The wait timed out: no leader is elected, or a server never catches up.
     """
     timeout = max(cluster.config_of(name).election_timeout_limit for name in cluster.names)
-    limit = LIVENESS_TIMEOUTS * timeout + ROUND_TRIP * _missing(cluster)
+    limit = LIVENESS_TIMEOUTS * timeout + ROUND_TRIP * _missing(cluster) + _copy_time(cluster)
     if not cluster.run_until(is_settled or cluster.agreed, limit, every=0.2):
         raise InvariantBroken(
             "liveness", f"the servers did not converge in time: {standing(cluster)}"
@@ -127,6 +158,21 @@ def _missing(cluster: Cluster) -> int:
     """
     indexes = [cluster.machine(name).last_index for name in cluster.machines]
     chunk = min(cluster.config_of(name).snapshot_chunk_size for name in cluster.names)
+    return int(max(indexes) - min(indexes) + _largest_snapshot(cluster) // chunk)
+
+
+def _largest_snapshot(cluster: Cluster) -> int:
     snapshots = (disk.snapshot for disk in cluster.disks.values())
-    largest = max((found.size for found in snapshots if found is not None), default=0)
-    return int(max(indexes) - min(indexes) + largest // chunk)
+    return max((found.size for found in snapshots if found is not None), default=0)
+
+
+def _copy_time(cluster: Cluster) -> float:
+    """Return the seconds in which the slowest link drains, and then copies a log to each server."""
+    log = max(cluster.machine(name).log_size for name in cluster.machines)
+    size: int = len(cluster.machines) * (log + _largest_snapshot(cluster))
+    times = (
+        max(link.idle_at - cluster.now, 0.0) + SLOWDOWN_MAX * size / link.rate
+        for links in cluster.links.values()
+        for link in links
+    )
+    return max(times, default=0.0)

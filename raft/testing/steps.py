@@ -93,6 +93,18 @@ class Heal:
 
 
 @frozen
+class Throttle:
+    """A step that limits the host `name` to `rate` bytes per second; None removes the limit."""
+
+    name: str
+    rate: float | None
+
+    def happen(self, cluster: Any) -> None:
+        """Set the limit."""
+        cluster.throttle(self.name, self.rate)
+
+
+@frozen
 class Pause:
     """A step that pauses the process `name`."""
 

@@ -51,6 +51,7 @@ from raft.testing.steps import (
     Resume,
     Run,
     Step,
+    Throttle,
     Wait,
 )
 
@@ -69,6 +70,7 @@ __all__ = [
     "Restart",
     "Resume",
     "Step",
+    "Throttle",
     "Wait",
     "calls",
     "faults",
@@ -152,7 +154,10 @@ def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
         st.builds(Crash, names)
         | st.builds(CrashSoon, names, st.integers(1, 8))
         | st.builds(Pause, names),
-        st.builds(Heal) | st.builds(Cut, names, names) | st.builds(Resume, names),
+        st.builds(Heal)
+        | st.builds(Cut, names, names)
+        | st.builds(Resume, names)
+        | st.builds(Throttle, names, st.sampled_from([None, 4000, 125_000])),
         st.builds(Wait, st.sampled_from([1.0, 5.0])),
     )
 

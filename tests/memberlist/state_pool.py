@@ -140,6 +140,8 @@ def play(rng, *, steps=60, **options):
             cluster.partition(side, [each for each in names if each not in side])
         elif action < 0.32:
             cluster.heal()
+        elif action < 0.36:
+            cluster.throttle(name, rng.choice([None, 4000, 16_000]), queue_size=8000)
         elif action < 0.55:
             pool.write(name, key, None)
         else:
@@ -158,3 +160,60 @@ def play(rng, *, steps=60, **options):
         cluster.join(name, names[0])
     pool.converge(120.0)
     return pool
+
+
+def play_transfers(rng):
+    """Make large changes and faults on slow links, then bound the time and traffic to converge."""
+    pool = Pool(rng.getrandbits(32), checked=False, compression=False, by_name=rng.random() < 0.2)
+    cluster, rate = pool.cluster, rng.choice([16_000, 125_000, 1_000_000])
+    cluster.conditions(latency=rng.choice([(0.0005, 0.0015), (0.025, 0.025)]))
+    names = cluster.start(rng.randint(2, 5))
+    for _ in range(3):
+        action = rng.choice(["write", "write", "join", "restart"])
+        name, other = rng.sample(names, 2)
+        if action == "write":
+            for writer in rng.sample(names, rng.randint(1, len(names))):
+                pool.write(writer, "k", rng.randbytes(rng.randrange(min(10 * rate, 10**6))))
+        elif action == "join":
+            names.append(name := cluster.add(f"n{len(names) + 1}"))
+            cluster.join(name, other)
+        else:
+            pool.restart(name, other)
+        if rng.random() < 0.6:
+            cluster.throttle(name, rate, queue_size=rng.choice([1 << 16, 1 << 18, 1 << 22]))
+        if rng.random() < 0.5:
+            pool.run(rng.uniform(0.0, 5.0))
+            _disturb(pool, rng, rng.choice(names))
+        _check_progress(pool, rate)
+
+
+def _disturb(pool, rng, name):
+    cluster = pool.cluster
+    rng.choice(
+        [
+            lambda: cluster.partition([name]),
+            lambda: cluster.pause(name),
+            lambda: cluster.conditions(loss=0.2, reordering=0.3),
+        ]
+    )()
+    pool.run(rng.uniform(0.1, 5.0))
+    cluster.heal()
+    cluster.resume(name)
+    cluster.conditions(loss=0.0, reordering=0.0)
+    for other in cluster.names[1:]:
+        cluster.join(other, "n1")
+
+
+def _check_progress(pool, rate):
+    useful = sum(
+        len(value)
+        for state in pool.states.values()
+        for owner in pool.states
+        for key, value in pool.history[owner][-1].items()
+        if state.of(owner).get(key) != value
+    )
+    began, before, limit = pool.cluster.now, pool.traffic(), 20.0 + 2 * useful / rate
+    has_converged = pool.cluster.run_until(pool.has_converged, limit)
+    assert has_converged, f"progress: {useful} bytes at {rate} bytes/s took more than {limit:.0f} s"
+    sent, upkeep = pool.traffic() - before, 2000 * len(pool.states) * (pool.cluster.now - began + 1)
+    assert sent <= 2 * useful + upkeep, f"waste: {sent} bytes were sent to copy {useful} bytes"

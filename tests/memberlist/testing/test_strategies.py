@@ -26,6 +26,7 @@ from memberlist.testing.strategies import (
     Restart,
     Resume,
     Step,
+    Throttle,
     Wait,
     calls,
     play,
@@ -49,6 +50,7 @@ def test_every_step_can_happen_at_any_time() -> None:
         *(Crash("n2"), Crash("n2"), Pause("n2"), Call("n2", "leave"), Join("n2", "n1")),
         *(Restart("n2"), Restart("n2"), Cut("n3", "n1"), Isolate("n4"), Wait(1.0), Heal()),
         *(Join("n2", "n3"), Call("n3", "update_meta", (b"x" * 600,)), Call("n3", "leave")),
+        Throttle("n1", 1),
     ]
     cluster = Cluster(seed=1, config=LOCAL)
 

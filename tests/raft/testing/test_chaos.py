@@ -7,9 +7,12 @@ from random import Random
 import pytest
 from attrs import evolve
 
-from raft import EntriesCommitted, LogId, Output, Raft, ReadFailed, ReadReady
+from raft import Entries, EntriesCommitted, Entry, LogId, Output, Raft, ReadFailed, ReadReady
+from raft.messages import AppendEntries, InstallSnapshot
 from raft.testing import Birth, Chaos, Cluster, InvariantBroken, Mix
 from raft.testing.mixes import THEMES
+from raft.testing.progress import Traffic
+from tests.raft.vocabulary import voters
 
 
 def raft(birth: Birth, kind: type[Raft] = Raft) -> Raft:
@@ -171,3 +174,28 @@ def test_a_majority_is_never_left_dead() -> None:
     run.play()
 
     assert not run._can_spare(set(run.cluster.names))
+
+
+@pytest.mark.slow
+def test_links_stay_slow_while_the_cluster_recovers() -> None:
+    run = Chaos(110, steps=1500)
+
+    run.play()
+
+    assert any(link.rate == 32_000 for link, _ in run.cluster.links.values())
+
+
+def test_data_that_is_sent_too_often_is_waste() -> None:
+    entries = Entries.of([Entry(1, 1, bytes(20_000))])
+    append = AppendEntries("b", "a", 1, 0, 0, entries, 0)
+    chunk = InstallSnapshot("c", "a", 1, 1, 1, voters("a"), 1, 20_000, 0, 0, bytes(20_000))
+    traffic = Traffic()
+    for message in [append, chunk] * 2:
+        traffic.count(message)
+    traffic.check()
+
+    traffic.count(append)
+    traffic.count(chunk)
+
+    with pytest.raises(InvariantBroken, match="waste: 120000 bytes were sent to copy 40000 bytes"):
+        traffic.check()

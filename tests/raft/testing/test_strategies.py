@@ -28,6 +28,7 @@ from raft.testing.strategies import (
     Restart,
     Resume,
     Step,
+    Throttle,
     Wait,
     calls,
     play,
@@ -109,6 +110,7 @@ def test_every_step_can_happen_at_any_time() -> None:
         *(Crash("n2"), Crash("n2"), CrashSoon("n2", 1), Pause("n2"), Call("n2", "read")),
         *(Restart("n2"), Restart("n2"), Cut("leader", "n3"), Isolate("n3"), Wait(1.0), Heal()),
         *(CrashSoon("n2", 1), Propose(b"y"), Pause("leader"), Propose(b"z"), Compact()),
+        *(Throttle("n1", 10), Throttle("leader", 10)),
         *(Crash("n1"), Crash("n2"), Crash("n3"), Isolate("leader"), Propose(b"nobody hears this")),
     ]
 

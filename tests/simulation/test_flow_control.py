@@ -1,0 +1,79 @@
+"""Random runs bound the time and the traffic of transfers, and notice missing flow control."""
+
+import re
+from random import Random
+
+import pytest
+
+from memberlist.state import gossip, messages
+from raft.groups.transfers import MoveQueue, SnapshotQueue
+from raft.server import replication, snapshot_sending, window
+from raft.testing import Chaos, GroupChaos
+from tests.memberlist.state_pool import play_transfers
+
+pytestmark = pytest.mark.simulation
+
+
+def test_member_state_crosses_random_links(seed):
+    play_transfers(Random(seed))
+
+
+def send_whole_states(patch):
+    patch.setattr(messages, "_CAPABILITIES", b"")
+
+
+def send_whole_states_without_backoff(patch):
+    send_whole_states(patch)
+    patch.setattr(gossip, "BACKOFF_MAX", 1)
+
+
+def finds(play, seeds, pattern):
+    """Return whether a run fails with a message that matches `pattern`."""
+    for seed in seeds:
+        try:
+            play(seed)
+        except AssertionError as error:
+            print(f"seed {seed}: {error}")
+            if re.search(pattern, str(error)):
+                return True
+    return False
+
+
+@pytest.mark.parametrize("plant", [send_whole_states, send_whole_states_without_backoff])
+def test_random_runs_find_member_state_without_flow_control(plant, monkeypatch):
+    plant(monkeypatch)
+
+    assert finds(lambda seed: play_transfers(Random(seed)), range(30), "^progress")
+
+
+def remove_the_window(patch):
+    patch.setattr(
+        window.Window, "size", property(lambda _: 1 << 40, lambda *_: None), raising=False
+    )
+
+
+def remove_all_flow_control(patch):
+    remove_the_window(patch)
+    patch.setattr(snapshot_sending, "BACKOFF_MAX", 1)
+    patch.setattr(SnapshotQueue, "_has_room", lambda *_: True)
+    patch.setattr(MoveQueue, "has_room", lambda *_: True)
+
+
+def test_random_runs_find_moves_without_flow_control(monkeypatch):
+    remove_all_flow_control(monkeypatch)
+
+    several_moves = r"[2-9] move requests|method='move'"
+    assert finds(lambda seed: GroupChaos(seed).play(0), range(0, 400, 4), several_moves)
+
+
+def repeat_large_probes(patch):
+    patch.setattr(replication, "_REPEATED_PROBE_SIZE", 1 << 20)
+
+
+@pytest.mark.parametrize("plant", [remove_the_window, repeat_large_probes])
+def test_random_runs_find_replication_without_flow_control(plant, monkeypatch):
+    plant(monkeypatch)
+
+    assert finds(
+        lambda seed: Chaos(seed, steps=1500).play(), range(0, 1000, 5), "^(waste|liveness)"
+    )
