@@ -255,7 +255,7 @@ class Cluster(Checks):
         Raises:
             ValueError: The host is unknown, or `rate` is not positive.
         """
-        self._world.network.throttle(self._host(host).name, rate)
+        self._world.network.limit(self._host(host).name, rate)
 
     def _inject(self, finished: asyncio.Future[None], seconds: float) -> None:
         """Schedule the faults of the next `seconds`, and resolve `finished` afterwards."""

@@ -109,7 +109,8 @@ def plan(rng: Random, names: Sequence[str], seconds: float) -> list[Fault]:
         else fault
         for fault in faults
     ]
-    faults += _lost_responses(rng, names, first, seconds - CALM[1])
+    for kind, hosts in (("response", names[:1]), ("slow link", names)):
+        faults += _each_minute(rng, kind, hosts, first, seconds - CALM[1])
     return sorted(faults, key=lambda fault: fault.at)
 
 
@@ -157,20 +158,17 @@ def _second_faults(
     return faults
 
 
-def _lost_responses(
-    rng: Random, names: Sequence[str], first: Sequence[Fault], end: float
+def _each_minute(
+    rng: Random, kind: str, names: Sequence[str], first: Sequence[Fault], end: float
 ) -> list[Fault]:
-    """Return faults that drop the response to a write, so that the write's outcome is unknown.
-
-    These faults are needed because other faults, such as crashes and partitions, seldom leave the
-    outcome of a write unknown.
-    """
+    """Return faults of one kind, which occur in addition to those in `first`."""
     faults = []
     for minute in range(int(CALM[0]), int(end), 60):
-        lasts = rng.uniform(*KINDS["response"].seconds)
+        lasts = rng.uniform(*KINDS[kind].seconds)
         at = rng.uniform(minute, min(minute + 60, end) - lasts)
         if rng.random() < 0.4 and at > minute and _spares_disks(first, at, lasts):
-            faults.append(Fault(round(at, 3), "response", names[0], round(lasts, 3)))
+            host = rng.choice(names) if len(names) > 1 else names[0]
+            faults.append(Fault(round(at, 3), kind, host, round(lasts, 3)))
     return faults
 
 
@@ -328,6 +326,12 @@ def _loss(world: World, _: Host, seconds: float, __: Start) -> bool:
     return True
 
 
+def _slow_link(world: World, host: Host, seconds: float, _: Start) -> bool:
+    world.network.congest(host.name, 1)
+    world.later(seconds, world.network.congest, host.name, -1)
+    return True
+
+
 def _reset(world: World, host: Host, _: float, __: Start) -> bool:
     return world.sockets.reset_all(host)
 
@@ -421,6 +425,7 @@ KINDS: Final = {
     "cut": FaultKind("partition {host} from the other hosts for {:g} s", _cut, (0.5, 15.0)),
     "cut out": FaultKind("drop all packets from {host} for {:g} s", _cut_out, (0.5, 15.0)),
     "loss": FaultKind("lose, delay and duplicate packets for {:g} s", _loss, (2.0, 15.0)),
+    "slow link": FaultKind("limit {host} to 128 kbit/s for {:g} s", _slow_link, (2.0, 15.0)),
     "slow disk": FaultKind("slow down the disk of {host} for {:g} s", _slow_disk, (1.0, 15.0)),
     "clock": FaultKind("offset the clock of {host} by {:+g} s", _clock, (-30.0, 30.0)),
     "answer": FaultKind(
@@ -453,7 +458,9 @@ KINDS: Final = {
 #: `SECOND` lists the fault kinds that are injected while the cluster recovers from an earlier
 #: fault. `FIRST` lists the kinds of those earlier faults.
 SECOND: Final = ("power", "late power", "sync power", "twice", "terminate", "reset", "watch", "all")
-FIRST: Final = tuple(kind for kind in KINDS if kind == "all" or kind not in (*SECOND, "response"))
+FIRST: Final = tuple(
+    kind for kind in KINDS if kind == "all" or kind not in (*SECOND, "response", "slow link")
+)
 
 #: The fault kinds that find the most bugs; the plan chooses each of these kinds three times as
 #: often as any other kind in `FIRST`.

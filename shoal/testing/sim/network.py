@@ -6,6 +6,7 @@ network faults.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from heapq import heappop
 from math import inf
@@ -18,6 +19,9 @@ from raft import Message
 
 #: Seconds after which TCP retransmits a lost segment.
 RETRANSMISSION = 0.2
+
+#: The bytes per second of a link during the fault "slow link". Its queue holds one second of data.
+CONGESTED_RATE = 16_000
 
 
 class Network(Cluster):
@@ -47,6 +51,8 @@ class Network(Cluster):
         self._maker: Callable[[Address, float], Any]
         self._usual_latency = self.latency
         self._host_of = host_of
+        self._rates: dict[str, float | None] = {}
+        self._congested: Counter[str] = Counter()
 
     def step(self, end: float) -> bool:
         """Run the next action that is due before `end`, and return True.
@@ -73,6 +79,18 @@ class Network(Cluster):
     def host_path(self, source: str, to: str) -> list[Link]:
         """Return the throttled links between two hosts."""
         return super().path(source, to)
+
+    def limit(self, host: str, rate: float | None) -> None:
+        """Set the bandwidth that a host has while its link is not congested."""
+        self.throttle(host, rate)
+        self._rates[host] = rate
+        if self._congested[host]:
+            self.throttle(host, min(rate or inf, CONGESTED_RATE), queue_size=CONGESTED_RATE)
+
+    def congest(self, host: str, change: int) -> None:
+        """Begin (1) or end (-1) a "slow link" fault. Such faults can overlap."""
+        self._congested[host] += change
+        self.limit(host, self._rates.get(host))
 
     def degrade(self) -> None:
         """Enable packet loss, extra delay, reordering and duplication on all links."""
