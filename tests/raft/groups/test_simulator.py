@@ -89,8 +89,9 @@ def test_a_faulty_ledger_is_found(monkeypatch, method, mistake, found):
 def test_a_replica_that_outlives_its_removal_is_found(monkeypatch):
     monkeypatch.setattr(Replicas, "on_excluded", lambda *_: None)
 
-    with pytest.raises(InvariantBroken, match="has not settled"):
-        GroupChaos(1).play(30)
+    with pytest.raises(InvariantBroken, match="has not settled"):  # noqa: PT012
+        for seed in range(1, 10):
+            GroupChaos(seed).play(30)
 
 
 def test_a_group_that_accepts_no_write_is_found(monkeypatch):

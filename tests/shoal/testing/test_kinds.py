@@ -87,6 +87,7 @@ SEEN: dict[str, Callable[[Cluster], bool]] = {
     "cut out": lambda cluster: silence(cluster, "n1") > LASTS - 1 > silence(cluster, "n2"),
     "loss": lambda cluster: slowest(cluster) > 0.1,
     "slow disk": lambda cluster: slowest(cluster) > 0.1,
+    "slow link": lambda cluster: slowest(cluster) > 0.02,
     "clock": lambda cluster: len({line.split()[2] for line in cluster.printed}) == 2,
     "answer": lambda cluster: slowest(cluster) > 1.0,
     "response": lambda cluster: any("OutcomeUnknown" in what for *_, what in cluster.story),
@@ -143,6 +144,21 @@ def test_a_partitioned_node_gets_outcome_unknown_despite_a_long_timeout() -> Non
 
     printed = play(test, 1, NAMES, planned=[Fault(AT, "cut", "n1", LASTS)]).printed
     assert set(printed) == {"n1 does not know"}
+
+
+def test_slow_links_overlap_and_restore_the_limit_of_the_test() -> None:
+    rates = []
+
+    async def test(cluster: Cluster) -> None:
+        cluster.throttle("n1", 50_000)
+        for at in range(1, 8, 2):
+            cluster._world.later(at, lambda: rates.append(link.rate))
+        link, _ = cluster._world.network.links["n1"]
+        await cluster.run(lambda: None, virtual_minutes=0.2)
+
+    play(test, 1, NAMES, planned=[Fault(at, "slow link", "n1", 2.5) for at in (2, 4)])
+
+    assert rates == [50_000, 16_000, 16_000, 50_000]
 
 
 @pytest.mark.slow
