@@ -55,15 +55,14 @@ def answer_size(result: Result, limit: int) -> int:
     Counting may stop early once the size exceeds `limit`. For a transaction's result, this function
     returns 0, because the transaction has already checked the size of each operation's result.
     """
-    records: Iterable[Record | None]
     if type(result) is PutOk:
-        records = (result.record, result.previous_record)
-    elif (records_of := _RECORDS.get(type(result))) is not None:
-        records = records_of(result)
-    else:
+        new, old = result.record, result.previous_record
+        size = len(new[KEY]) + len(new[VALUE]) + _RECORD_SIZE
+        return size if old is None else size + len(old[KEY]) + len(old[VALUE]) + _RECORD_SIZE
+    if (records_of := _RECORDS.get(type(result))) is None:
         return sum(map(len, result.names)) if type(result) is KeysOk else 0
     size = 0
-    for record in records:
+    for record in records_of(result):
         if record is not None:
             size += len(record[KEY]) + len(record[VALUE]) + _RECORD_SIZE
             if size > limit:

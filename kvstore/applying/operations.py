@@ -69,66 +69,34 @@ _COMMAND: Final = int(Cause.COMMAND)
 _LOCK: Final = int(Cause.LOCK)
 _UNLOCK: Final = int(Cause.UNLOCK)
 _RANGE: Final = int(Cause.RANGE)
+_SWITCHES: Final = ("keep_value", "force", "want_previous")
 
 
-def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901 (one path, in order)
+def put(writer: Writer, command: Put) -> PutOk | Refusal:
     """Write a key."""
     state = writer.state
-    key, value, flags, force = command.key, command.value, command.flags, command.force
+    key, value, flags = command.key, command.value, command.flags
     old = state.tree.records.get(key) if type(key) is str else None
-    config = state.config
-    # Fast path: this test accepts most valid writes, and takes less time than `_put_refused`.
-    is_plain = (
-        type(value) is bytes
-        and len(value) <= config.value_size_max
-        and type(flags) is int
-        and 0 <= flags <= UNSIGNED_MAX
-        and command.keep_value is command.want_previous is False
-        and (force is False or force is True)
-        and not state.guarded
-        and (
-            old is not None
-            or (
-                type(key) is str
-                and key.isascii()
-                and 0 < len(key) <= config.key_size_max
-                and "\0" not in key
-            )
-        )
-    )
-    refusal = None if is_plain else _put_refused(state, command, old)
-    if refusal is None and not (command.cas is command.if_version is None):
-        refusal = _mismatch(writer, command, old)
-    if refusal is not None:
+    if (refusal := _put_refused(writer, state, command, old)) is not None:
         return refusal
-    before = lock_and_ttl = None if old is None else old[LOCK_AND_TTL]
-    owner = command.owner
-    if command.ttl is not KEEP or not (owner is KEEP or (owner is None and before is None)):
-        rebound = _rebound(state, before, owner, command.ttl)
+    lock_and_ttl = None if old is None else old[LOCK_AND_TTL]
+    owner, ttl = command.owner, command.ttl
+    if lock_and_ttl or not ((owner is KEEP or owner is None) and (ttl is KEEP or ttl is None)):
+        rebound = _rebound(state, lock_and_ttl, owner, ttl)
         if isinstance(rebound, Refusal):
             return rebound
-        lock_and_ttl = before if rebound == before else rebound
-    if lock_and_ttl is not None and lock_and_ttl[LOCK_COUNT] and config.writes_reset_locks:
-        lock_and_ttl = make_lock_and_ttl(0, *lock_and_ttl[1:])
+        if rebound and state.config.writes_reset_locks:
+            rebound = make_lock_and_ttl(0, *rebound[1:])
+        if rebound != lock_and_ttl:
+            lock_and_ttl = rebound
     if flags is KEEP:
         flags = 0 if old is None else old[FLAGS]
     if command.keep_value and old is not None:
         value = old[VALUE]
-    if force:
-        writer.force(key)
-    previous = old if command.want_previous else None
-    if (
-        lock_and_ttl is not None
-        or before is not None
-        or (state.limited and 4 * len(key) + len(value) > state.quotas.headroom)
-    ):
-        done = _write(writer, key, old, value, flags, lock_and_ttl, _COMMAND, force=force)
-        return done if isinstance(done, Refusal) else PutOk(done[0], previous, old is None, done[1])
-    if old is None:
-        return PutOk(writer.create(key, value, flags, None, _COMMAND), None, True)
-    if force or value != old[VALUE] or flags != old[FLAGS]:
-        old = writer.update(old, value, flags, None, _COMMAND)
-    return PutOk(old, previous, False)
+    done = _write(writer, key, old, value, flags, lock_and_ttl, _COMMAND, command.force)
+    if isinstance(done, Refusal):
+        return done
+    return PutOk(done[0], old if command.want_previous else None, old is None, done[1])
 
 
 def create(writer: Writer, command: Create) -> PutOk | Refusal:
@@ -295,24 +263,24 @@ def unlock(writer: Writer, command: Unlock) -> UnlockOk | Refusal:
 # --- shared helpers
 
 
-def _put_refused(state: State, command: Put, old: Record | None) -> Refusal | None:
-    """Return a refusal if a `Put` has an invalid field or the client's token lacks permission.
-
-    Also return a refusal if `keep_value` is set and the key does not exist. This function does not
-    check `cas`, `if_version`, `owner` or `ttl`.
-    """
-    key, flags = command.key, command.flags
-    if old is None and (refusal := new_key_fault(key, state.config)) is not None:
+def _put_refused(  # noqa: PLR0911 (refusals)
+    writer: Writer, state: State, command: Put, old: Record | None
+) -> Refusal | None:
+    """Check everything but `owner`, `ttl` and the limits."""
+    value, flags = command.value, command.flags
+    if old is None and (refusal := new_key_fault(command.key, state.config)) is not None:
         return refusal
-    return first_refusal(
-        state.denied("put", key),
-        value_fault(command.value, state.config),
-        None if flags is KEEP else flags_fault(flags),
-        switch_fault("keep_value", command.keep_value),
-        switch_fault("force", command.force),
-        switch_fault("want_previous", command.want_previous),
-        NotFound(key) if command.keep_value and old is None else None,
-    )
+    if state.guarded and (refusal := state.denied("put", command.key)) is not None:
+        return refusal
+    if type(value) is not bytes or len(value) > state.config.value_size_max:
+        return value_fault(value, state.config)
+    if flags is not KEEP and (type(flags) is not int or not 0 <= flags <= UNSIGNED_MAX):
+        return flags_fault(flags)
+    if not type(command.keep_value) is type(command.force) is type(command.want_previous) is bool:
+        return first_refusal(*(switch_fault(name, getattr(command, name)) for name in _SWITCHES))
+    if old is None and command.keep_value:
+        return NotFound(command.key)
+    return None if command.cas is command.if_version is None else _mismatch(writer, command, old)
 
 
 def _write(
@@ -323,29 +291,33 @@ def _write(
     flags: int,
     lock_and_ttl: LockAndTtl | None,
     cause: int,
-    *,
     force: bool = False,
 ) -> tuple[Record, int | None] | Refusal:
-    """Write a key, and return the key's record and expiry time.
-
-    The expiry time is in milliseconds on the store's logical clock, and is None if the key has no
-    TTL. If the write would exceed a quota or the limit on keys per session, return a refusal
-    instead. In a transaction, those limits are not checked until the commit.
-    """
+    """Write a key, and return its record and expiry time, unless the write exceeds a limit."""
     before = None if old is None else old[LOCK_AND_TTL]
-    changed = (
-        force or old is None or value != old[VALUE] or flags != old[FLAGS] or lock_and_ttl != before
-    )
-    if changed and (lock_and_ttl is not before or writer.state.limited):
-        refusal = writer.over_limit([(key, old, len(value), lock_and_ttl)])
-        if refusal is not None:
-            return refusal
-    if old is None:
-        record = writer.create(key, value, flags, lock_and_ttl, cause)
-    else:
-        record = writer.update(old, value, flags, lock_and_ttl, cause) if changed else old
-    ttl = None if lock_and_ttl is None else lock_and_ttl[TTL]
-    return record, None if ttl is None else writer.rearm(key, ttl)
+    if force:
+        writer.force(key)
+    if (
+        old is None
+        or force
+        or value != old[VALUE]
+        or flags != old[FLAGS]
+        or lock_and_ttl != before
+    ):
+        state = writer.state
+        # A character has at most four bytes.
+        may_exceed = state.limited and 4 * len(key) + len(value) > state.quotas.headroom
+        if may_exceed or lock_and_ttl is not before:
+            refusal = writer.over_limit([(key, old, len(value), lock_and_ttl)])
+            if refusal is not None:
+                return refusal
+        if old is None:
+            old = writer.create(key, value, flags, lock_and_ttl, cause)
+        else:
+            old = writer.update(old, value, flags, lock_and_ttl, cause)
+    if lock_and_ttl is None or (ttl := lock_and_ttl[TTL]) is None:
+        return old, None
+    return old, writer.rearm(key, ttl)
 
 
 def _mismatch(writer: Writer, command: Put | Delete, old: Record | None) -> Refusal | None:

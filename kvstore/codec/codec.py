@@ -95,9 +95,10 @@ def decode_command(data: bytes, *, size_max: int = MESSAGE_SIZE_MAX) -> Proposal
             `unsupported`, `bad-field` or `too-deep`.
     """
     message = _message(data, size_max)
-    if len(message) < 4:
-        raise DecodeError("truncated", f"the command has only {len(message)} fields")
-    kind, now, actor = message[1:4]
+    try:
+        kind, now, actor = message[1], message[2], message[3]
+    except IndexError:
+        raise DecodeError("truncated", f"the command has only {len(message)} fields") from None
     # Reject a time for which `Store.apply` would raise. Such an entry would crash every replica,
     # and crash it again after each restart.
     if (now is not None and (type(now) is not int or not 0 <= now <= TIME_MAX)) or (

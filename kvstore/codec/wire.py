@@ -167,12 +167,12 @@ class Form(Generic[Value]):
             while fields[size - 1] == defaults[size - 1]:
                 size -= 1
         fields = fields[:size]
-        shape = tuple(map(type, fields))
+        shape = (*map(type, fields),)
         conversions = self._writable.get(shape)
         if conversions is None:
             conversions = self._learn_writable(shape)
         if conversions:
-            converted = list(fields)
+            converted = [*fields]
             for position, write in conversions:
                 converted[position] = write(converted[position], depth)
             return converted
@@ -185,14 +185,14 @@ class Form(Generic[Value]):
             DecodeError: The number, types or values of the fields are invalid for the class that
                 this `Form` encodes.
         """
-        shape = tuple(map(type, fields))
-        found = self._readable.get(shape)
-        if found is None:
-            found = self._learn_readable(shape)
-        conversions, left_out = found
+        shape = (*map(type, fields),)
+        try:
+            conversions, left_out = self._readable[shape]
+        except KeyError:
+            conversions, left_out = self._learn_readable(shape)
         values: Sequence[Any] = fields + left_out
         if conversions:
-            values = converted = list(values)
+            values = converted = [*values]
             for position, read in conversions:
                 converted[position] = read(converted[position], depth)
         try:
@@ -281,7 +281,7 @@ def form_list(name: str, form: Form[Any], default: object = REQUIRED) -> Field:
     """Return a `Field` that holds a tuple of values, each of which is encoded with `form`."""
 
     def write(values: tuple[Any, ...], depth: int) -> bytes:
-        return pack_list(form.write(value, depth) for value in values)
+        return pack_list([form.write(value, depth) for value in values])
 
     def read(data: bytes, depth: int) -> tuple[Any, ...]:
         return tuple([form.read_any(fields, depth) for fields in unpack_list(data)])

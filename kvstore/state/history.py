@@ -43,12 +43,11 @@ def _size_of(changes: Iterable[Change]) -> int:
     Only the old value takes extra memory, but a snapshot also repeats the new one.
     """
     total = 0
-    for change in changes:
-        new, old = change[NEW], change[OLD]
+    for _, key, new, old, _, _ in changes:
         size = 0 if new is None else len(new[VALUE])
         if old is not None and len(old[VALUE]) > size:
             size = len(old[VALUE])
-        total += len(change[CHANGED_KEY]) + size
+        total += len(key) + size
     return total
 
 

@@ -427,9 +427,11 @@ def _gain(key: str, old: Record | None, size: int | None) -> tuple[str, int, int
 
     `size` is the size of the new value, or None for a deletion.
     """
-    keys_before, size_before = weight(key, None if old is None else len(old[VALUE]))
-    keys_after, size_after = weight(key, size)
-    return key, keys_after - keys_before, size_after - size_before
+    if old is None:
+        return key, *weight(key, size)
+    if size is None:
+        return key, -1, -key_size(key) - len(old[VALUE])
+    return key, 0, size - len(old[VALUE])
 
 
 def _involves_session(old: LockAndTtl | None, new: LockAndTtl | None) -> bool:

@@ -365,18 +365,16 @@ class Replica(SessionState):
         """
         store = self.store
         # After a batch or `skip_to`, the store's index is ahead of the log index.
-        if index <= store.applied_index:
-            index = store.applied_index + 1
+        if index <= (last := store.applied_index):
+            index = last + 1
         if data.startswith(SKIP):
             store.apply(Noop(), index=max(index, decode_skip(data)))
             return SKIP
-        command, own_time, actor = _read(data)
+        command, now, actor = _read(data)
         if type(command) is Configure:
             command = self._within_version(command)
-        now = own_time if milliseconds is None else milliseconds
-        if now is not None and now > TIME_MAX:
-            # The timestamp is implausibly large, so leave the logical clock unchanged.
-            now = None
+        if milliseconds is not None:
+            now = milliseconds if milliseconds <= TIME_MAX else None
         largest = answer_max(store, data)
         applied = store.apply(command, index=index, now=now, actor=actor, answer_max=largest)
         return b"" if milliseconds is None else _encode(applied.result, largest)
