@@ -297,13 +297,7 @@ def _write(
     before = None if old is None else old[LOCK_AND_TTL]
     if force:
         writer.force(key)
-    if (
-        old is None
-        or force
-        or value != old[VALUE]
-        or flags != old[FLAGS]
-        or lock_and_ttl != before
-    ):
+    if old is None or force or value != old[VALUE] or flags != old[FLAGS] or lock_and_ttl != before:
         state = writer.state
         # A character has at most four bytes.
         may_exceed = state.limited and 4 * len(key) + len(value) > state.quotas.headroom

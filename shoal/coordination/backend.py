@@ -124,6 +124,7 @@ class Backend(ABC):
         sessions: The client's sessions.
         idle_workers: The client's callers that wait for a job.
         metrics: The metrics of the client's recipes.
+        bare_locks: The names of some locks whose key held no stored value at the last attempt.
     """
 
     has_key_locks = False
@@ -138,6 +139,7 @@ class Backend(ABC):
         self.sessions = LeasePool(self, name)
         self.idle_workers = IdleWorkers(self)
         self.metrics = RecipeMetrics()
+        self.bare_locks: set[str] = set()
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._free_keys = lru_cache(QUEUES_MAX)(lambda _: FreeKeys(self))
 

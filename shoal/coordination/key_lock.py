@@ -81,6 +81,9 @@ _NEXT_BYTES_MAX: Final = 1024
 #: unlocks the key instead, so that version 0.1 clients do not starve.
 HANDOFFS_MAX: Final = 15
 
+#: The maximum size of `Backend.bare_locks`.
+_BARE_MAX: Final = 1024
+
 #: The ID prefix of a group session, which is the session that all holders of a shared lock use to
 #: lock the key. In the ID, the session's TTL in milliseconds follows the prefix.
 GROUP: Final = "shoal readers "
@@ -210,14 +213,17 @@ class ExclusiveKeyLock(_KeyLock):
 
         Return this contender's queue entry and the entries ahead of it. If the queue is empty and
         the key does not exist, the transaction does not read the queue or the key. This saves work,
-        because every server executes a transaction's reads.
+        because every server executes a transaction's reads. Every server also decodes both
+        branches, so the one for a stored value is left out if the key had none the last time.
         """
         name, is_empty = self._name, Check(prefix=self.prefix, operand=False)
         value = self.store.name.encode() if self._key_value is None else self._key_value
         if_free = self._put(_FIRST), *self._create(value)
         join = self._put(_NEXT + value if len(value) <= _NEXT_BYTES_MAX else b""), self._line()
-        lock = Put(self.key, _FIRST), Lock(name, self._locker)
-        if_stored = (Txn((is_empty, *self._is_stored()), lock),) if self._key_value is None else ()
+        bare, if_stored = self.store.bare_locks, []
+        if self._key_value is None and name not in bare:
+            lock = Put(self.key, _FIRST), Lock(name, self._locker)
+            if_stored.append(Txn((is_empty, *self._is_stored()), lock))
         result = await self._create_with(
             Txn((is_empty, Check(name, operand=False)), if_free, (*join, *if_stored, Get(name)))
         )
@@ -226,10 +232,15 @@ class ExclusiveKeyLock(_KeyLock):
         done = expect(result, TxnOk)
         ticket = expect(done.results[0], PutOk).entry
         if done.branch:
+            if len(bare) >= _BARE_MAX:
+                bare.clear()
+            bare.add(name)
             self._first_try = expect(done.results[1], LockOk).entry
             return ticket, ()
         ahead = expect(done.results[1], RangeOk).entries[1:]
         entry = expect(done.results[-1], GetOk).entry
+        if entry is not None and entry.flags != LOCK_ONLY:
+            bare.discard(name)
         if entry is not None and not _group_ttl(entry.lock_session):
             self.holder = entry.lock_session.rpartition("-")[0]
         has_locked = bool(if_stored) and expect(done.results[2], TxnOk).branch
@@ -254,6 +265,15 @@ class ExclusiveKeyLock(_KeyLock):
         if own.value == _FIRST:
             self._first_try, self._handoffs = expect(locked, GetOk).entry, own.flags
         return (), front.revision
+
+    def _preferred(self) -> Sequence[Txn]:
+        """Without a handoff, try only the usual branch of `cleanup`, which is cheaper to decode."""
+        name, held, handoffs = self._name, self.held, super()._preferred()
+        if handoffs or held is None or held.key != name or not _only_locks_wrote(held):
+            return handoffs
+        is_unchanged = Check(self.key), Check(name, "mod", "=", held.mod_revision)
+        unlock = Unlock(name, self._locker, delete=True)
+        return (Txn(then=(*is_unchanged, unlock, Delete(self._marker), Delete(self.key))),)
 
     def _handoff(self) -> Txn | None:
         name, successor = self._name, self._successor

@@ -53,7 +53,9 @@ async def serve(number: int, folder: str, port: int) -> None:
 
     bind, join = f"127.0.0.1:{port + number}", [f"127.0.0.1:{port}"]
     directory = f"{folder}/{number}"
-    async with shoal.Node(f"n{number}", bind=bind, join=join, directory=directory, expect=3) as node:
+    async with shoal.Node(
+        f"n{number}", bind=bind, join=join, directory=directory, expect=3
+    ) as node:
         await put()
         print(str((await node.status()).leader)[1:], flush=True)
         while job := (await asyncio.to_thread(sys.stdin.readline)).strip():
@@ -145,7 +147,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=7)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        baseline = options.baseline or unpack(Path(folder))
+        baseline = options.baseline or unpack(Path(folder))  # type: ignore[no-untyped-call]
         compare(baseline.resolve(), options.jobs.split(","), options.rounds)
 
 

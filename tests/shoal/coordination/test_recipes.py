@@ -490,6 +490,27 @@ async def test_retrying_on_a_closed_node_lets_other_tasks_run(node):
 
 
 @simulated
+async def test_a_lock_keeps_a_value_that_is_stored_during_or_between_its_holds(node):
+    async def writes_of_a_hold(value=None):
+        before = log_length(node)
+        async with node.lock("report", ttl=600):
+            if value is not None:
+                await node.put("report", value)
+        return log_length(node) - before - (value is not None)
+
+    await writes_of_a_hold()
+    assert await writes_of_a_hold() == 2
+    await node.put("report", b"between")
+    assert [await writes_of_a_hold() for _ in range(2)] == [3, 2]
+    assert (await node.get("report")).value == b"between"
+
+    await node.delete("report")
+    assert await writes_of_a_hold(b"during") == 3
+    entry = await node.get("report")
+    assert (entry.value, entry.lock_session) == (b"during", "")
+
+
+@simulated
 async def test_concurrent_increments_cost_one_write_each(node):
     async with AsyncExitStack() as stack:
         clients = []
@@ -498,9 +519,10 @@ async def test_concurrent_increments_cost_one_write_each(node):
             clients.append(await stack.enter_async_context(other))
             await other.put("warm-up", b"")
         await node.put("orders", b"100")
-        before = log_length(node)
+        store = node.core.machine.store.replica.store
+        before = store.applied_index  # counts commands, also those that share a log entry
         numbers = await asyncio.gather(*(each.increment("orders") for each in clients * 8))
-        assert log_length(node) - before == 40
+        assert store.applied_index - before == 40
     assert sorted(numbers) == list(range(101, 141))
 
 
