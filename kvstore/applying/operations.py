@@ -34,7 +34,6 @@ from kvstore.config import INTEGER_MAX, KEY_SIZE_LIMIT, UNSIGNED_MAX
 from kvstore.entry import (
     FLAGS,
     LOCK_AND_TTL,
-    LOCK_COUNT,
     LOCK_SESSION,
     MOD_REVISION,
     NO_LOCK_AND_TTL,

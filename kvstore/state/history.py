@@ -20,7 +20,7 @@ from collections.abc import Callable, Iterable
 from operator import itemgetter
 from typing import Final, cast
 
-from kvstore.change import CHANGED_KEY, LINK, NEW, NO_LINK, OLD, REVISION, Change
+from kvstore.change import LINK, NO_LINK, OLD, REVISION, Change
 from kvstore.entry import MOD_REVISION, SEQUENCE, VALUE, Record
 
 #: The maximum number of changes that one command frees. This is also the minimum number of changes
