@@ -441,6 +441,10 @@ class ReplicatedStateMachine:
         self._monitor.report(name, index, label, digest, now)
         self._monitor.step(self._applied, now)
 
+    def note_change(self, name: str) -> None:
+        """Prefer the digest `name` if there are too many to compare all in each interval."""
+        self._monitor.changed.add(name)
+
     def abandon(self, reason: str, now: float) -> list[RequestCompleted | RequestFailed]:
         """End every pending request before this server is discarded, and return the outcomes.
 

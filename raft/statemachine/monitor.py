@@ -40,6 +40,9 @@ _IDLE_FACTOR: Final = 3
 #: The pause after a check is at least this many times the leader's time for the check.
 _COST_FACTOR: Final = 20
 
+#: Maximum number of checks per interval, apart from that of the application's own name.
+_CHECKS_MAX: Final = 20
+
 
 @define
 class _Schedule:
@@ -60,6 +63,7 @@ class Monitor:
             cluster before its first activation.
         interval: See `Settings.digest_interval`.
         due: When `step` must be called next.
+        changed: The names whose state has changed since their last check.
     """
 
     def __init__(self, raft: Raft, emit: Callable[[Output], None], interval: float) -> None:
@@ -75,6 +79,8 @@ class Monitor:
         self._sent: dict[str | None, bytes] = {}
         self._published_term = self._led_term = 0
         self._schedules: dict[str, _Schedule] = {}
+        self.changed: set[str] = set()
+        self._round = _Schedule(-inf, -1)
         self._control_entries = 0
         self._transfer_at = -inf
 
@@ -221,20 +227,40 @@ class Monitor:
         if len(members.members) - len(members.witnesses) < 2:
             return
         activity = applied - self._control_entries
+        for name in self._choose(activity, now):
+            raft.propose(control_entry(CHECK, name, members.all_voters), now)
+            self._schedules[name] = _Schedule(now, activity, None)
+            self.changed.discard(name)
+
+    def _choose(self, activity: int, now: float) -> list[str]:
+        """Return the names to check now. If too many are due, they take turns in rounds."""
+        interval, schedules = self.interval, self._schedules
+        idle_factor = inf if self._raft.config.quiescence else _IDLE_FACTOR
+        due = []
         for name in self.status.digested:
-            last = self._schedules.setdefault(name, _Schedule(now, -1))
-            idle_factor = inf if raft.config.quiescence else _IDLE_FACTOR
-            pause = self.interval * (idle_factor if activity == last.activity else 1)
+            if (last := schedules.get(name)) is None:
+                last = schedules[name] = _Schedule(now, -1)
+            pause = interval * (idle_factor if activity == last.activity else 1)
             if last.cost is None:  # the digest is still being computed, or was abandoned
-                pause = self.interval * _COST_FACTOR
+                pause = interval * _COST_FACTOR
             else:
                 pause = max(pause, last.cost * _COST_FACTOR)
-            if now >= last.started + pause:
-                raft.propose(control_entry(CHECK, name, members.all_voters), now)
-                last = self._schedules[name] = _Schedule(now, activity, None)
+            if now >= (at := last.started + pause):
+                due.append(name)
+                at = inf
             # A command does not call `step`, so look again after one interval at the latest.
-            rest = last.started + pause - now
-            self.due = min(self.due, now + min(rest, self.interval))
+            self.due = min(self.due, at, now + interval)
+        if len(self.status.digested) <= _CHECKS_MAX:
+            return due
+        own = [name for name in due if name == self.status.name]
+        factor = _IDLE_FACTOR if activity == self._round.activity else 1
+        if len(due) == len(own) or now < self._round.started + interval * factor:
+            return own
+        self._round = _Schedule(now, activity)
+        due.sort(key=lambda name: schedules[name].started)
+        # Changed states go first, but leave some room for the others.
+        changed = [name for name in due if name in self.changed][: _CHECKS_MAX * 3 // 4]
+        return [*dict.fromkeys([*own, *changed, *due])][: len(own) + _CHECKS_MAX]
 
     def _hand_over(self, now: float) -> None:
         raft, control, name = self._raft, self.status.control, self.status.name

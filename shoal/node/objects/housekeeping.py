@@ -24,6 +24,7 @@ from shoal.node.objects.health import Health
 from shoal.node.objects.instance import CommandId, Instance, Saved
 from shoal.node.objects.journal import Journal
 from shoal.node.objects.manifests import MANIFESTS, Manifest, encode_manifest, keys_under
+from shoal.node.objects.replica import control_name
 from shoal.node.objects.scheduler import Scheduler
 from shoal.node.state.limits import RESPONSE_BYTES
 
@@ -89,8 +90,10 @@ class Housekeeping:
                 run.observe(now)
             elif instance.submitted == instance.completed and instance.watches:
                 self._expire_watches(instance, now)
-            if journal.has_changed and now >= journal.trial_at and not scheduler.is_stopping:
-                self._try_saving(instance, journal, changed)
+            if journal.has_changed:
+                scheduler.store.machine.note_change(control_name(instance.name))
+                if now >= journal.trial_at and not scheduler.is_stopping:
+                    self._try_saving(instance, journal, changed)
             if instance.problem:
                 self._catch_up.start(instance.name)
             replica.wants_snapshot |= instance.is_reformatted

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from math import inf
 from random import Random
 
@@ -541,6 +542,29 @@ def test_a_halted_server_bounds_its_log():
 
     assert cluster.server("n3").raft.log_size < 3000
     assert cluster.state("n3").commands == []
+
+
+def test_many_digests_take_turns_and_changed_ones_go_first(monkeypatch):
+    cluster, checks = Deployment(Digested, count=2, digest_interval=1), Counter()
+    names = [f"part{number}" for number in range(100)]
+    monkeypatch.setattr(Applier, "start_digest", lambda _, name, __: checks.update([name]) or b"")
+    applier = cluster.server("n1").applier
+    applier.digested.update(names)
+    cluster.call("n1", "update", applier.status())
+
+    cluster.run(15)
+    assert [checks[name] for name in names] == [1] * 100  # five idle rounds
+    for changed in names[-1:], names[-30:]:
+        checks.clear()
+        for _ in range(50):
+            for name in changed:
+                cluster.server("n1").note_change(name)
+            cluster.call("n1", "submit", b"a")
+            cluster.run(0.2)
+        assert checks[NAME] >= 2 * 7
+        assert checks.total() - checks[NAME] <= 11 * 20
+        assert min(checks[name] for name in changed) >= (7 if len(changed) == 1 else 3)
+        assert len(checks) > 60
 
 
 def test_a_background_digest_is_compared_and_its_cost_spaces_the_checks():

@@ -9,6 +9,8 @@ from shoal.node.readiness import why_not_ready
 from shoal.testing.sim.nodes import SimulatedObjects
 from tests.shoal.objects.shop import Shop, eventually
 from tests.shoal.testing.support import simulate
+from tests.support.objects import servers
+from tests.support.objects.editions import Old
 from tests.support.objects.serving import serve
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -47,3 +49,23 @@ def test_an_idle_leader_that_differs_from_a_majority_stops_serving(monkeypatch, 
             assert len((await node.status()).voters) == 3
 
     simulate(serve, hosts=hosts, seconds=5, then=then)
+
+
+def test_among_many_objects_few_are_compared_but_a_changed_one_soon(monkeypatch):
+    monkeypatch.setattr(SimulatedObjects, "on_defect", lambda *_: None)
+    names = [f"shop{number:03}" for number in range(100)]
+
+    async def test(nodes):
+        await nodes.deploy(dict.fromkeys(names, Old))
+        await asyncio.gather(*(nodes.shop(name).call(Old.sell, "a") for name in names))
+        store = nodes[2].machine.store
+        await asyncio.sleep(3)
+        before = store.raft.last_index
+        store.replica.instances[names[-1]]._value.sales["a"] = 5
+        await asyncio.sleep(12)
+        assert store.raft.last_index - before < 100
+        await nodes.shop(names[-1]).call(Old.sell, "b")
+        await asyncio.sleep(12)
+        assert "differs" in nodes[2].why_not_ready()
+
+    servers.simulate(test)
