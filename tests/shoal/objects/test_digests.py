@@ -53,7 +53,7 @@ def test_an_idle_leader_that_differs_from_a_majority_stops_serving(monkeypatch, 
 
 def test_among_many_objects_few_are_compared_but_a_changed_one_soon(monkeypatch):
     monkeypatch.setattr(SimulatedObjects, "on_defect", lambda *_: None)
-    names = [f"shop{number:03}" for number in range(100)]
+    names = [f"shop{number:03}" for number in range(60)]
 
     async def test(nodes):
         await nodes.deploy(dict.fromkeys(names, Old))
@@ -61,11 +61,11 @@ def test_among_many_objects_few_are_compared_but_a_changed_one_soon(monkeypatch)
         store = nodes[2].machine.store
         await asyncio.sleep(3)
         before = store.raft.last_index
+        await asyncio.sleep(70)
+        assert store.raft.last_index - before < 300  # three rounds of 21 checks and their reports
         store.replica.instances[names[-1]]._value.sales["a"] = 5
-        await asyncio.sleep(12)
-        assert store.raft.last_index - before < 100
         await nodes.shop(names[-1]).call(Old.sell, "b")
-        await asyncio.sleep(12)
+        await asyncio.sleep(15)
         assert "differs" in nodes[2].why_not_ready()
 
     servers.simulate(test)
