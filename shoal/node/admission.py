@@ -45,6 +45,7 @@ class Admission(Generic[W]):
     Attributes:
         window: The bytes in flight from which writes wait.
         waiting_size: The total size of the waiting writes.
+        is_paused: Whether only the reserve is available, until `resume` is called.
     """
 
     def __init__(self, start: Callable[[W], None], clock: Callable[[], float]) -> None:
@@ -52,6 +53,7 @@ class Admission(Generic[W]):
         self._clock = clock
         self.window: float = WINDOW_MIN
         self.waiting_size = 0
+        self.is_paused = False
         self._reserve = RESERVE
         self._in_flight: dict[W, int] = {}
         self._load = 0
@@ -71,7 +73,7 @@ class Admission(Generic[W]):
     def submit(self, write: W, size: int, source: Hashable) -> None:
         """Start `write` now or later. The caller must `release` it."""
         size += OVERHEAD
-        if self._queues or self._load >= self.window:
+        if self._queues or self._load >= self.window or self.is_paused:
             if source in self._queues or size > min(SMALL, self._reserve):
                 self._enqueue(write, size, source)
                 return
@@ -95,6 +97,15 @@ class Admission(Generic[W]):
         if self._queues and not self._is_starting:
             self._start_waiting()
 
+    def resume(self) -> None:
+        self.is_paused = False
+        self._start_waiting()
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether the writes would fill the smallest window."""
+        return self._load + self.waiting_size >= WINDOW_MIN
+
     def is_waiting(self, write: W) -> bool:
         return write in self._waiting
 
@@ -112,7 +123,7 @@ class Admission(Generic[W]):
     def _start_waiting(self) -> None:
         self._is_starting, last = True, None
         try:
-            while self._queues and self._load < self.window:
+            while self._queues and self._load < self.window and not self.is_paused:
                 if (write := self._admit_next()) is not None:
                     last = write
                     self._start(write)

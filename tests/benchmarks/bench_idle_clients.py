@@ -2,7 +2,7 @@
 
     python -m tests.benchmarks.bench_idle_clients [CLIENTS] [SECONDS]
 
-One `shoal serve` process has all the clients, of which 25 start each second and write once. The
+One `shoal serve` process has all the clients, of which ten start each second and write once. The
 measurement begins a minute later. It reads `/proc`, so it needs Linux.
 """
 
@@ -26,7 +26,7 @@ async def measure(process, address, clients, seconds):
             store = await stack.enter_async_context(shoal.connect(f"shoal://{address}"))
             await store.put("key", b"")
 
-        await asyncio.gather(*(start(number / 25) for number in range(clients)))
+        await asyncio.gather(*(start(number / 10) for number in range(clients)))
         await asyncio.sleep(60)
         before = used([process])
         await asyncio.sleep(seconds)

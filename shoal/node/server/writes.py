@@ -16,6 +16,13 @@ from shoal.node.wire.responses import Answer, Retry
 #: later. With twice as many, every source must.
 WAITING_BYTES_MAX: Final = 64 << 20
 
+#: Writes that saturate the leader leave no capacity for a learner to catch up. While one is behind,
+#: they therefore alternate between running and pausing for this many seconds.
+PHASE: Final = 0.25
+
+#: The seconds for which one learner may cause such pauses, in case it can never keep up.
+CATCH_UP_TIME: Final = 300.0
+
 _LEADER: Final = Role.LEADER
 
 
@@ -34,6 +41,8 @@ class PendingWrites:
         self._waiting: dict[int, bytes] = {}
         self._replies: dict[int, Reply] = {}
         self._admission = Admission(self._start, self._loop.time)
+        self._timer: asyncio.TimerHandle | None = None
+        self._behind_since: dict[str, float] = {}
 
     def submit(self, number: int, data: bytes, reply: Reply, source: Hashable) -> None:
         """Execute the write with the unique `number` when it is the turn of `source`."""
@@ -48,6 +57,8 @@ class PendingWrites:
         self._waiting[number], self._replies[number] = data, reply
         if self._raft.role is _LEADER:
             admission.submit(number, len(data), source)
+            if admission.is_busy and self._timer is None and self._raft.configuration.learners:
+                self._start_phase()
         else:
             self._start(number)
 
@@ -60,8 +71,31 @@ class PendingWrites:
     def leader_changed(self) -> None:
         """Stop waiting for the writes in flight, whose outcome may be unknown for a long time."""
         self._admission = Admission(self._start, self._loop.time)
+        self._behind_since.clear()
         for number in tuple(self._waiting):
             self._start(number)
+
+    def _start_phase(self) -> None:
+        self._timer = self._loop.call_later(PHASE, self._end_phase, self._raft.commit_index)
+
+    def _end_phase(self, committed: int) -> None:
+        admission, self._timer = self._admission, None
+        if admission.is_paused:
+            admission.resume()
+        elif self._is_learner_behind(committed):
+            admission.is_paused = True
+        else:
+            return
+        self._start_phase()
+
+    def _is_learner_behind(self, index: int) -> bool:
+        now, timeout = self._loop.time(), self._raft.config.election_timeout
+        since = [
+            self._behind_since.setdefault(peer.id, now)
+            for peer in self._raft.status().peers
+            if peer.is_learner and peer.match < index and peer.silent_for < timeout
+        ]
+        return any(now - time < CATCH_UP_TIME for time in since)
 
     def _start(self, number: int) -> None:
         self._execute(self._waiting.pop(number), partial(self._answered, number))

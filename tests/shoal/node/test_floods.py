@@ -123,3 +123,30 @@ def test_waiting_writes_move_to_the_next_leader(monkeypatch):
         assert store.raft.term > 2 or store.raft.leader != store.raft.id
 
     with_servers(story)
+
+
+def seconds_to_add_two_servers(limit):
+    took = []
+
+    async def story(cluster, nodes):
+        leader = next(iter(nodes.values()))
+        async with shoal.connect(URL) as flooder, shoal.connect(URL) as bystander:
+            for number in range(20):
+                await flooder.put(f"old/{number}", bytes(50_000))
+            cluster.throttle(leader.name, 2e6)
+            async with flooding(flooder, 50_000, callers=50):
+                await asyncio.sleep(1)
+                began, _ = cluster.now, (cluster.add_host(), cluster.add_host())
+                while len(leader.machine.store.raft.configuration.voters) < 5:
+                    assert await longest_write(cluster, bystander, 0.5) < 1.5
+                    if cluster.now > began + limit:
+                        break
+                took.append(cluster.now - began)
+
+    with_servers(story)
+    return took[0]
+
+
+@pytest.mark.simulation
+def test_new_servers_catch_up_although_writes_fill_the_leaders_link():
+    assert seconds_to_add_two_servers(limit=25) < 25
