@@ -120,9 +120,15 @@ class Discovery:
                 async with asyncio.timeout(SEED_TIMEOUT):
                     await self._searched.wait()
 
-    async def resolve_seeds(self) -> None:
-        """Resolve `seeds` again, for `on_resolved`."""
-        self._record(self.seeds, (await self._member.platform.resolve(self.seeds))[0])
+    async def resolve_seeds(self) -> list[Address]:
+        """Resolve `seeds` again, and return their addresses."""
+        addresses, _ = await self._member.platform.resolve(self.seeds)
+        self._record(self.seeds, addresses)
+        return addresses
+
+    async def join_once(self, address: Address) -> None:
+        """Exchange member lists with `address`, even if it is that of a known member."""
+        await self._member._join([address], remember=False)
 
     def _record(self, seeds: tuple[Address, ...], addresses: list[Address]) -> None:
         if addresses:  # a failed lookup changes nothing

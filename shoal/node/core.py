@@ -29,6 +29,7 @@ from shoal.net.addresses import format_address
 from shoal.net.local_address import reachable
 from shoal.node.application import NodeApplication
 from shoal.node.client.client import StoreClient
+from shoal.node.client.seed_monitor import SeedMonitor
 from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.affinity import Affinity
 from shoal.node.cluster.lineage import Relation
@@ -58,9 +59,6 @@ LOGGER = logging.getLogger("shoal.node")
 #: seconds between attempts to restart a server that stopped because its disk was full.
 FULL = frozenset({errno.ENOSPC, errno.EDQUOT})
 ROOM_INTERVAL = 2.0
-
-#: Seconds between lookups of a client's seeds while its gossip pool holds another cluster.
-RESOLVE_INTERVAL: Final = 5.0
 
 #: What to do about a server of another cluster.
 _ADVICE: Final = {
@@ -139,7 +137,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._freeing: asyncio.Task[None] | None = None
         # The task that restarts the server after its disk was full.
         self._returning: asyncio.Task[None] | None = None
-        self._resolving: asyncio.Task[None] | None = None
+        self._seed_monitor: SeedMonitor | None = None  # on a running client
 
     # --- assembly
 
@@ -194,6 +192,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._security = TlsPolicy(certificates, lambda: machine.keys)
         if opened is None:
             self._client = self.make_client(machine)
+            self._seed_monitor = SeedMonitor(machine, self._discovery, self.platform.list_members)
         else:  # before the first output, because each `Persist` is emitted only once
             service = self.platform.store_server(
                 machine,
@@ -308,13 +307,6 @@ class NodeCore(CoordinationAPI, MemberCore):
                 raise
         self.machine.searched(asyncio.get_running_loop().time())
 
-    async def _resolve_seeds(self, machine: NodeMachine) -> None:
-        """A seed's name may have moved to a recovered server; most members rarely look it up."""
-        while machine.foreign_servers and not self.has_ended:
-            await self._discovery.resolve_seeds()
-            await asyncio.sleep(RESOLVE_INTERVAL)
-        self._resolving = None
-
     async def close(self) -> None:
         """Stop the node without leaving the cluster. A server stays in the Raft configuration."""
         returning = self._returning
@@ -337,9 +329,6 @@ class NodeCore(CoordinationAPI, MemberCore):
         # close.
         client, server, opened = self._client, self.server, self._opened
         self._client = self.server = self._opened = None
-        if self._resolving is not None:
-            self._resolving.cancel()
-            self._resolving = None
         async with AsyncExitStack() as stack:  # closes in reverse order
             stack.push_async_callback(super().close)
             if opened is not None:
@@ -400,6 +389,9 @@ class NodeCore(CoordinationAPI, MemberCore):
         close the connections of the store client and of the store server.
         """
         super()._end(reason, wanted=wanted)
+        if self._seed_monitor is not None:
+            self._seed_monitor.close()
+            self._seed_monitor = None
         self._backend.end(f"the node has stopped: {reason}")
         if self.server is not None:
             self.server.local_client.end()
@@ -441,17 +433,12 @@ class NodeCore(CoordinationAPI, MemberCore):
         else:
             super()._on_output(output)
 
-    def _members_changed(self) -> None:
-        if self.server is not None:
-            self.server.service.servers_changed()
-            return
-        is_running = self._driver is not None and not self.has_ended
-        if is_running and self._resolving is None and self.machine.foreign_servers:
-            self._resolving = asyncio.create_task(self._resolve_seeds(self.machine))
-
     def _handle(self, output: object) -> None:
         if isinstance(output, MembersChanged):
-            self._members_changed()
+            if self.server is not None:
+                self.server.service.servers_changed()
+            elif self._seed_monitor is not None:
+                self._seed_monitor.members_changed()
         match output:
             case ClusterEntered(cluster, founders):
                 size = f"{len(founders)} servers" if len(founders) > 1 else "one server"

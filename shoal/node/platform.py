@@ -5,16 +5,19 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
+from collections.abc import Sequence
 from concurrent.futures import Future
 from pathlib import Path
 from typing import Final
 
-from memberlist import Address
+from memberlist import Address, Keyring
 from raft import RaftError
 from shoal.drivers.shared import find_own
 from shoal.engine.executor import in_thread
 from shoal.errors import CannotStart, describe_os_error
+from shoal.member.list_remote import list_remote_members
 from shoal.member.platform import Platform
+from shoal.member.remote_member import RemoteMember, decode_member
 from shoal.net.addresses import format_address
 from shoal.net.sockets import tcp_listener
 from shoal.node.client.client import StoreClient
@@ -79,6 +82,11 @@ class NodePlatform(Platform):
             is_port = error.errno in _PORT_ERRORS
             fix = "set store_port= to another port" if is_port else "set bind= to another address"
             raise CannotStart(f"{text}; {fix}") from error
+
+    async def list_members(self, address: Address, keys: Sequence[bytes]) -> list[RemoteMember]:
+        """Return the member list at `address` without joining, or raise `Unreachable`."""
+        nodes = await list_remote_members(address, key=Keyring(keys) if keys else None)
+        return list(map(decode_member, nodes))
 
     def server_options(self, options: ServerOptions) -> ServerOptions:
         """Return the options to use for those that the application chose."""

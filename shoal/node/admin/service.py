@@ -75,7 +75,7 @@ class AdminService:
 
     def metrics(self) -> Iterator[Family]:
         """Yield the number of servers of other clusters, and the leader's view of the voters."""
-        foreign = [it for it in self._machine.foreign_servers if it.server.stage is Stage.MEMBER]
+        foreign = self._machine.foreign_servers
         yield gauge("shoal_store_foreign_servers", "Live servers of other clusters.", len(foreign))
         if self._raft.role is not Role.LEADER:
             return

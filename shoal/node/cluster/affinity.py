@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from typing import Final
 
 from shoal.node.cluster.lineage import Relation, recovered_at, relation
-from shoal.node.cluster.server_tag import ServerInfo, Stage
-
-_HAD_LEADER: Final = (Stage.MEMBER, Stage.REGRESSED)
+from shoal.node.cluster.server_tag import ServerInfo
 
 
 class Affinity:
@@ -48,15 +45,17 @@ class Affinity:
             clusters = {each.server.cluster for each in stopped}
             their_peers = [each for each in live if each.server.cluster in clusters]
             self._choose(
-                direct or their_peers or live + [it for it in stopped if _is_recovered(it)]
+                direct
+                or their_peers
+                or live + [it for it in stopped if recovered_at(it.server.cluster)]
             )
         else:
-            candidates = list(filter(self._is_successor, direct))
+            candidates = list(filter(self.is_successor, direct))
             if not candidates and all(each.server.cluster != self.cluster for each in live):
                 if self._follows_replacement:
                     candidates = list(filter(self._is_replacement, live))
                 elif not self._has_direct:
-                    candidates = list(filter(self._is_successor, live))
+                    candidates = list(filter(self.is_successor, live))
             if candidates:
                 self._left.add(self.cluster)
                 self._choose(candidates)
@@ -68,20 +67,20 @@ class Affinity:
             each.server.cluster
             for each in candidates
             # `expect` servers are a majority of the initial voters.
-            if _has_formed(each) or 0 < each.server.expect <= sizes[each.server.cluster]
+            if each.has_formed or 0 < each.server.expect <= sizes[each.server.cluster]
         }
         if found := {each.server.cluster for each in candidates}:
             *_, self.cluster = max((recovered_at(it), it in formed, sizes[it], it) for it in found)
             self.is_formed = self.cluster in formed
 
-    def _is_successor(self, known: ServerInfo) -> bool:
+    def is_successor(self, known: ServerInfo) -> bool:
         other = known.server.cluster
         return other != self.cluster and relation(self.cluster, other) is Relation.SUCCESSOR
 
     def _is_replacement(self, known: ServerInfo) -> bool:
         other = known.server.cluster
         is_earlier = other in self._left or relation(self.cluster, other) is Relation.PREDECESSOR
-        return _has_formed(known) and not is_earlier
+        return known.has_formed and not is_earlier
 
     def _explain(self, live: Sequence[ServerInfo]) -> str:
         if not live or any(each.server.cluster == self.cluster for each in live):
@@ -95,11 +94,3 @@ class Affinity:
 
 def _with_cluster(servers: Sequence[ServerInfo]) -> list[ServerInfo]:
     return [each for each in servers if each.is_alive and each.server.joined]
-
-
-def _has_formed(known: ServerInfo) -> bool:
-    return known.server.stage in _HAD_LEADER or _is_recovered(known)
-
-
-def _is_recovered(known: ServerInfo) -> bool:
-    return recovered_at(known.server.cluster) > 0

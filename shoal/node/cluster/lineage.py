@@ -66,6 +66,11 @@ def relation(own: str, other: str) -> Relation:
     return Relation.SUCCESSOR if (other_time, other) > (time, own) else Relation.PREDECESSOR
 
 
+def are_related(own: str, other: str) -> bool:
+    """Return whether `other` is a predecessor or a successor of `own`."""
+    return own != other and relation(own, other) is not Relation.UNRELATED
+
+
 def _parse(cluster: str) -> tuple[str, int]:
     found = _ID.fullmatch(cluster)
     return (cluster, 0) if found is None else (found[1], int(found[2] or "0", 16))

@@ -23,7 +23,7 @@ from attrs import evolve, field, frozen
 import memberlist
 import raft
 import serfevents
-from memberlist import Address, JoinFinished, PingCompleted
+from memberlist import Address, JoinFinished, NameConflict, PingCompleted
 from memberlist.node import canonical
 from raft import (
     AlreadyBootstrapped,
@@ -32,6 +32,7 @@ from raft import (
     Stored,
 )
 from serfevents import MembersChanged, NameConflictDecided, NameConflictSeen
+from shoal.member.remote_member import decode_member
 from shoal.node.cluster.affinity import Affinity
 from shoal.node.cluster.bootstrap import (
     BootstrapState,
@@ -41,6 +42,7 @@ from shoal.node.cluster.bootstrap import (
     next_bootstrap_state,
 )
 from shoal.node.cluster.clone_detection import DETECTION_TIMEOUT, CloneDetector
+from shoal.node.cluster.lineage import are_related
 from shoal.node.cluster.outputs import (
     BootstrapStuck,
     ClusterEntered,
@@ -69,6 +71,8 @@ RECONCILE_INTERVAL: Final = 0.2
 #: Seconds between two reconciliations while the initial Raft configuration is being persisted. This
 #: value temporarily replaces `RECONCILE_INTERVAL`.
 HURRY_INTERVAL: Final = 0.01
+#: Seconds for which a server of a related cluster that has this server's name is reported.
+NAMESAKE_TIMEOUT: Final = 120.0
 
 
 @frozen(kw_only=True)
@@ -169,6 +173,7 @@ class NodeMachine(SerfAgent):
     ) -> None:
         self.affinity = affinity or Affinity()
         self._seeds: frozenset[Address] = frozenset()
+        self._namesake: tuple[ServerInfo, float] | None = None  # and when it was last seen
         self._tags = check_tags(tags or {})
         # Without `stored`, so that the snapshot and the entries are freed once they are replaced.
         self._server_options = keeping and evolve(keeping, stored=Stored())
@@ -427,6 +432,19 @@ class NodeMachine(SerfAgent):
                 self._outputs.append(DirectoryCopied(name, self._took_part))
         super()._from_membership(output)
 
+    def _report_member(self, output: memberlist.Output) -> None:
+        """Hold no vote on this server's name against a server of a predecessor or successor.
+
+        A restore often reuses the names, and its servers could outvote the original.
+        """
+        if isinstance(output, NameConflict) and output.other.name == self.name and self._cluster:
+            for known in list_servers([decode_member(output.other)]):
+                if are_related(self._cluster, known.server.joined):
+                    self._namesake = known, self._now
+                    self._members_changed()
+                    return
+        super()._report_member(output)
+
     def _look(self) -> None:
         """Suspend or resume this server's participation in Raft, as the clone detector decides.
 
@@ -507,6 +525,9 @@ class NodeMachine(SerfAgent):
         if (is_led, has_regressed) != (self._is_led, self._has_regressed):
             self._is_led, self._has_regressed = is_led, has_regressed
             self._announce()
+        if self._namesake is not None and self._now > self._namesake[1] + NAMESAKE_TIMEOUT:
+            self._namesake = None
+            self._members_changed()
         assert self._reconciler is not None
         self._outputs.extend(self._reconciler.care(self.servers, self.foreign_servers, self._now))
 
@@ -572,8 +593,12 @@ class NodeMachine(SerfAgent):
         cluster = self.used_cluster
         self.servers, self.own_servers = by_id(pool, cluster), servers_of(cluster, pool)
         self.foreign_servers = [
-            each for each in pool if each.is_alive and each.server.joined not in ("", cluster)
+            each
+            for each in pool
+            if each.is_alive and each.has_formed and each.server.cluster != cluster
         ]
+        if self._namesake is not None:
+            self.foreign_servers.append(self._namesake[0])
         if (memory := self._memory) is not None:
             self._clone_detector.members_changed(
                 find_clone(pool, memory.id, self.name, self._cluster)

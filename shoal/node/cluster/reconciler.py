@@ -19,7 +19,7 @@ from shoal.node.cluster.lineage import relation
 from shoal.node.cluster.outputs import ClusterForeign, ServerTooOld
 from shoal.node.cluster.removals import is_removed
 from shoal.node.cluster.roster import Roster
-from shoal.node.cluster.server_tag import ServerInfo, Stage
+from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.state.versions import is_early_build
 
@@ -81,7 +81,7 @@ class Reconciler:
                     yield ServerTooOld(servers[id_].name)
             eligible = {id_: known for id_, known in servers.items() if id_ not in too_old}
             self._change_membership(eligible, now)
-        found = {(it.name, it.server.cluster) for it in foreign if it.server.stage is Stage.MEMBER}
+        found = {(it.name, it.server.cluster) for it in foreign}
         new, self._foreign = found - self._foreign, found
         for name, cluster in sorted(new):
             yield ClusterForeign(name, cluster, relation(self._memory.cluster, cluster))

@@ -11,6 +11,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from serfevents.status import Status
+from shoal.node.cluster.lineage import recovered_at
 
 if TYPE_CHECKING:
     from memberlist import Address
@@ -166,6 +167,12 @@ class ServerInfo(NamedTuple):
     def is_alive(self) -> bool:
         """Whether gossip considers the member alive."""
         return self.status is Status.ALIVE
+
+    @property
+    def has_formed(self) -> bool:
+        """Whether the server's cluster has had a leader, or results from a recovery."""
+        tag = self.server
+        return tag.stage in (Stage.MEMBER, Stage.REGRESSED) or recovered_at(tag.joined) > 0
 
     @property
     def rank(self) -> int:

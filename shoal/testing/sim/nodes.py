@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from tempfile import gettempdir
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -24,6 +24,7 @@ from shoal.errors import CannotStart, Unreachable
 from shoal.member.core import MemberCore
 from shoal.member.log_messages import MemberLogger
 from shoal.member.platform import Driven
+from shoal.member.remote_member import RemoteMember
 from shoal.net.sockets import tcp_listener
 from shoal.node.client.client import StoreClient
 from shoal.node.client.watch_failover import NO_HISTORY
@@ -332,6 +333,10 @@ class SimulatedPlatform(NodePlatform):
         listener = tcp_listener((host.address, at[1]), socket.AF_INET)
         host.world.sockets.find(listener).is_store = True
         return listener
+
+    async def list_members(self, address: Address, keys: Sequence[bytes]) -> list[RemoteMember]:  # noqa: ARG002
+        """Find nothing, because a simulated host keeps its name."""
+        return []
 
     def server_options(self, options: ServerOptions) -> ServerOptions:
         config = options.config

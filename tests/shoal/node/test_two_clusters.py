@@ -8,6 +8,7 @@ from itertools import count
 
 import pytest
 
+import serfevents
 import shoal
 from shoal.command.main import main
 from shoal.node.revisions import MARGIN
@@ -19,6 +20,7 @@ from tests.support.waiting import until
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 NUMBERS = count()
+BRIEF_QUERIES = serfevents.Config(query_timeout_mult=4, leave_propagate_delay=0.05)
 
 
 def client(kind, *addresses, **options):
@@ -150,5 +152,48 @@ def test_a_client_does_not_use_a_new_cluster_at_its_address(tmp_path):
 
             await until(is_explained)
             assert await new.get("key") is None
+
+    play(story)
+
+
+def test_a_restore_with_the_same_names_cannot_outvote_the_original(tmp_path, caplog):
+    async def story():
+        async with AsyncExitStack() as stack:
+            start = stack.enter_async_context
+            original = await start(node("n1", tmp_path, limits=BRIEF_QUERIES))
+            await original.put("key", b"")
+            (tmp_path / "test").mkdir()
+            await restore(original, tmp_path / "test", "n1")
+            copy = await start(node("n1", tmp_path / "test"))
+            for name in ("n2", "n3"):
+                voter = await start(node(name, join=[where(copy)]))
+                await voter.join([where(original)])
+            await until(
+                lambda: "both use the name" in caplog.text or "later recovery" in caplog.text
+            )
+            await asyncio.sleep(1.5)  # a vote would have ended
+
+            assert "shoal_store_foreign_servers 1" in original.metrics()
+            assert not await is_recovered(original)
+
+    play(story)
+
+
+def test_client_nodes_find_a_restore_under_another_name(tmp_path, monkeypatch):
+    monkeypatch.setattr("shoal.node.client.seed_monitor.INTERVAL", 0.2)
+
+    async def story():
+        async with AsyncExitStack() as stack:
+            start = stack.enter_async_context
+            old = await start(node("n1", tmp_path))
+            at = where(old)
+            clients = [await start(client("node", at)) for _ in range(2)]
+            await clients[0].put("key", b"")
+            await until(lambda: all(len(each.members) == 3 for each in clients))
+            await restore(old, tmp_path, "other")
+            await old.close()
+            await start(node("other", tmp_path, bind=at))
+
+            assert [await is_recovered(each) for each in clients] == [True, True]
 
     play(story)
