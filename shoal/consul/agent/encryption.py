@@ -12,7 +12,8 @@ from typing import TypeAlias
 
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
-from shoal.node.wire.certificates import certify, mutual_contexts, trust
+from shoal.node.wire.authority import certify, trust
+from shoal.node.wire.certificates import mutual_contexts
 from shoal.node.wire.tls import TlsStream
 
 #: A function that returns the current gossip keys, with the primary key first.

@@ -6,8 +6,6 @@ import ssl
 from collections.abc import Iterator
 from contextlib import suppress
 
-from cryptography import x509
-
 from shoal.metrics import Family, gauge
 from shoal.node.wire.certificates import Certificates, Pair
 from shoal.node.wire.tls import TlsStream
@@ -25,6 +23,8 @@ def _times(context: ssl.SSLContext) -> dict[str, float]:
 
     Of several CAs, the one that issued the certificate counts, or else the last to expire.
     """
+    from cryptography import x509  # noqa: PLC0415 - slow to import
+
     times = {}
     authorities = [x509.load_der_x509_certificate(each) for each in context.get_ca_certs(True)]
     for own in map(x509.load_der_x509_certificate, _presented(context)):
