@@ -22,6 +22,9 @@ TTL, HOLDING = 2.0, 0.5
 #: The maximum time between two requests of one client, in seconds.
 PAUSE = 0.15
 
+#: The number of writes that a client starts together.
+BURST = 5
+
 
 class Clients:
     """The clients of one host.
@@ -44,7 +47,7 @@ class Clients:
     async def run(self) -> None:
         """Run all workloads until the store stops."""
         async with asyncio.TaskGroup() as group:
-            for work in (self._use_registers, self._add, self._lock, self._watch):
+            for work in (self._use_registers, self._add, self._burst, self._lock, self._watch):
                 group.create_task(work())
 
     async def _read(self, key: str) -> tuple[str, int] | None:
@@ -93,6 +96,16 @@ class Clients:
         for number in count(1):
             await self._write("add", f"{ADDED}{self._name}-{number}", "", 0)
             await self._pause()
+
+    async def _burst(self) -> None:
+        """Start writes together, so that they share a log entry, and cancel one of them."""
+        while True:
+            keys = [f"{ADDED}{self._name}-burst-{next(self._values)}" for _ in range(BURST)]
+            async with asyncio.TaskGroup() as group:
+                writes = [group.create_task(self._write("add", key, "", 0)) for key in keys]
+                await asyncio.wait(writes, timeout=self._rng.choice((0, 0.002, 0.1, 1)))
+                self._rng.choice(writes).cancel()
+            await asyncio.sleep(self._rng.uniform(0, 4 * PAUSE))
 
     async def _lock(self) -> None:
         while True:

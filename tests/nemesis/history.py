@@ -77,6 +77,7 @@ class History:
         registers: Reads, writes and compare-and-sets, for `kvstore.testing.Registers`.
         added: Acknowledged additions to the list, with their times.
         unsure: Additions whose outcome is unknown.
+        repeated: Additions that were refused, because an earlier attempt had been applied.
         final: The final contents of the list.
         held: The lock's holders and their intervals.
         watches: The changes that each watch delivered.
@@ -89,6 +90,7 @@ class History:
     registers: tuple[Operation, ...] = ()
     added: frozenset[str] = frozenset()
     unsure: frozenset[str] = frozenset()
+    repeated: frozenset[str] = frozenset()
     final: tuple[str, ...] = ()
     held: tuple[Held, ...] = ()
     watches: tuple[tuple[Change, ...], ...] = ()

@@ -34,6 +34,7 @@ def gather(notes: Sequence[Note], final: Sequence[str], read: float = inf) -> Hi
     }
     registers: list[Operation] = []
     added: set[str] = set()
+    repeated: set[str] = set()
     unsure: set[str] = set()
     writes: list[tuple[float, float]] = []
     watches: list[list[Change]] = []
@@ -52,6 +53,8 @@ def gather(notes: Sequence[Note], final: Sequence[str], read: float = inf) -> Hi
             if details["kind"] == "add":
                 is_sure = answer is not None and answer.at < read
                 (added if is_sure else unsure).add(details["key"])
+                if answer is not None and not answer.details["answer"]:
+                    repeated.add(details["key"])
             else:
                 registers.append(_operation(note, answer))
             if details["kind"] != "read" and answer is not None:
@@ -59,6 +62,7 @@ def gather(notes: Sequence[Note], final: Sequence[str], read: float = inf) -> Hi
     return History(
         registers=tuple(registers),
         added=frozenset(added),
+        repeated=frozenset(repeated),
         unsure=frozenset(unsure),
         final=tuple(final),
         held=tuple(_holdings(notes)),
@@ -120,6 +124,8 @@ def _elements(history: History) -> Iterator[str]:
     final = set(history.final)
     if lost := history.added - final:
         yield f"acknowledged and lost: {sorted(lost)}"
+    if history.repeated:
+        yield f"applied twice: {sorted(history.repeated)}"
     if strange := final - history.added - history.unsure:
         yield f"never added: {sorted(strange)}"
 

@@ -39,6 +39,11 @@ def _lose_element(history: History) -> History:
     return evolve(history, final=tuple(key for key in history.final if key != lost))
 
 
+def _add_twice(history: History) -> History:
+    """The only write of a key is refused because the key exists."""
+    return evolve(history, repeated=frozenset([min(history.added)]))
+
+
 def _lock_twice(history: History) -> History:
     """A lock gets a second holder before the first has given it up."""
     first = max(history.held, key=lambda held: held.fencing)
@@ -67,7 +72,15 @@ def _turn_back(history: History) -> History:
     return evolve(history, watches=(*history.watches, (*longest, longest[-1])))
 
 
-WRONG = (_read_old, _lose_element, _lock_twice, _repeat_fencing, _miss_change, _turn_back)
+WRONG = (
+    _read_old,
+    _lose_element,
+    _add_twice,
+    _lock_twice,
+    _repeat_fencing,
+    _miss_change,
+    _turn_back,
+)
 
 CHANGES = tuple(Change(revision, "register/a", str(revision)) for revision in range(1, 8))
 
