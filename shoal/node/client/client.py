@@ -2,7 +2,7 @@
 
 Every request takes the same path, whether its server is in this process or remote: a `Call` sends
 the attempts over a `Channel`, and a `Request` decides what each response means. A write that starts
-while others are in flight waits until the end of the event loop's iteration, to join a `Batch`.
+beside or right after concurrent writes waits until the loop's iteration ends, to join a `Batch`.
 """
 
 from __future__ import annotations
@@ -172,6 +172,7 @@ class StoreClient:
         self._attempts: dict[asyncio.Future[Answer], None] = {}
         self._admission: Admission[Call[Any]] = Admission(self._start, self.clock.time)
         self._is_admitting = self._will_admit = False
+        self._is_busy = False  # whether several writes started in the last gathering
         # The number of writes that may still join batches. It bounds the responses to cache.
         self._batch_room = self._sessions_max * OUTSTANDING_MAX
         self._told_at = -inf  # when a waiting request was last logged
@@ -353,7 +354,7 @@ class StoreClient:
     def _start(self, call: Call[Any]) -> None:
         if self._over:
             call.fail(self._over)
-        elif call.request.batching and (self._sessions.in_flight or self._waiting):
+        elif call.request.batching and (self._sessions.in_flight or self._waiting or self._is_busy):
             self._waiting[call] = None
             if not self._will_admit:
                 self._admit_soon()
@@ -511,7 +512,7 @@ class StoreClient:
             self._local.server.defer(self._admit_gathered)
 
     def _admit_gathered(self) -> None:
-        self._will_admit = False
+        self._will_admit, self._is_busy = False, len(self._waiting) > 1
         self._admit()
 
     def _admit(self) -> None:

@@ -128,6 +128,18 @@ def test_a_lone_write_is_sent_before_the_loop_runs():
     assert list(map(commands_in, run(story()))) == [[b"lone"]]
 
 
+def test_a_burst_after_a_burst_is_one_entry_and_lone_writes_stay_alone():
+    async def story():
+        await server.write(increments(3))
+        await asyncio.gather(*map(server.backend.write, increments(4)))
+        await server.backend.write(kv.Noop())
+        await asyncio.gather(*map(server.backend.write, increments(4)))
+
+    server = Server()
+    run(story())
+    assert server.sizes == [1, 3, 4, 1, 1, 3]
+
+
 def test_writes_that_wait_for_the_first_session_share_an_entry():
     async def story():
         await asyncio.gather(*map(server.backend.write, increments(10)))
