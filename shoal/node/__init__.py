@@ -8,7 +8,7 @@
 | `parts` | `Server`, the parts of a core that has a directory |
 | `readiness` | why a node is not ready |
 | `embedded` | the base class of a server that embeds a node |
-| `client` | requests (sans-I/O), their retries, and connections to the servers |
+| `client` | requests (sans-I/O), their batches and retries, and connections to the servers |
 | `admission` | the fair sharing of write capacity, in clients and servers (sans-I/O) |
 | `server` | the listener, peer connections and the log writer |
 | `cluster` | bootstrap, autopilot, clone detection, and the choice of a cluster (sans-I/O) |

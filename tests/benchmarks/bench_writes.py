@@ -139,15 +139,16 @@ def compare(baseline: Path, jobs: list[str], rounds: int) -> None:
 
 
 def main() -> None:
-    from tests.support.releases import unpack  # noqa: PLC0415 - the servers run without `tests`
-
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--baseline", type=Path, help="a folder with another release's packages")
     parser.add_argument("--jobs", default=",".join([*JOBS, "example"]))
     parser.add_argument("--rounds", type=int, default=7)
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
-        baseline = options.baseline or unpack(Path(folder))  # type: ignore[no-untyped-call]
+        if (baseline := options.baseline) is None:
+            from tests.support.releases import unpack  # noqa: PLC0415 - needs pytest
+
+            baseline = unpack(Path(folder))  # type: ignore[no-untyped-call]
         compare(baseline.resolve(), options.jobs.split(","), options.rounds)
 
 
