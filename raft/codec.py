@@ -10,7 +10,8 @@ one for all payloads, and so on (see `raft.packing`).
 The fields are followed by the message's cluster ID, and then by optional elements that are called
 the supplement. A cluster configuration inside a message may have its own cluster ID and a list of
 removed server IDs. The supplement holds those IDs, and is omitted if there are none. If the
-message's cluster ID is empty and no supplement follows, the cluster ID is omitted too.
+message's cluster ID is empty and no supplement follows, the cluster ID is omitted too. A nonzero
+`origin` comes last, as an integer.
 
 A receiver handles unknown data in a message as follows:
 - unknown version or kind: the message is rejected. A format change that receivers must not ignore
@@ -246,6 +247,8 @@ def encode(message: Message) -> bytes:
         elements = _pack_fields(message)
     elif message.cluster_id:
         elements.append(message.cluster_id)
+    if message.origin and message.cluster_id:
+        elements.append(message.origin)
     data: bytes = msgpack.Packer().pack(elements)
     return data
 
@@ -325,6 +328,7 @@ def _unpack_fields(kind: int, elements: list[Any]) -> Message:
             message.cluster_id = trailer[0]
             if len(trailer) > 1:
                 _complete_configurations(message, trailer[1:])
+                message.origin = next((each for each in trailer if type(each) is int), 0)
     except ValueError as error:
         raise DecodeError("field", str(error)) from None
     return message

@@ -182,6 +182,11 @@ def unpack_frequent(kind: int, elements: list[Any]) -> Message | None:
         return None
     size, unpack = _UNPACKERS[kind]
     if len(elements) != size + 1:
+        if len(elements) == size + 2 and type(elements[-1]) is int:
+            message = unpack_frequent(kind, elements[:-1])
+            if message is not None:
+                message.origin = elements[-1]
+            return message
         if len(elements) != size:
             return None
         elements = [*elements, ""]

@@ -22,7 +22,8 @@ the sender's current term, except in
 
 Every message also has `cluster_id`: the sender's cluster ID, or "" if the ID is unknown.
 `cluster_id` is not listed in a message class's `fields` attribute, and is ignored by comparisons. A
-custom codec should transmit the cluster ID, and set `cluster_id` on the decoded message.
+custom codec should transmit the cluster ID, and set `cluster_id` on the decoded message. The same
+holds for the integer `origin`, with which `raft.statemachine` tells apart clusters with equal IDs.
 
 Some field names are shorter than in the paper: `prev_index` is prevLogIndex, `commit` in
 `AppendEntries` is leaderCommit, `last_index` in a vote request is lastLogIndex, and `index` and
@@ -46,6 +47,7 @@ from raft.values import Value
 
 # Typed as `Any`, like its field: with `str`, mypyc rejects the object that `attrs.field` returns.
 _NO_CLUSTER_ID: Any = ""
+_NO_ORIGIN: Any = 0
 
 
 class Refusal(Enum):
@@ -76,6 +78,7 @@ class _Message:
     source: str
     term: int
     cluster_id: Any = attrs.field(default=_NO_CLUSTER_ID, kw_only=True, eq=False, repr=False)
+    origin: Any = attrs.field(default=_NO_ORIGIN, kw_only=True, eq=False, repr=False)
 
 
 class AppendEntries(Value):
@@ -89,7 +92,7 @@ class AppendEntries(Value):
     """
 
     __match_args__ = ("to", "source", "term", "prev_index", "prev_term", "entries", "commit")
-    __slots__ = (*__match_args__, "cluster_id")
+    __slots__ = (*__match_args__, "cluster_id", "origin")
 
     def __init__(
         self,
@@ -101,6 +104,7 @@ class AppendEntries(Value):
         entries: Entries = NO_ENTRIES,
         commit: int = 0,
         cluster_id: str = "",
+        origin: int = 0,
     ) -> None:
         self.to = to
         self.source = source
@@ -110,6 +114,7 @@ class AppendEntries(Value):
         self.entries = entries
         self.commit = commit
         self.cluster_id = cluster_id
+        self.origin = origin
 
 
 class AppendEntriesResponse(Value):
@@ -138,7 +143,7 @@ class AppendEntriesResponse(Value):
         "hint_term",
         "regressed",
     )
-    __slots__ = (*__match_args__, "cluster_id")
+    __slots__ = (*__match_args__, "cluster_id", "origin")
 
     def __init__(
         self,
@@ -151,6 +156,7 @@ class AppendEntriesResponse(Value):
         hint_term: int = 0,
         regressed: bool = False,
         cluster_id: str = "",
+        origin: int = 0,
     ) -> None:
         self.to = to
         self.source = source
@@ -161,6 +167,7 @@ class AppendEntriesResponse(Value):
         self.hint_term = hint_term
         self.regressed = regressed
         self.cluster_id = cluster_id
+        self.origin = origin
 
 
 class Heartbeat(Value):
@@ -181,7 +188,7 @@ class Heartbeat(Value):
     """
 
     __match_args__ = ("to", "source", "term", "commit", "match", "round", "quiesce")
-    __slots__ = (*__match_args__, "cluster_id")
+    __slots__ = (*__match_args__, "cluster_id", "origin")
 
     def __init__(
         self,
@@ -193,6 +200,7 @@ class Heartbeat(Value):
         round: int = 0,  # noqa: A002  # the standard name
         quiesce: bool = False,
         cluster_id: str = "",
+        origin: int = 0,
     ) -> None:
         self.to = to
         self.source = source
@@ -202,6 +210,7 @@ class Heartbeat(Value):
         self.round = round
         self.quiesce = quiesce
         self.cluster_id = cluster_id
+        self.origin = origin
 
 
 @attrs.define

@@ -33,7 +33,7 @@ class Value:
         # Copying and pickling must call the constructor, because compiled classes require it.
         arguments = [getattr(self, name) for name in self.fields]
         if cluster_id := getattr(self, "cluster_id", ""):
-            arguments.append(cluster_id)
+            arguments += (cluster_id, getattr(self, "origin", 0))
         return type(self), tuple(arguments)
 
     def __eq__(self, other: object) -> bool:

@@ -10,17 +10,21 @@ from contextlib import suppress
 from hashlib import blake2b
 from inspect import signature
 from itertools import chain
-from typing import Any, Protocol, cast
+from typing import Any, Final, Protocol, cast
+
+from attrs import evolve
 
 from raft.entries import NO_ENTRIES, Entries
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
 from raft.statemachine.backups import BackupHeader, write_backup
 from raft.statemachine.checkpoints import Checkpoints
-from raft.statemachine.control import CHECK, CONTROL, Control, check_range, unpack
+from raft.statemachine.control import CHECK, CONTROL, INITIAL_STATE, Control, check_range, unpack
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
+from raft.statemachine.preloaded import Preloaded
 from raft.statemachine.state import (
     CONTROL_APPLIED,
     CannotApply,
+    ReplicaStatus,
     Results,
     SessionState,
     read_control,
@@ -29,6 +33,9 @@ from raft.statemachine.state import (
 )
 from raft.stored import Snapshot, SnapshotData, SnapshotFile, Stored
 from raft.wal.streaming import SnapshotFiles
+
+#: The snapshots of equal states in memory may differ by this many bytes, such as a timestamp's.
+_SIZE_SLACK: Final = 64
 
 
 class Application(Protocol):
@@ -117,10 +124,13 @@ class Applier(SessionState):
         "_checkpoints",
         "_cluster_id",
         "_is_chunked",
+        "_preloaded",
         "_requests",
         "_snapshots",
         "application",
     )
+
+    records_origin = True
 
     def __init__(
         self, application: Application | ChunkedApplication, snapshots: SnapshotFiles | None = None
@@ -134,6 +144,7 @@ class Applier(SessionState):
             self._has_news = True
         self._batch = NO_ENTRIES
         self._cluster_id = ""
+        self._preloaded: Preloaded | None = None
         if isinstance(application, type):
             raise TypeError(f"application must be an instance, not the class {application!r}")
         durable = ("load_checkpoint", "save_checkpoint")
@@ -225,6 +236,8 @@ class Applier(SessionState):
         Raises:
             CannotApply: This code does not know the entry or its version.
         """
+        if entry[:1] == CONTROL:
+            self._compare_preloaded(unpack(entry[1:]))
         outcome = self.begin(index, entry)
         if type(outcome) is Execute:
             result = self._execute(index, outcome.payload)
@@ -241,6 +254,39 @@ class Applier(SessionState):
         if outcome is CONTROL_APPLIED:
             return None
         return outcome.response if type(outcome) is Duplicate else outcome
+
+    @property
+    def _first_control(self) -> Control:
+        return Control(active={self.name: self._range(self.name)[0]})
+
+    def _measure(self) -> Preloaded | None:
+        try:
+            found = Preloaded.of(self._application_chunks(self._first_control))
+            if found.state is None and self.digested:
+                digest = blake2b(self.application.state_digest(), digest_size=16).digest()
+                found = evolve(found, digests=(*found.digests, digest))
+        except Exception:  # noqa: BLE001  # The first real snapshot raises it again.
+            return None
+        return found
+
+    def _compare_preloaded(self, fields: tuple[Any, ...]) -> None:
+        match fields:
+            case (kind, tuple(digests), state, *_) if kind == INITIAL_STATE:
+                own = self._preloaded or (None if state is False else self._measure())
+                if own is None or any(digest in digests for digest in own.digests):
+                    return
+                slack = 0 if self._checkpoints else _SIZE_SLACK
+                if type(state) is not bytes or own.size > len(state) + slack:
+                    raise CannotApply(
+                        "the application started with other data than the first leader's: pass the"
+                        " data as `initial_state`, or start the cluster with one server"
+                    )
+                self._restore_application(iter([state]), self._first_control)
+                self._preloaded = Preloaded.of([state])
+
+    def status(self) -> ReplicaStatus:
+        """Return the argument `status` of `ReplicatedStateMachine`."""
+        return evolve(super().status(), preloaded=self._preloaded)
 
     def _execute(self, index: int, command: bytes) -> Any:
         if self.supported:
@@ -271,7 +317,7 @@ class Applier(SessionState):
 
     def _chunks(self) -> Iterator[bytes]:
         yield self.header()
-        yield from self._application_chunks()
+        yield from self._application_chunks(self.control)
 
     def backup(self) -> bytes:
         """Return the application's state with its version, its cluster's ID and a checksum.
@@ -290,14 +336,14 @@ class Applier(SessionState):
         if not self.index or self._is_early:
             raise ValueError("this server has no state to back up yet")
         header = BackupHeader(self.control.version(self.name), self.index, self._cluster_id)
-        return write_backup(header, self._application_chunks())
+        return write_backup(header, self._application_chunks(self.control))
 
-    def _application_chunks(self) -> Iterator[bytes]:
+    def _application_chunks(self, control: Control) -> Iterator[bytes]:
         if self._is_chunked:
-            for chunk in self._copy("snapshot_chunks", self.control):
+            for chunk in self._copy("snapshot_chunks", control):
                 yield _check_bytes(chunk, "snapshot_chunks")
         else:
-            yield _check_bytes(self._copy("snapshot", self.control), "snapshot")
+            yield _check_bytes(self._copy("snapshot", control), "snapshot")
 
     def _take_snapshot(self) -> bytes | SnapshotFile:
         return self.snapshot() if self._snapshots is None else self._snapshots.write(self._chunks())
@@ -344,9 +390,11 @@ class Applier(SessionState):
         if self.halted is not None:
             return self.results()
         self._check_reached(entries.first_index - 1)
-        for _, configuration in entries.marks:
+        for index, configuration in entries.marks:
             if configuration is not None:
                 self._cluster_id = configuration.cluster_id or self._cluster_id
+                if index == 1 >= self.index and len(configuration.members) > 1:
+                    self._preloaded, self._has_news = self._measure(), True
         included, self._batch = self.index, entries
         results = self.apply_entries(entries)
         self._batch = NO_ENTRIES
@@ -359,7 +407,7 @@ class Applier(SessionState):
 
     def _install(self, snapshot: Snapshot) -> Results | None:
         """Restore a snapshot, unless the log is already applied up to the snapshot's index."""
-        self._cluster_id = snapshot.configuration.cluster_id
+        self._cluster_id, self._preloaded = snapshot.configuration.cluster_id, None
         if snapshot.index > self.index and self.halted is None:
             try:
                 if snapshot.file is not None:

@@ -8,6 +8,10 @@ A control entry is the byte `CONTROL` followed by a msgpack array:
     CHECK     name, voters
     REPORT    name, index of the CHECK entry, server, label, digest
     FORGET    servers
+    INITIAL_STATE  digests of the first leader's state, and the state; see `preloaded`
+
+Shoal 0.4 skips an entry with a negative kind. The cluster's origin is a CHECK of the name `ORIGIN`
+whose only voter is the number, so that the snapshots of 0.4 keep it.
 
 Servers of Shoal 0.3 skip these entries and omit the record from their snapshots, so after an
 upgrade the servers' records can differ. The effect of ACTIVATE therefore does not depend on the
@@ -27,6 +31,8 @@ from attrs import evolve, field, frozen
 
 CONTROL: Final = b"\x03"
 PUBLISH, ACTIVATE, HOLD, CHECK, REPORT, FORGET = range(6)
+INITIAL_STATE: Final = -1
+ORIGIN: Final = "\0origin"
 
 #: The highest version that can be declared.
 VERSION_MAX: Final = 1 << 16
@@ -111,6 +117,15 @@ class Control:
     disputed: Mapping[str, int] = field(factory=dict)
     hold_generation: int = 0
     checks: Mapping[str, tuple[Check, ...]] = field(factory=dict, repr=False)
+
+    @property
+    def origin(self) -> int:
+        """The random number that the cluster's first leader drew, or 0."""
+        match self.checks.get(ORIGIN):
+            case (Check(voters=(number,)),) if number.isdecimal() and len(number) < 19:
+                return int(number)
+            case _:
+                return 0
 
     def version(self, name: str) -> int:
         """Return the version of `name` that is in force."""

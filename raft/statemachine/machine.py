@@ -47,6 +47,7 @@ from raft.statemachine.control import CONTROL, HOLD, UNDECLARED, Control, contro
 from raft.statemachine.initial import first_configuration, first_state
 from raft.statemachine.membership import Goal, Membership, Mode
 from raft.statemachine.monitor import Monitor
+from raft.statemachine.origin import Origin
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import (
     Apply,
@@ -177,8 +178,7 @@ class ReplicatedStateMachine:
         check_type(settings, Settings, "settings")
         initial = first_configuration(initial)
         state = first_state(initial, initial_state, first_index, initial_version)
-        self.is_managed = False
-        self.settings = settings
+        self.settings, self.is_managed = settings, False
         # Followers forward their control entries, whatever they do with commands.
         self._forwards = settings.forwarding or bool(status.supported or status.digested)
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
@@ -199,12 +199,8 @@ class ReplicatedStateMachine:
         # The last index covered by a queued task, and by a finished task.
         self._dispatched = self._applied = min(stored.applied, raft.last_index)
         self._is_witness = id in raft.configuration.witnesses
-        # The seed includes the last log position. If an earlier process of this server applied an
-        # entry with a nonce, the position has changed since that process started, so this process
-        # generates different nonces.
-        position = (raft.term, raft.last_index, raft.term_at(raft.last_index))
-        nonces = Random(f"{rng.getrandbits(64)} {id} {now} {position}")
-        emit, self._outbox = self._outputs.append, Outbox(raft)
+        emit, self._outbox, nonces = self._outputs.append, Outbox(raft), _nonces(raft, rng, now)
+        self._origin = Origin(raft, nonces, status) if status.records_origin else None
         self._commands = Commands(self._outbox, nonces, emit)
         self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
         self._monitor = Monitor(raft, emit, settings.digest_interval)
@@ -265,7 +261,11 @@ class ReplicatedStateMachine:
         # Raft is polled only when the queue is empty, so that Raft can batch as much as possible
         # into each message and write.
         output = self.raft.poll()
-        if output is None or type(output) is SendMessage:
+        if output is None:
+            return None
+        if type(output) is SendMessage:
+            if self._origin is not None:
+                output.message.origin = self._origin.stamp
             return output
         if type(output) is EntriesCommitted:
             self._dispatched += len(output.entries.payloads)
@@ -319,6 +319,11 @@ class ReplicatedStateMachine:
                 self.raft.stats.reject(error.reason)
                 self._outputs.append(MessageRejected("", "bytes", error.reason))
                 return
+        if self._origin is not None and self._origin.is_foreign(message):
+            self.raft.stats.reject("another cluster")
+            kind = type(message).__name__
+            self._outputs.append(MessageRejected(message.source, kind, "another cluster"))
+            return
         if (
             self._dispatched > self._applied
             and type(message) in _WITH_ENTRIES
@@ -412,6 +417,8 @@ class ReplicatedStateMachine:
         """Report a change of `SessionState.supported` or `digested` that no task has made."""
         monitor, now = self._monitor, self._clock(now)
         monitor.update(status, now)
+        if self._origin is not None:
+            self._origin.update(status, now)
         self._commands.is_paused = monitor.is_early
         if monitor.problem:
             self._commands.fail_all(monitor.problem)
@@ -557,6 +564,8 @@ class ReplicatedStateMachine:
             self._check_backlog()
         if self._monitor.problem or self._monitor.is_early:
             raise self._not_serving()
+        if self._origin is not None:
+            request = self._unmasked(self._origin, request)
         entry = self.raft.propose(request_entry(request, milliseconds(now)), now)
         self._number = number = self._number + 1
         self._proposals[entry.term, entry.index] = (number, context)
@@ -726,12 +735,22 @@ class ReplicatedStateMachine:
     def _follow_leader(self) -> None:
         """React to a new leader, term or configuration. `poll` must not, because it only pops."""
         raft = self.raft
+        if self._origin is not None and self._origin.is_open:
+            self._origin.step(self.now)
         if self._commands.pending or self._membership.pending:
             self._outbox.follow_leader(self.now)
         leadership = (raft.leader, raft.term, raft.configuration_index)
         if leadership != self._leadership:
             self._leadership = leadership
             self._monitor.step(self._applied, self.now)
+
+    def _unmasked(self, origin: Origin, request: bytes) -> bytes:
+        if origin.stamp:
+            return origin.to_log(request)
+        snapshot = self.raft.snapshot
+        if snapshot is not None and snapshot.file is not None and self._applied < snapshot.index:
+            raise _too_many("the snapshot is still being restored")  # It may hold an origin.
+        return request
 
     def _next_number(self) -> int:
         self._number += 1
@@ -904,13 +923,21 @@ class ReplicatedStateMachine:
         for (index, entry), result in zip(entries.commands(), results):  # noqa: B905
             term = only_term or entries.term_at(index)
             if proposals and (waiting := proposals.pop((term, index), None)):
-                self._outputs.append(RequestCompleted(waiting[0], result, waiting[1]))
+                origin = None if type(result) is bytes else self._origin
+                outcome = result if origin is None else origin.to_client(result)
+                self._outputs.append(RequestCompleted(waiting[0], outcome, waiting[1]))
             elif entry[:1] == MEMBERSHIP:
                 self._membership.on_applied(entry, term, now)
             elif commands.pending:
                 commands.on_applied(entry, result)
         if commands.pending:
             commands.send(now)
+
+
+def _nonces(raft: Raft, rng: Random, now: float) -> Random:
+    """An earlier process that applied a nonce has moved the log's end, and so had another seed."""
+    position = (raft.term, raft.last_index, raft.term_at(raft.last_index))
+    return Random(f"{rng.getrandbits(64)} {raft.id} {now} {position}")
 
 
 def _check_bytes(value: object, name: str) -> None:

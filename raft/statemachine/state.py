@@ -45,6 +45,7 @@ from raft.statemachine.control import (
     is_from_later_release,
     unpack,
 )
+from raft.statemachine.preloaded import Preloaded
 from raft.stored import SnapshotData
 
 #: The format of entries, and of snapshots before the first activation.
@@ -130,6 +131,8 @@ class ReplicaStatus:
 
     Attributes:
         digests: New digests: the name, the index of the check, and the digest.
+        preloaded: The data that the application had at bootstrap, if it must be compared.
+        records_origin: See `SessionState`.
     """
 
     name: str = "application"
@@ -138,6 +141,8 @@ class ReplicaStatus:
     control: Control = NO_CONTROL
     halted: Halted | None = None
     digests: tuple[tuple[str, int, bytes], ...] = ()
+    records_origin: bool = True
+    preloaded: Preloaded | None = None
 
 
 @frozen
@@ -167,6 +172,7 @@ class SessionState:
         supported: The lowest and highest version that this code supports, by name.
         digested: The names for which `start_digest` is called.
         halted: Why nothing more is applied, or None.
+        records_origin: Whether a new cluster needs an origin; see `raft.statemachine.origin`.
     """
 
     __slots__ = (
@@ -182,6 +188,7 @@ class SessionState:
     )
 
     name = "application"
+    records_origin = False
 
     def __init__(self, supported: Ranges | None = None) -> None:
         self.index = 0
@@ -283,7 +290,8 @@ class SessionState:
     def status(self) -> ReplicaStatus:
         """Return the argument `status` of `ReplicatedStateMachine`."""
         digested = tuple(sorted(self.digested))
-        return ReplicaStatus(self.name, dict(self.supported), digested, self.control, self.halted)
+        fields = self.name, dict(self.supported), digested, self.control, self.halted
+        return ReplicaStatus(*fields, records_origin=self.records_origin)
 
     def _apply_control(self, index: int, fields: tuple[Any, ...], control: Control) -> None:
         before = self.control

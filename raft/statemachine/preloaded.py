@@ -1,0 +1,41 @@
+"""Compares the data that the applications of several first servers hold at bootstrap.
+
+The first leader puts its state into the log before any command, or only digests if the state is too
+large. A server whose state differs adopts the leader's, because equal states may have different
+snapshots. It halts instead if the state is not in the log, or if it would lose data.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from hashlib import blake2b
+from typing import Final
+
+from attrs import frozen
+
+_STATE_BYTES_MAX: Final = 1 << 20
+
+
+@frozen
+class Preloaded:
+    """An application's snapshot at bootstrap.
+
+    Attributes:
+        digests: Two states are equal if they share a digest.
+        size: The snapshot's size.
+        state: The snapshot, or None if it is large.
+    """
+
+    digests: tuple[bytes, ...]
+    size: int
+    state: bytes | None
+
+    @classmethod
+    def of(cls, chunks: Iterable[bytes]) -> Preloaded:
+        digest, size, kept = blake2b(digest_size=16), 0, []
+        for chunk in chunks:
+            digest.update(chunk)
+            size += len(chunk)
+            if size <= _STATE_BYTES_MAX:
+                kept.append(chunk)
+        return cls((digest.digest(),), size, b"".join(kept) if size <= _STATE_BYTES_MAX else None)
