@@ -13,7 +13,7 @@ from attrs import evolve
 
 from raft.errors import StoredInvalid
 from raft.groups.batches import Batches
-from raft.groups.group import Group, M
+from raft.groups.group import Group, M, Stopped
 from raft.groups.identity import host_of, rank
 from raft.groups.mover import INITIAL, JOINING, marked
 from raft.groups.notices import NAMES_MAX, Disks, Missing, Probe
@@ -45,12 +45,13 @@ class DiskChecks(Generic[M]):
             group.on_heard(source, now)
         return True
 
-    def is_known(self, group: Group[M], source: str, disk: str, now: float) -> bool:
+    def is_known(self, group: Group[M] | Stopped, source: str, disk: str, now: float) -> bool:
         """Return whether `source` still has its disk. If not, tell it and the application."""
         if not disk or group.record.disks.get(source, disk) == disk:
             return True
-        group.share_disks([source], {source: group.record.disks[source]})
-        self._report(group, source, _LOST, disk, now)
+        if isinstance(group, Group):
+            group.share_disks([source], {source: group.record.disks[source]})
+            self._report(group, source, _LOST, disk, now)
         return False
 
     def on_missing(self, group: Group[M], notice: Missing, disk: str, now: float) -> None:

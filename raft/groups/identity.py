@@ -179,12 +179,19 @@ class Tombstone:
     Attributes:
         contacts: The replicas to tell that the group was dropped.
         is_announced: Whether all of them have confirmed it.
+        was_hosted: Whether the replica ever existed. If not, it only refuses a late invitation.
     """
 
     replica: str
     view: View
     contacts: tuple[str, ...] = ()
     is_announced: bool = True
+    was_hosted: bool = True
+
+    @property
+    def is_barrier(self) -> bool:
+        """Whether it also refuses other groups up to its rank, whose tombstones may be gone."""
+        return self.was_hosted and self.view.has_formed
 
     def covers(self, server: str, cluster_id: str) -> bool:
         """Return whether `server` is this replica, or another one that must not be created here."""
@@ -194,7 +201,7 @@ class Tombstone:
             is_same = cluster_id == view.cluster_id or not (cluster_id and view.cluster_id)
             return server == self.replica and is_same
         if rank(server) <= rank(self.replica):
-            return view.has_formed or view.describes(server, cluster_id)
+            return self.is_barrier or view.describes(server, cluster_id)
         return view.excludes(server, cluster_id)
 
 
@@ -208,8 +215,8 @@ def with_tombstone(tombstones: tuple[Tombstone, ...], new: Tombstone) -> tuple[T
         or not (old.view.cluster_id == cluster_id and new.covers(old.replica, cluster_id))
     ]
     numbered = [each for each in kept if host_of(each.replica) != each.replica]
-    # The first one in this order covers the others that have formed.
-    numbered.sort(key=lambda each: (each.view.has_formed, rank(each.replica)), reverse=True)
+    # The first one in this order covers the other barriers.
+    numbered.sort(key=lambda each: (each.is_barrier, rank(each.replica)), reverse=True)
     forgotten = [each for each in kept if each in numbered[1:]][HISTORY_MAX:]
     return tuple(each for each in kept if each not in forgotten)
 
@@ -237,7 +244,7 @@ class Record:
     def encode(self) -> bytes:
         """Return the record as bytes. A later release may append fields."""
         pairs = [(each.replica, each.view.encode()) for each in self.tombstones]
-        drops = [(each.contacts, each.is_announced) for each in self.tombstones]
+        drops = [(each.contacts, each.is_announced, each.was_hosted) for each in self.tombstones]
         first = (_RECORD_VERSION, self.replica, self.cluster_id, self.inviter, pairs)
         return bytes(msgpack.packb((*first, drops, self.predecessors, self.disks)))
 

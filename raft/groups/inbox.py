@@ -83,12 +83,9 @@ class Inbox(Generic[M]):
         is_excluded = view.excludes(server, notice.cluster_id)
         own = [each for each in replicas.all_of(name) if view.describes(each.id, each.cluster_id)]
         for replica in own:
-            if (
-                disk
-                and replica.record.disks.get(notice.source, disk) != disk
-                and view.index != DROPPED
-            ):
-                continue  # Hosts that have lost their disks may have begun a second history.
+            # Hosts that have lost their disks may have begun a second history.
+            if view.index != DROPPED and not self.disks.is_known(replica, notice.source, disk, now):
+                continue
             if view.excludes(replica.id, replica.cluster_id):
                 replicas.on_excluded(replica, view, now)
             elif isinstance(replica, Group) and view.index > replica.view.index:
@@ -99,7 +96,7 @@ class Inbox(Generic[M]):
                 tombstones.add_dropped(name, last.replica, view, (), now)
                 replicas.save(name)
             elif last is None or not last.covers(server, view.cluster_id):
-                tombstones.add(name, server, view)  # An invitation may still arrive.
+                tombstones.add(name, server, view, was_hosted=False)
                 replicas.save(name)
         if is_excluded:
             last = tombstones.of(name, server, view.cluster_id)

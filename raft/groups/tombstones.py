@@ -56,8 +56,10 @@ class Tombstones:
             raise KeyError(name)
         return min(self[name], key=lambda each: each.view.index == DROPPED)
 
-    def add(self, name: str, server: str, view: View) -> None:
-        self._all[name] = with_tombstone(self[name], Tombstone(server, view))
+    def add(self, name: str, server: str, view: View, *, was_hosted: bool = True) -> None:
+        old = self.of(name, server, view.cluster_id)
+        new = Tombstone(server, view, was_hosted=was_hosted or bool(old and old.was_hosted))
+        self._all[name] = with_tombstone(self[name], new)
 
     def add_dropped(
         self, name: str, server: str, view: View, contacts: Iterable[str], now: float
@@ -68,7 +70,9 @@ class Tombstones:
         if (old := self.of(name, server, cluster_id)) is not None:
             known += (*old.view.configuration.members, *old.contacts)
         others = self._others(server, dict.fromkeys(known), view)[:NAMES_MAX]
-        self._all[name] = with_tombstone(self[name], Tombstone(server, view, others, not others))
+        was_hosted = old is None or old.was_hosted or old.replica != server
+        new = Tombstone(server, view, others, not others, was_hosted)
+        self._all[name] = with_tombstone(self[name], new)
         self.announce(name, server, others, view, now)
 
     def announce(

@@ -257,6 +257,12 @@ def unpack(data: bytes) -> tuple[Any, ...]:
     return fields if type(fields) is tuple else ()
 
 
+def is_about_origin(entry: bytes) -> bool:
+    """Return whether a control entry is one of those with which a cluster's first leader begins."""
+    fields = unpack(entry[1:])
+    return fields[:1] == (INITIAL_STATE,) or fields[:2] == (CHECK, ORIGIN)
+
+
 def is_from_later_release(entry: bytes) -> bool:
     """Return whether a control entry that `Control.after` rejects may be valid in a later release.
 

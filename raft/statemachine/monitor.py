@@ -29,6 +29,7 @@ from raft.statemachine.control import (
     UNDECLARED,
     Control,
     control_entry,
+    is_about_origin,
 )
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import Output
@@ -216,7 +217,8 @@ class Monitor:
             members and index > raft.configuration_index for index, members in unapplied.marks
         ):
             return False
-        return not any(entry[:1] == CONTROL and entry not in own for entry in unapplied.payloads)
+        others = [each for each in unapplied.payloads if each[:1] == CONTROL and each not in own]
+        return all(map(is_about_origin, others))
 
     def _check(self, applied: int, now: float) -> None:
         raft = self._raft

@@ -71,6 +71,7 @@ class Origin:
         self.value = self._logged = self._index = 0
         self.is_open = status.records_origin
         self._preloaded: Preloaded | None = None
+        self._state_term = 0  # in which this server proposed its preloaded state
         self._term = 0  # in which this server proposed the origin without its preloaded state
 
     @property
@@ -119,10 +120,11 @@ class Origin:
     def _propose(self, now: float) -> None:
         raft, preloaded = self._raft, self._preloaded
         origin = self._rng.getrandbits(_BITS) | 1 << _BITS
-        if preloaded is not None:
+        if preloaded is not None and self._state_term != raft.term:
             room = min(raft.config.append_size_max, raft.config.payload_size_max) - _ENTRY_OVERHEAD
             state = preloaded.state if preloaded.size <= room else None
             raft.propose(control_entry(INITIAL_STATE, preloaded.digests, state), now)
+            self._state_term = raft.term
         self._index = raft.propose(control_entry(CHECK, ORIGIN, [str(origin)]), now).index
         self._logged, self._term = origin, raft.term if preloaded is None else 0
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any, Final
 
 from attrs import define
@@ -16,6 +18,9 @@ from raft.testing.invariants import InvariantBroken
 from raft.testing.transfer_chaos import TransferChaos
 
 _HOSTS: Final = "abcde"
+#: The host of unrelated groups with the same names.
+_STRANGER: Final = "x"
+_UNREADABLE: Final = b"\xff"
 #: Each step's method, and its weight.
 _STEPS: Final = {
     "write": 8,
@@ -26,6 +31,13 @@ _STEPS: Final = {
     "remove_server": 0.5,
     "create_again": 2,
     "recreate": 0.4,
+    "restore": 0.7,
+    "restore_badly": 0.7,
+    "withdraw_restore": 0.4,
+    "namesake": 0.4,
+    "split": 0.3,
+    "lose_disk": 0.6,
+    "go_away": 0.4,
     "snapshot": 1,
     "crash": 2,
     "restart": 3,
@@ -37,19 +49,35 @@ _STEPS: Final = {
 }
 
 
+class _StrictLedger(Ledger):
+    def restore(self, data: bytes, /) -> None:
+        data.decode()
+        super().restore(data)
+
+
 @define
 class _Bootstrap:
+    """The group that the operator wants under a name.
+
+    Attributes:
+        callers: The hosts on which `create` may be repeated.
+        commands: What the ledger holds at first.
+    """
+
     hosts: list[str]
     generation: int
     state: bytes | None
+    callers: list[str]
+    commands: list[bytes]
 
 
 class GroupChaos:
     """Adds, moves and removes replicas under random faults, and checks that the groups recover.
 
-    The faults are crashes, partitions, loss, slow disks and links, and old frames that arrive
-    again, also from removed replicas. Groups are created repeatedly, dropped, and created under
-    the same name.
+    The faults are crashes, partitions, loss, slow disks and links, a lost disk, a host that returns
+    after a long time, and old frames that arrive again. Groups are created repeatedly, split,
+    dropped and restored. Restores that fail or are withdrawn, and unrelated groups of the same
+    name, must lose no acknowledged write.
 
     With the default application, every fourth seed also copies large states over slow links, and
     checks the time and the traffic against their size.
@@ -76,7 +104,7 @@ class GroupChaos:
         self.cluster = GroupCluster(
             seed,
             _HOSTS,
-            application=application,
+            application=_StrictLedger if application is Ledger else application,
             config=Config(quiescence=True, trailing_entries=2, pre_vote=seed % 5 != 4),
             settings=Settings(snapshot_entries=8, membership_timeout=20.0),
             streaming=seed % 2 == 1,
@@ -87,8 +115,12 @@ class GroupChaos:
         self._bootstraps: dict[str, _Bootstrap] = {}
         # Each call with its generation, command, and the longest ledger seen before the call.
         self._operations: list[tuple[Call, int, bytes, int]] = []
+        self._generations: dict[str, int] = {}  # the highest that each name has had
+        self._groups_max = groups + 1
+        self._away = self._emptied = ""
+        self._emptied_at = 0  # the number of frames until then
         for number in range(groups):
-            self._bootstrap(f"g{number}", 1)
+            self._bootstrap(f"g{number}")
 
     def play(self, steps: int = 60) -> None:
         """Take random steps, end all faults, and check the result.
@@ -117,9 +149,9 @@ class GroupChaos:
             return None
         return self.cluster.request(self._rng.choice(hosts), method, group, *arguments, **options)
 
-    def _operate(self, group: str, method: str, command: bytes) -> None:
+    def _operate(self, group: str, method: str, command: bytes, host: str = "") -> None:
         if replicas := self.cluster.replicas(group):
-            host = self._rng.choice(list(replicas))
+            host = host or self._rng.choice(list(replicas))
             generation = _generation(replicas[host])
             seen = [_length(call) for call, *_ in self._succeeded(group, generation)]
             call = self.cluster.request(host, method, group, command)
@@ -160,25 +192,95 @@ class GroupChaos:
         if replicas := list(self.cluster.replicas(group).values()):
             self._request(group, "remove_server", self._rng.choice(replicas).raft.id)
 
-    def _bootstrap(self, group: str, generation: int) -> None:
+    # --- creating, restoring and dropping groups
+
+    def _next_generation(self, group: str) -> int:
+        self._generations[group] = self._generations.get(group, 0) + 1
+        return self._generations[group]
+
+    def _bootstrap(self, group: str, state: bytes | None = None, snapshot: bytes = b"") -> None:
+        """Create the next generation from `state`, which holds the application's `snapshot`."""
         hosts = self._rng.sample(_HOSTS, self._rng.choice((1, 2, 3, 3, 3)))
-        state = self._rng.choice((None, b"first")) if self._is_ledger else None
-        self._bootstraps[group] = _Bootstrap(hosts, generation, state)
+        if state is None and self._is_ledger and self._rng.random() < 0.5:
+            state = snapshot = b"first"
+        generation = self._next_generation(group)
+        self._bootstraps[group] = _Bootstrap(hosts, generation, state, hosts, snapshot.split())
         self._create_again(group)
 
+    def _create(self, host: str, group: str, hosts: list[str], **options: Any) -> None:
+        self.cluster.request(host, "create", group, hosts, timeout=20.0, **options)
+
     def _create_again(self, group: str, *, everywhere: bool = False) -> None:
-        bootstrap = self._bootstraps[group]
-        for host in bootstrap.hosts:
+        wanted = self._bootstraps[group]
+        for host in wanted.callers:
             if host in self.cluster.machines and (everywhere or self._rng.random() < 0.7):
-                options = {"generation": bootstrap.generation, "state": bootstrap.state}
-                self.cluster.request(
-                    host, "create", group, bootstrap.hosts, timeout=20.0, **options
-                )
+                options = {"generation": wanted.generation, "state": wanted.state}
+                self._create(host, group, wanted.hosts, **options)
 
     def _recreate(self, group: str) -> None:
-        generation = self._bootstraps[group].generation
-        self._drop(group, generation)
-        self._bootstrap(group, generation + 1)
+        self._drop(group, self._bootstraps[group].generation)
+        self._bootstrap(group)
+
+    def _current(self, group: str) -> dict[str, InlineStateMachine]:
+        """Return the replicas of the wanted generation that have applied a leader's entry."""
+        return {
+            host: machine
+            for host, machine in self.cluster.replicas(group).items()
+            if _generation(machine) == self._bootstraps[group].generation
+            and (machine.raft.term_at(machine.applied_index) or 0) > 1
+        }
+
+    def _backup(self, group: str) -> tuple[bytes, bytes] | None:
+        """Return a random replica's backup, and the application's snapshot in it."""
+        if not (replicas := list(self._current(group).values())):
+            return None
+        applier = self._rng.choice(replicas).applier
+        return applier.backup(), applier.application.snapshot()
+
+    def _restore(self, group: str) -> None:
+        if backup := self._backup(group):
+            is_raw = self._is_ledger and self._rng.random() < 0.5
+            self._bootstrap(group, backup[is_raw], backup[1])
+
+    def _split(self, group: str) -> None:
+        if len(self._bootstraps) < self._groups_max and (backup := self._backup(group)):
+            half = b" ".join(backup[1].split()[::2])
+            self._bootstrap(f"{group}/2", *((half, half) if self._is_ledger else backup))
+
+    def _restore_on_one_host(self, group: str, host: str, state: bytes) -> int:
+        hosts = [host, *self._rng.sample([each for each in _HOSTS if each != host], 2)]
+        generation = self._next_generation(group)
+        self._create(host, group, hosts, generation=generation, state=state)
+        return generation
+
+    def _restore_badly(self, group: str) -> None:
+        if backup := self._backup(group):
+            host = self._rng.choice(list(self._current(group)))
+            with suppress(ValueError):
+                self._restore_on_one_host(group, host, backup[0][:-1])
+            if self._is_ledger:
+                self._restore_on_one_host(group, host, _UNREADABLE)
+
+    def _withdraw_restore(self, group: str) -> None:
+        if backup := self._backup(group):
+            cluster, host = self.cluster, self._rng.choice(list(self._current(group)))
+            cluster.partition([host])
+            generation = self._restore_on_one_host(group, host, backup[0])
+            cluster.run(2.0)
+            cluster.request(host, "drop", group, generation=generation, timeout=20.0)
+            cluster.run(1.0)  # until the drop is durable
+
+    def _namesake(self, group: str) -> None:
+        """Let an unrelated group of a higher generation try to add a host of this one."""
+        cluster, generation = self.cluster, self._next_generation(group)
+        cluster.restart(_STRANGER)
+        self._create(_STRANGER, group, [_STRANGER], generation=generation)
+        cluster.run(1.0)
+        for host in self._current(group):
+            cluster.request(_STRANGER, "add_replica", group, host, timeout=0.5)
+            cluster.run(1.0)
+        cluster.give(_STRANGER, "drop", (group,), generation=generation)
+        cluster.run(1.0)
 
     def _drop(self, group: str, latest: int) -> None:
         """Drop each generation up to `latest` on one host."""
@@ -191,12 +293,50 @@ class GroupChaos:
     # --- faults
 
     def _crash(self, _: str) -> None:
-        if len(self.cluster.machines) > 3:
-            self.cluster.crash(self._rng.choice(list(self.cluster.machines)))
+        if len(running := [host for host in _HOSTS if host in self.cluster.machines]) > 3:
+            self.cluster.crash(self._rng.choice(running))
 
     def _restart(self, _: str) -> None:
-        down = [host for host in _HOSTS if host not in self.cluster.machines]
-        self.cluster.restart(self._rng.choice(down or _HOSTS))
+        hosts = [host for host in _HOSTS if host != self._away]
+        down = [host for host in hosts if host not in self.cluster.machines]
+        self.cluster.restart(self._rng.choice(down or hosts))
+
+    def _go_away(self, _: str) -> None:
+        """Keep a host down until the faults end."""
+        self._away = self._away or self._rng.choice(_HOSTS)
+        if self._away in self.cluster.machines:
+            self.cluster.crash(self._away)
+
+    def _lose_disk(self, group: str) -> None:
+        """Empty a host whose peers have heard it, and that one of them needs for a write."""
+        cluster = self.cluster
+        if self._emptied:
+            return
+        self._recover()
+        self._await_settled(*self._bootstraps)
+        cluster.run(1.0)
+        hosts = self._rng.sample(list(cluster.replicas(group)), len(cluster.replicas(group)))
+        self._emptied = host = hosts[0]
+        backups = {
+            name: self._backup(name)
+            for name in self._bootstraps
+            if host in cluster.replicas(name) and len(cluster.replicas(name)) < 3
+        }
+        cluster.partition(hosts[1:2])
+        cluster.run(3.0)
+        self._operate(group, "submit", self._command(len(self._operations)), host)
+        cluster.run(1.0)
+        cluster.partition(hosts[2:3])
+        self._emptied_at = len(cluster.frames)
+        cluster.lose_disk(host)
+        for name, wanted in list(self._bootstraps.items()):
+            if backup := backups.get(name):  # The group has lost its quorum.
+                self._bootstrap(name, *backup)
+            elif wanted.hosts == [host]:  # It would form alone, before it hears of any peer.
+                wanted.callers = []
+            else:
+                self._create_again(name, everywhere=True)
+        cluster.run(4.0)
 
     def _partition(self, _: str) -> None:
         self.cluster.partition(self._rng.sample(_HOSTS, self._rng.choice((1, 2))))
@@ -220,29 +360,56 @@ class GroupChaos:
         """Deliver a stretch of old frames again. The first frames are the oldest invitations."""
         frames = self.cluster.frames
         begin = self._rng.choice((0, self._rng.randrange(len(frames) + 1)))
-        for frame in frames[begin : begin + 60]:
-            self.cluster.replay(frame)
+        for number, frame in enumerate(frames[begin : begin + 60], begin):
+            if frame[1] != self._emptied or number >= self._emptied_at:
+                self.cluster.replay(frame)
 
     # --- the result
 
     def _recover(self) -> None:
         cluster = self.cluster
         self._heal("")
+        self._away = ""
         for host in _HOSTS:
             if host not in cluster.machines:
                 cluster.restart(host)
-        for group, bootstrap in self._bootstraps.items():  # A crash may have undone these calls.
+        for group in self._bootstraps:  # A crash may have undone these calls.
             self._create_again(group, everywhere=True)
-            self._drop(group, bootstrap.generation - 1)
         for call in cluster.calls:
             cluster.wait(call)
 
+    def _repair(self, group: str) -> None:
+        """Do what an operator would about earlier generations, and failed or missing replicas."""
+        cluster = self.cluster
+        self._drop(group, self._bootstraps[group].generation - 1)
+        for host, groups in cluster.machines.items():
+            if group in groups.failed:
+                cluster.give(host, "remove", (group,))
+                self._create_again(group, everywhere=True)
+        for host, machine in self._current(group).items():
+            voters = {Replica.parse(each).host for each in machine.raft.configuration.voters}
+            if self._emptied in voters - set(cluster.machines[host].hosts(group)):
+                cluster.wait(
+                    cluster.request(host, "remove_replica", group, self._emptied, timeout=9.0)
+                )
+                return
+        if self._emptied:
+            self._read(group)  # An idle group would not notice the loss.
+
+    def _await_settled(self, *groups: str) -> None:
+        for group in groups:
+            for _ in range(24):
+                self._repair(group)
+                if self.cluster.run_until(partial(self._has_settled, group), 5.0, every=0.5):
+                    break
+            else:
+                replicas = self.cluster.replicas(group).values()
+                found = "; ".join(f"{each.raft!r} {each.raft.configuration}" for each in replicas)
+                raise InvariantBroken("liveness", f"{group} has not settled: {found}")
+
     def _check(self, group: str) -> None:
         cluster = self.cluster
-        if not cluster.run_until(lambda: self._has_settled(group), 120.0, every=0.5):
-            replicas = cluster.replicas(group).values()
-            found = "; ".join(f"{each.raft!r} {each.raft.configuration}" for each in replicas)
-            raise InvariantBroken("liveness", f"{group} has not settled: {found}")
+        self._await_settled(group)
         self._write(group)
         if not cluster.wait(self._operations[-1][0]).succeeded:
             raise InvariantBroken("liveness", f"{group} accepts no write")
@@ -268,7 +435,7 @@ class GroupChaos:
 
     def _check_ledger(self, group: str, final: list[bytes]) -> None:
         bootstrap = self._bootstraps[group]
-        if len(set(final)) < len(final) or (bootstrap.state and final[0] != bootstrap.state):
+        if len(set(final)) < len(final) or final[: len(bootstrap.commands)] != bootstrap.commands:
             raise InvariantBroken(
                 "state-machine-safety", f"{group} has repeated a command or lost its initial state"
             )

@@ -68,7 +68,7 @@ class Call:
 
 @define
 class _History:
-    """What the replicas of one generation of a group have reported."""
+    """What the replicas of one group have reported."""
 
     leaders: dict[int, str] = field(factory=dict)
     # The term and payload of each committed index, and the term in which it was first reported.
@@ -130,7 +130,7 @@ class GroupCluster(Network):
         self._disks: dict[str, list[SimulatedDisk]] = {}
         self._storages: dict[str, GroupStorage] = {}
         self._unwritten: dict[str, list[PersistGroups]] = {}
-        self._histories: dict[tuple[str, int], _History] = {}
+        self._histories: dict[tuple[str, int], dict[str, _History]] = {}
         self._removed: set[tuple[str, str]] = set()
         for host in hosts:
             self.restart(host)
@@ -180,6 +180,14 @@ class GroupCluster(Network):
             disk.crash()
         for call in self.calls:
             call.is_lost |= call.host == host and call.outcome is None
+
+    def lose_disk(self, host: str) -> None:
+        """Restart a host with an empty disk."""
+        if host in self.machines:
+            self.crash(host)
+        del self._disks[host]
+        self._removed = {each for each in self._removed if Replica.parse(each[1]).host != host}
+        self.restart(host)
 
     def replicas(self, group: str) -> dict[str, InlineStateMachine]:
         """Return the running replicas of a group by host, for inspection."""
@@ -241,7 +249,9 @@ class GroupCluster(Network):
         else:
             self.events.append((name, output))
             if type(output) is ReplicaRemoved:
-                self._removed.add((output.group, output.replica))
+                # The ID of a replica whose group never formed may be used again.
+                if self._histories.get((output.group, Replica.parse(output.replica).generation)):
+                    self._removed.add((output.group, output.replica))
             elif type(output) is ReplicaFailed and isinstance(output.error, InvariantBroken):
                 raise output.error
 
@@ -281,7 +291,10 @@ class GroupCluster(Network):
 
     def _history(self, group: str, machine: Any) -> _History:
         key = (group, Replica.parse(machine.raft.id).generation)
-        return self._histories.setdefault(key, _History())
+        histories = self._histories.setdefault(key, {})
+        if machine.raft.term == 1:  # Every initial member commits the first entry by itself.
+            return _History()
+        return histories.setdefault(machine.raft.cluster_id, _History())
 
     def _check_leader(self, group: str, machine: Any, term: int) -> None:
         raft, history = machine.raft, self._history(group, machine)

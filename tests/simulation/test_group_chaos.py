@@ -1,10 +1,14 @@
-"""Replicas are added, moved and removed under random faults. `--seeds N` runs N seeds."""
+"""Groups are moved, restored and dropped under random faults. `--seeds N` runs N seeds."""
 
 import re
 
 import pytest
+from attrs import evolve
 
+from raft.groups.disks import DiskChecks
 from raft.groups.identity import Tombstone
+from raft.groups.inbox import Inbox
+from raft.groups.replicas import Replicas
 from raft.testing import GroupChaos, GroupCluster, InvariantBroken
 
 pytestmark = pytest.mark.simulation
@@ -14,12 +18,43 @@ def test_groups_are_safe_and_live_under_membership_faults(seed):
     GroupChaos(seed).play()
 
 
-def test_groups_are_safe_and_live_when_a_restore_replaces_running_replicas(seed):
-    class Restores(GroupChaos):
-        def _recreate(self, group):
-            self._bootstrap(group, self._bootstraps[group].generation + 1)
+def replace_by_generation(monkeypatch):
+    """Every invitation claims to succeed the host's replica."""
+    original = Inbox._on_invite
 
-    Restores(seed).play()
+    def on_invite(self, invite, now):
+        known = [each.cluster_id for each in self._replicas.all_of(invite.group)]
+        original(self, evolve(invite, predecessors=tuple(known)), now)
+
+    monkeypatch.setattr(Inbox, "_on_invite", on_invite)
+
+
+def replace_at_once(monkeypatch):
+    original = Replicas.on_stored
+
+    def on_stored(self, group, now):
+        original(self, group, now)
+        self._drop_predecessors(group, now)
+
+    monkeypatch.setattr(Replicas, "on_stored", on_stored)
+
+
+def trust_every_disk(monkeypatch):
+    monkeypatch.setattr("raft.groups.groups.disk_id_of", lambda _: "")
+    monkeypatch.setattr(DiskChecks, "on_disks", lambda *_: None)
+
+
+@pytest.mark.parametrize("mistake", [replace_by_generation, replace_at_once, trust_every_disk])
+def test_a_lost_write_is_found_without_a_safeguard(mistake, monkeypatch):
+    mistake(monkeypatch)
+
+    def play():
+        for seed in range(40):
+            GroupChaos(seed).play()
+
+    with pytest.raises(InvariantBroken) as caught:
+        play()
+    print(caught.value, caught.value.__notes__)
 
 
 def test_two_leaders_are_found_without_tombstones(monkeypatch):

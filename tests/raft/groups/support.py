@@ -82,9 +82,9 @@ def new_storage(disk=None):
     return GroupStorage(WalStorage(disk or SimulatedDisk(Random(1)), log_id=bytes(16)))
 
 
-def make(_group, server, stored, now, **options):
+def make(_group, server, stored, now, application=Ledger, **options):
     return InlineStateMachine(
-        Ledger(), server, CONFIG, rng=Random(1), now=now, stored=stored, **options
+        application(), server, CONFIG, rng=Random(1), now=now, stored=stored, **options
     )
 
 

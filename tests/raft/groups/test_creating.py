@@ -6,7 +6,7 @@ import pytest
 
 from raft import Config, EntriesCommitted, MessageRejected, Raft, Stored, StoredInvalid
 from raft.codec import encode_batch
-from raft.groups import GroupOutput, Groups, PersistGroups, ReplicaCreated, UnknownGroup
+from raft.groups import GroupOutput, Groups, PersistGroups, ReplicaCreated
 from raft.groups.notices import Invite
 from raft.messages import Heartbeat
 from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed
@@ -279,19 +279,3 @@ def test_an_unreadable_record_is_refused(record):
 
     with pytest.raises(StoredInvalid, match="later release"):
         Lone(storage=storage)
-
-
-def test_a_host_that_lost_its_disk_gets_no_empty_voter():
-    hosts = Hosts()
-    hosts.lead("a")
-    hosts.crash("c")
-    del hosts._disks["c"]
-    hosts.restart("c")
-    hosts.do("a", "submit", b"second")
-    hosts.run(5.0)
-
-    assert "c" not in hosts.replicas("g")
-    assert ("c", UnknownGroup("g", "a#g1r1")) in hosts.events
-    hosts.do("a", "remove_replica", "c")
-    hosts.do("a", "add_replica", "c")
-    assert hosts.do("c", "query", b"") == [b"first", b"second"]

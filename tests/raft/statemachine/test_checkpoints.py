@@ -74,19 +74,19 @@ def used(command=b"x"):
     return database, single.stored()
 
 
-def compacted(stored, *, index=4, term=2, **changes):
+def compacted(stored, *, index=5, term=2, **changes):
     configuration = evolve(stored.entries[0].configuration, **changes)
     return Stored(hard_state=HardState(9), snapshot=Snapshot(index, term, configuration, 1, b""))
 
 
 FOREIGN = {
     "empty": lambda _: Stored(),
-    "shorter": lambda log: evolve(log, entries=log.entries.between(1, 3)),
+    "shorter": lambda log: evolve(log, entries=log.entries.between(1, 4)),
     "another command": lambda _: used(b"y")[1],
     "another term": lambda log: evolve(
         log,
-        hard_state=HardState(3, None, 4),
-        entries=Entries.of([*log.entries[:3], evolve(log.entries[3], term=3)]),
+        hard_state=HardState(3, None, 5),
+        entries=Entries.of([*log.entries[:4], evolve(log.entries[4], term=3)]),
     ),
     "a snapshot of another term": lambda log: compacted(log, term=3),
     "a later snapshot of another cluster": lambda log: compacted(log, index=9, cluster_id="other"),
@@ -126,7 +126,7 @@ def test_a_checkpoint_of_the_same_log_is_accepted(change, is_old):
 
     applier.check(change(stored))
 
-    assert applier.index == 4
+    assert applier.index == 5
 
 
 def test_a_database_without_its_checkpoint_starts_a_new_cluster():

@@ -53,7 +53,7 @@ def fill(service, count, name="n1"):
 
 
 def close_session(service, name):
-    session = service.server(name)._commands._session.id
+    session = service.server(name)._commands._session.id ^ service.server(name).control.origin
     service.request("n1", "execute", encode_request(Close(session)))
 
 

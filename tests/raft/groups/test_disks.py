@@ -1,0 +1,115 @@
+"""A host that returns with an empty disk does not vote, does not count, and is reported."""
+
+import pytest
+
+from raft import Role
+from raft.groups import ReplicaMissing, UnknownGroup
+from tests.raft.groups.support import Hosts
+
+pytestmark = pytest.mark.slow
+
+ABC = ["a", "b", "c"]
+LOST = ReplicaMissing("g", "c#g1r1", "its host has lost its disk")
+
+
+def led_by_a(**options):
+    hosts = Hosts(**options)
+    hosts.lead("a")
+    hosts.run(3.0)
+    return hosts
+
+
+def test_an_empty_host_is_reported_and_can_be_added_again():
+    hosts = led_by_a()
+    hosts.lose_disk("c")
+
+    assert "lost its disk" in hosts.ask("b", "add_replica", "c").reason
+
+    assert "c" not in hosts.replicas("g")
+    assert ("c", UnknownGroup("g", "a#g1r1")) in hosts.events
+    assert [host for host, event in hosts.events if event == LOST] == ["a", "b"]
+    assert [hosts.machines[host].hosts("g") for host in "ab"] == [["a", "b"]] * 2
+    assert hosts.is_silent()
+    hosts.do("a", "remove_replica", "c")
+    hosts.do("a", "add_replica", "c")
+    assert hosts.do("c", "query", b"") == [b"first"]
+
+
+def test_an_empty_host_that_creates_the_group_again_cannot_elect_a_stale_follower():
+    hosts = led_by_a()
+    hosts.partition(["b"])
+    hosts.do("a", "submit", b"second")
+    hosts.partition(["a"])
+    hosts.restart("b")
+    hosts.lose_disk("c")
+
+    assert "another disk" in hosts.ask("c", "create", ABC).reason
+
+    hosts.run(10.0)
+    assert (hosts.raft("b").role is Role.LEADER, list(hosts.machines["c"].failed)) == (False, ["g"])
+    hosts.heal()
+    assert hosts.do("b", "query", b"") == [b"first", b"second"]
+    hosts.do("b", "move", "c", "d")
+    assert hosts.run_until(lambda: not hosts.machines["c"].failed, 10.0)
+
+
+def test_two_empty_hosts_cannot_overwrite_or_remove_the_last_replica():
+    hosts = led_by_a()
+    hosts.partition(["a"])
+    hosts._histories.clear()
+    for host in "bc":
+        hosts.lose_disk(host)
+    hosts.do("b", "create", ABC)
+    hosts.do("b", "submit", b"second history")
+    hosts.do("b", "remove_replica", "a")
+
+    hosts.heal()
+    hosts.run(20.0)
+
+    assert hosts.replicas("g")["a"].applier.application.commands == [b"first"]
+    assert list(hosts.replicas("g")) == ["a"]
+    hosts.do("a", "create", ABC, generation=2, state=hosts.replicas("g")["a"].applier.backup())
+    assert hosts.do("c", "query", b"") == [b"first"]
+
+
+def test_a_new_group_on_the_empty_host_reveals_the_loss_to_idle_groups():
+    hosts = led_by_a(detector=False)
+    hosts.wait(hosts.request("d", "create", "without c", ["a", "d"]))
+    hosts.lose_disk("c")
+
+    assert hosts.wait(hosts.request("a", "create", "new", ["a", "c"])).succeeded
+
+    hosts.run(1.0)
+    assert ("a", LOST) in hosts.events
+
+
+def test_a_loss_before_the_upgrade_from_frames_without_disk_ids_is_reported(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setattr("raft.groups.batches.with_disk_id", lambda frame, _: frame)
+        hosts = led_by_a()
+    hosts.lose_disk("c")
+
+    hosts.do("a", "submit", b"second")
+
+    assert ("a", LOST) in hosts.events
+
+
+def test_a_host_that_is_down_still_counts():
+    hosts = led_by_a()
+    hosts.crash("c")
+
+    hosts.do("a", "add_replica", "c")
+
+    assert hosts.machines["a"].hosts("g") == ABC
+
+
+def test_restarts_and_old_frames_raise_no_alarm():
+    hosts = Hosts()
+    hosts.do("a", "move", "c", "d")
+    for host in "abcd":
+        hosts.restart(host)
+    for frame in list(hosts.frames):
+        hosts.replay(frame)
+
+    assert hosts.settles_on("abd")
+    assert not [event for _, event in hosts.events if type(event) is ReplicaMissing]
