@@ -80,6 +80,8 @@ class FrontendNode(EmbeddedNode):
 
     def _report_change(self) -> None:
         self._will_report = False
+        if self._store.is_deleting:  # the replica reports again afterwards
+            return
         if self._moved is not None:
             self._moved.set()
             self._moved = None
@@ -99,6 +101,11 @@ class FrontendNode(EmbeddedNode):
     @property
     def problem(self) -> str:
         return self._store.machine.problem
+
+    @property
+    def is_deleting(self) -> bool:
+        """Whether reading `copy` could complete a large deletion in one long step."""
+        return self._store.is_deleting
 
     @property
     def leads(self) -> bool:
@@ -198,7 +205,11 @@ class FrontendNode(EmbeddedNode):
         """Wait until the local replica has applied every write acknowledged before the call."""
         # Another server may respond if this server currently has no known leader.
         index = int.from_bytes(await self.send_read(b""), "big")
-        await self.until(lambda: self.copy.index >= index)
+        await self.until(lambda: self.copy.index >= index and not self.is_deleting)
+
+    async def until_readable(self) -> None:
+        """Wait while `is_deleting`."""
+        await self.until(lambda: not self.is_deleting)
 
     async def until(self, holds: Callable[[], bool]) -> None:
         """Wait until the predicate `holds` is true, rechecking when the local replica changes."""

@@ -37,7 +37,7 @@ def main(clients=1000, seconds=120):
     _, files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (files, files))
     with tempfile.TemporaryDirectory() as folder:
-        server = serve(Path(folder))
+        server = serve(Path(folder), "--profile", "lan")
         try:
             address = server.wait_for(r"listens on ([\d.:]+)")[1]
             asyncio.run(measure(server._process.pid, address, clients, seconds))

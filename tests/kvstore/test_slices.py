@@ -23,6 +23,8 @@ from kvstore.commands import (
     Touch,
     Txn,
 )
+from kvstore.dialects.etcd import Etcd
+from kvstore.dialects.etcd.messages import DeleteRangeRequest, PutRequest, WatchCreateRequest
 from kvstore.snapshots.export import BATCH
 from kvstore.state import history
 
@@ -224,3 +226,19 @@ def test_discarding_a_large_revision_does_not_visit_it(monkeypatch):
 
     assert store.history_size == 4
     assert len(visited) < 10
+
+
+def test_etcd_answers_a_large_deletion_before_its_slices():
+    etcd = Etcd()
+    etcd.store.state.slice_size, etcd.store.sliced = 10, True
+    for number in range(50):
+        etcd.put(PutRequest(b"old/%d" % number, b""))
+    stream = etcd.watch()
+    stream.create(WatchCreateRequest(b"old/", b"old0"))
+    assert stream.poll().created
+
+    response = etcd.delete_range(DeleteRangeRequest(b"old/", b"old0"))
+
+    assert (response.deleted, response.revision, etcd.store.busy) == (50, 52, True)
+    assert len(list(etcd.distributing())) == 4
+    assert len(stream.poll().events) == 50

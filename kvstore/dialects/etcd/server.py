@@ -14,6 +14,7 @@ that store.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Final, TypeVar
 
 import attrs
@@ -147,7 +148,7 @@ class Etcd:
     @property
     def revision(self) -> int:
         """The current revision, which is 1 before the first write."""
-        return max(1, self.store.state.newest)
+        return max(1, self.store._state.newest)  # noqa: SLF001 - `state` ends a deletion
 
     @property
     def compacted_revision(self) -> int:
@@ -352,6 +353,10 @@ class Etcd:
         changes.
         """
         self._hub.watches.ready()
+
+    def distributing(self) -> Iterator[None]:
+        """Pass a large command's changes to the watches in steps; see `Watches.distributing`."""
+        return self._hub.watches.distributing()
 
     # --- internals
 

@@ -244,6 +244,8 @@ class StateClient:
             raise ConsulError(500, NO_LEADER) from None
         except ShoalError as error:
             raise ConsulError(500, f"rpc error making call: {error}") from error
+        if replica.store.busy:
+            await until_readable(replica)
         version = None if lookup is None else replica.generation(call)
         if lookup is not None and (found := lookup(version)) is not None:
             found = Found(found.value, found.index, found.watch, replica.store.applied_index)
@@ -286,6 +288,12 @@ class StateClient:
             await self._node.requests.read(data, kind=RequestKind.WAIT, timeout=within + 1)
         except ShoalError:
             await asyncio.sleep(min(within, 0.1))  # the next read raises if the error persists
+
+
+async def until_readable(replica: ConsulReplica) -> None:
+    """Wait while a read would complete a large deletion in one long step."""
+    while replica.store.busy:  # noqa: ASYNC110 - rare and short
+        await asyncio.sleep(_HOLD_INTERVAL)
 
 
 def _decode(answer: bytes, mode: str, lookup: Lookup | None) -> Reply:

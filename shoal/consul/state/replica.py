@@ -16,10 +16,11 @@ import attrs
 import msgpack
 
 from kvstore.codec.codec import encode_result, read_command
-from kvstore.commands import Command, Noop, Put, Txn
+from kvstore.commands import Command, DeleteRange, Noop, Put, Txn
 from kvstore.config import TIME_MAX
 from kvstore.dialects.consul import CONFIG as CONSUL_CONFIG
 from kvstore.dialects.consul import VALUE_SIZE_MAX
+from kvstore.keys import HIDDEN
 from kvstore.refusals import TooLarge, TxnError, TxnFailed
 from kvstore.results import AnswerTooLarge, Result
 from kvstore.snapshots.snapshot import SnapshotWriter
@@ -93,7 +94,7 @@ class ConsulReplica(Replica):
     """
 
     tells_waiting = False
-    is_bounded = revokes_sessions = False
+    is_bounded = is_sliced = revokes_sessions = False
 
     __slots__ = (
         "_keys_index",
@@ -401,6 +402,7 @@ class ConsulReplica(Replica):
     def _apply(
         self, index: int, command: Command, now: int | None, largest: int, actor: str | None = None
     ) -> Result:
+        self.store.sliced = _deletes_entries(command)  # its changes matter only for `_keys_index`
         applied = self.store.apply(
             command,
             index=self._next(index),
@@ -408,6 +410,8 @@ class ConsulReplica(Replica):
             actor=actor,
             answer_max=largest,
         )
+        if self.store.busy:
+            self._keys_index = applied.index
         for change in applied.changes:
             if change[1] > "\x01":
                 self._keys_index = applied.index
@@ -415,6 +419,11 @@ class ConsulReplica(Replica):
                 self._records_version += 1
         self.lookups.follow(applied.changes)
         return applied.result
+
+
+def _deletes_entries(command: Command) -> bool:
+    prefix = command.prefix if type(command) is DeleteRange else None
+    return type(prefix) is str and not prefix.startswith(HIDDEN)
 
 
 def _check_asked(call: Call, access: Access) -> None:

@@ -78,6 +78,7 @@ class Rights:
 
     def __init__(self) -> None:
         self._store: Store | None = None
+        self._rows: dict[str, Row] = {}
         self._changed: Row | None = None
         self._known: dict[str, tuple[float, Access]] = {}
         self._settings: Record = {}
@@ -97,7 +98,9 @@ class Rights:
         A refresh is necessary if ACL data has changed, the store was replaced, or the cache is
         full.
         """
-        changed = store.state.tree.records.get(_CHANGED)  # each change creates a new row
+        if store is not self._store:  # `state` would complete a large deletion of KV entries
+            self._rows = store.state.tree.records
+        changed = self._rows.get(_CHANGED)  # each change creates a new row
         is_same = store is self._store and changed is self._changed
         if not is_same or len(self._known) >= _CACHE_MAX:
             self._store, self._changed = store, changed

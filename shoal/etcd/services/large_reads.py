@@ -51,6 +51,8 @@ def is_large(backend: Backend, request: Any) -> bool:
             return False
     elif not has_low_limit:
         return True  # the keys may have been deleted since
+    if backend.node.is_deleting:
+        return True  # a large read waits for the deletion
     # At a past revision, the store reads the whole range to count the keys, whatever the limit.
     start, end = bounds(request.key, request.range_end)
     return (end is None or start < end) and backend.etcd.store.count(
@@ -131,6 +133,7 @@ async def pages(backend: Backend, request: RangeRequest) -> AsyncIterator[RangeO
         yield backend.etcd.select(attrs.evolve(request, key=key, range_end=to_bytes(start)))
         key = to_bytes(start)
         await asyncio.sleep(0)
+        await backend.node.until_readable()
     yield backend.etcd.select(attrs.evolve(request, key=key))
 
 

@@ -50,6 +50,7 @@ class Watching:
         """
         while True:
             await asyncio.sleep(interval)
+            await self._backend.node.until_readable()
             self._backend.etcd.pass_time(asyncio.get_running_loop().time())
             self.changed()
 
@@ -122,9 +123,11 @@ class _WatchCall:
                     reading.result()
                 for lost in self._rights.lost(stream):
                     stream.cancel(lost, is_denied=True)
+                await self._backend.node.until_readable()
                 while (response := stream.poll()) is not None:
                     for message in self._encode(response):
                         await self._call.send(message)
+                    await self._backend.node.until_readable()
                 self._is_idle = True
                 await self._wakeup.wait()
                 self._is_idle = False

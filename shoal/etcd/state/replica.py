@@ -73,6 +73,11 @@ class EtcdReplica(FrontendReplica):
             self.upgrade_store()
         return answer
 
+    def follow_deletion(self) -> Iterator[None]:
+        yield from self.state.usage.updating()
+        yield from self.state.etcd.distributing()
+        yield from super().follow_deletion()
+
     def read(self, request: bytes) -> bytes:
         """Serve a read-only request."""
         return self._answer(READS, request, self.store.clock)

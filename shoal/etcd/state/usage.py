@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from array import array
+from collections.abc import Iterator
 from typing import Final
 
 from kvstore.change import CHANGED_KEY, NEW, OLD
@@ -53,8 +54,15 @@ class Usage:
         history = self._superseded[-1] - self._superseded[max(kept, 0)]
         return EMPTY + self._live + history + OVERHEAD * len(state.sessions.table)
 
-    def update(self) -> None:
-        """Update the byte counts with the store's changes since the previous call.
+    def updating(self) -> Iterator[None]:
+        """Do most of the work of `update` in short steps."""
+        state = self._etcd.store.state
+        while state.tree.history.sequence - self._first - len(self._superseded) > state.slice_size:
+            self.update(state.slice_size)
+            yield
+
+    def update(self, limit: int | None = None) -> None:
+        """Update the byte counts with the store's changes since the previous call, up to `limit`.
 
         Call this method before a compaction. Otherwise the compaction may discard uncounted
         changes, and the next call must then recount all keys.
@@ -67,7 +75,8 @@ class Usage:
             self._store, self._first = store, history.floor_sequence
             counted, totals = self._first, array("q", [0])
             self._superseded = totals
-        for change in history.since(counted):
+        end = counted + limit if limit and is_continued else history.sequence
+        for change in history.between(counted, end):
             old, new = _size(change[OLD]), _size(change[NEW])
             self._live += new - old
             totals.append(totals[-1] + old + (0 if new else len(change[CHANGED_KEY]) + OVERHEAD))

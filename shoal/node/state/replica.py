@@ -129,6 +129,9 @@ class Replica(SessionState):
     #: Whether the limits of `shoal.node.state.limits` apply. The compatible servers have their own.
     is_bounded = True
 
+    #: Whether the store may be `sliced`, which withholds the changes of a large deletion.
+    is_sliced = True
+
     #: Whether a recovery makes sessions unrenewable. etcd's leases and Consul's sessions survive.
     revokes_sessions = True
 
@@ -163,6 +166,10 @@ class Replica(SessionState):
         if isinstance(outcome, Duplicate):
             return _done(self._repeat(outcome.response, payload))
         return _answer(outcome)
+
+    def follow_deletion(self) -> Iterator[None]:
+        """Update derived state in steps, after the last slice of a large deletion."""
+        return iter(())
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002 - for subclasses
         """Return whether a server may be promoted to voter once it has caught up.

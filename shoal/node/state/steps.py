@@ -38,7 +38,7 @@ class StepwiseApplier:
         if replica.halted is not None:
             return replica.results(results)
         store, included, apply = replica.store, replica.index, replica.apply
-        store.sliced = replica.is_bounded  # the compatible servers need each command's changes
+        store.sliced = replica.is_sliced
         history = store.state.tree.history
         index_max, sequence_max = entries.first_index + ENTRIES_MAX, history.sequence + CHANGES_MAX
         for index, entry in entries.commands():
@@ -65,4 +65,5 @@ class StepwiseApplier:
                 store.resume()
         if len(self._watches):
             yield from islice(self._watches.distributing(), 0, None, 4 * _SLICES)
+        yield from islice(self._replica.follow_deletion(), 0, None, 4 * _SLICES)
         self.is_deleting = False

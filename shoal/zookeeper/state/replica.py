@@ -169,6 +169,7 @@ class ZookeeperReplica(FrontendReplica):
     )
 
     config = CONFIG
+    is_sliced = False
 
     def __init__(self) -> None:
         super().__init__()
