@@ -75,6 +75,7 @@ def test_watch_events_need_no_task_and_a_slow_client_gets_all_of_them_later():
     replica, settle = EtcdReplica(), lambda: asyncio.sleep(0.01)
     watching = Watching(
         SimpleNamespace(
+            node=mock.AsyncMock(),
             etcd=replica.state.etcd,
             users=replica.state.users,
             user=lambda _: "",
