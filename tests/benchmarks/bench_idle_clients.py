@@ -2,8 +2,8 @@
 
     python -m tests.benchmarks.bench_idle_clients [CLIENTS] [SECONDS]
 
-One `shoal serve` process has all the clients, of which ten start each second and write once. The
-measurement begins a minute later. It reads `/proc`, so it needs Linux.
+One `shoal serve` process has all the clients, which start in turn and write once. The
+measurement begins 30 seconds later. It reads `/proc`, so it needs Linux.
 """
 
 import asyncio
@@ -20,14 +20,10 @@ from tests.support.serve import serve
 
 async def measure(process, address, clients, seconds):
     async with AsyncExitStack() as stack:
-
-        async def start(delay):
-            await asyncio.sleep(delay)
+        for _ in range(clients):
             store = await stack.enter_async_context(shoal.connect(f"shoal://{address}"))
-            await store.put("key", b"")
-
-        await asyncio.gather(*(start(number / 10) for number in range(clients)))
-        await asyncio.sleep(60)
+            await asyncio.gather(store.put("key", b""), asyncio.sleep(0.05))
+        await asyncio.sleep(30)
         before = used([process])
         await asyncio.sleep(seconds)
         print(f"{clients} idle clients: {(used([process]) - before) / seconds:.1%} of a core")

@@ -244,8 +244,7 @@ class StateClient:
             raise ConsulError(500, NO_LEADER) from None
         except ShoalError as error:
             raise ConsulError(500, f"rpc error making call: {error}") from error
-        if replica.store.busy:
-            await until_readable(replica)
+        await until_readable(replica)
         version = None if lookup is None else replica.generation(call)
         if lookup is not None and (found := lookup(version)) is not None:
             found = Found(found.value, found.index, found.watch, replica.store.applied_index)

@@ -42,8 +42,9 @@ def call(url, body=None, method=None):
         with urlopen(Request(url, data, method=method), timeout=60) as response:
             return response.read()
     except HTTPError as error:
-        with error:
-            assert error.code == 404
+        error.close()
+        if error.code != 404:
+            raise
         return b"[]"
 
 
