@@ -118,8 +118,11 @@ class SnapshotSending:
             self._stuck_at = offset
             return self.retry(now)
         inflight = self._inflight
-        if inflight and not self._backoff:  # Otherwise the response may be to either copy.
-            self._round_trip = max(now - inflight[0][1], 0.875 * self._round_trip)
+        if inflight:
+            # The response to a resent chunk may be to the first copy, and the estimate too short.
+            may_be_late = self._backoff and self._round_trip < self._config.election_timeout
+            kept = self._round_trip * (1.5 if may_be_late else 0.875)
+            self._round_trip = max(now - inflight[0][1], kept)
         # The last chunk is acknowledged by an `AppendEntriesResponse`.
         self._inflight = [each for each in inflight if each[0] > offset or each[0] == self.size]
         self._window.acknowledged(offset, now, self._config.election_timeout)
