@@ -88,7 +88,7 @@ def test_a_stream_keeps_the_queue_half_full(network):
 
     queued = [network.queue_segment(path, 1 << 20) for _ in range(7)]
 
-    assert queued[0] == (2000, 0.02, 0.0)
+    assert queued[0] == (2000, 0.02, 0.01)
     assert queued[-1] == pytest.approx((2000, 0.14, 0.04))
     assert network.queue_packet(path, 1000) == pytest.approx(0.15)
 

@@ -284,7 +284,9 @@ class Network:
         fitting = min(link.rate * min(0.02, link.queue_time / 8) for link in path)
         size = int(min(size, max(1460, fitting)))
         leaves = max(link.take(size, self.now) for link in path)
-        return size, leaves, max(self.now, *(link.idle_at - link.queue_time / 2 for link in path))
+        # As in TCP's slow start, a stream sends at most twice as fast as its data is acknowledged.
+        paced = self.now + size / min(link.rate for link in path) / 2
+        return size, leaves, max(paced, *(link.idle_at - link.queue_time / 2 for link in path))
 
     def pause(self, name: str, *, timers: bool = False) -> None:
         """Pause a state machine, and queue up to `self.buffer` inputs until it resumes.

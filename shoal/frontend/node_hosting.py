@@ -31,7 +31,7 @@ class _Server(StoreServer):
         await super().listen(listener)
 
     def has_connected_from(self, address: Address) -> bool:
-        links = self._peers._links.values()  # noqa: SLF001
+        links = (link for _, link in self._peers.links)
         return any(
             it.transport and it.transport.get_extra_info("sockname") == address for it in links
         )

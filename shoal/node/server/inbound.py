@@ -43,6 +43,9 @@ GREETING_BYTES_MAX: Final = 1024
 #: takes longer, the connection is closed.
 FRAME_TIME: Final = 60.0
 
+#: Seconds between two keepalives to a client whose frames arrive slowly.
+KEEPALIVE_INTERVAL: Final = 0.5
+
 
 class Host(Protocol):
     """The interface that a connection requires of its server; `StoreServer` implements it."""
@@ -124,6 +127,7 @@ class InboundConnection(FramedConnection):
         # Closes the connection if the handshake, or a frame, is not complete in time.
         self._deadline: asyncio.TimerHandle | None = None
         self._gathered = 0  # the value of `FrameParser.gathered` when the incomplete frame began
+        self._keepalive_at, self._has_replied = 0.0, False
 
     @property
     def number(self) -> int:
@@ -186,12 +190,24 @@ class InboundConnection(FramedConnection):
         if their incomplete frames use too much memory in total.
         """
         size, gathered = self._parser.waiting, self._parser.gathered
+        if size and self._greeting is not None and self._greeting.role == "client":
+            self._keep_alive()
         if not size:
             self._close_in(None)
         elif self._deadline is None or gathered != self._gathered:
             self._close_in(FRAME_TIME)
         self._gathered = gathered
         self._server.limiter.holds(self, size)
+
+    def _keep_alive(self) -> None:
+        """Show that the server is alive, because the client's pings wait behind its upload."""
+        now = asyncio.get_running_loop().time()
+        if self._deadline is None or self._has_replied:
+            self._keepalive_at, self._has_replied = now + KEEPALIVE_INTERVAL, False
+        elif now >= self._keepalive_at:
+            self._keepalive_at = now + KEEPALIVE_INTERVAL
+            # No request has this number, and a `Retry` is no statement, so clients discard it.
+            self.write(encode_reply(STATEMENT, Retry("receiving")))
 
     def _is_outdated(self) -> bool:
         return self.session is not None and self._epoch != self._server.security.epoch
@@ -291,4 +307,5 @@ class InboundConnection(FramedConnection):
             self._reply_now(number, answer)
 
     def _reply_now(self, number: int, answer: Answer) -> None:
+        self._has_replied = True
         self.write_soon(encode_reply(number, answer))

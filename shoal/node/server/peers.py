@@ -1,4 +1,8 @@
-"""Outbound connections to the other servers, for Raft messages."""
+"""Outbound connections to the other servers, for Raft messages.
+
+An entry is never split, and can occupy a slow connection for longer than an election timeout. A
+server that was sent a large message therefore gets its heartbeats on a second connection.
+"""
 
 from __future__ import annotations
 
@@ -9,6 +13,7 @@ from collections.abc import Callable
 from typing import Final
 
 from memberlist import Address, NodeState
+from raft.messages import Heartbeat, HeartbeatResponse, Message
 from shoal.net.addresses import format_address
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.server.tls_policy import TlsPolicy
@@ -27,6 +32,9 @@ from shoal.node.wire.tls import TlsStream
 #: is long enough for gossip to suspect a crashed server. No warning is logged for a suspected
 #: server.
 UNREACHED: Final = 5.0
+
+#: A message of this many bytes counts as large.
+LARGE: Final = 16 << 10
 
 
 class PeerConnection(FramedConnection):
@@ -71,11 +79,16 @@ class PeerConnection(FramedConnection):
         self._early: list[bytes] = []
         self.dropped = 0
 
+    @property
+    def is_ready(self) -> bool:
+        """Whether `send` writes to an established connection."""
+        return self.transport is not None and self._attempt is None
+
     def send(self, frames: list[bytes]) -> None:
         """Send frames in a single write, connecting first if needed."""
         transport = self.transport
         if transport is None or self._attempt is not None:
-            self._connect()
+            self.connect()
             if self._attempt is not None and len(self._early) + len(frames) <= EARLY_MAX:
                 self._early += frames
             else:
@@ -145,7 +158,8 @@ class PeerConnection(FramedConnection):
     def pause_writing(self) -> None:
         """Do nothing; `send` handles a full write buffer itself, by dropping messages."""
 
-    def _connect(self) -> None:
+    def connect(self) -> None:
+        """Start to connect, unless an attempt is running or was too recent."""
         address = self._find()
         if self._attempt is None and address is not None and self._loop.time() >= self._next_at:
             self._next_at = self._loop.time() + RECONNECT
@@ -195,19 +209,43 @@ class PeerConnections:
         self._logger = logger
         self._on_lost = on_lost
         self._links: dict[str, PeerConnection] = {}
+        self._heartbeat_links: dict[str, PeerConnection] = {}
+        self._outgoing: dict[PeerConnection, list[bytes]] = {}
         self._alive: set[str] = set()  # the servers that gossip considers alive
         self._unreached: set[Address] = set()  # the addresses already logged
 
-    def send(self, server: str, frames: list[bytes]) -> None:
-        """Send messages to a server; connect first if needed."""
+    @property
+    def links(self) -> list[tuple[str, PeerConnection]]:
+        """Every connection, with the ID of its server."""
+        return [*self._links.items(), *self._heartbeat_links.items()]
+
+    def queue(self, message: Message, data: bytes) -> None:
+        """Queue `data`, the frame of `message`, until `flush`."""
+        server = message.to
         link = self._links.get(server)
         if link is None:
             link = self._links[server] = self._make(server)
-        link.send(frames)
+        second = self._heartbeat_links.get(server)
+        if second is None:
+            if len(data) >= LARGE:
+                second = self._heartbeat_links[server] = self._make(server)
+                second.connect()
+        elif type(message) is Heartbeat or type(message) is HeartbeatResponse:
+            if second.is_ready:
+                link = second
+            else:
+                second.connect()
+        self._outgoing.setdefault(link, []).append(data)
+
+    def flush(self) -> None:
+        """Send the queued messages; connect first if needed."""
+        for link, frames in self._outgoing.items():
+            link.send(frames)
+        self._outgoing.clear()
 
     def end(self) -> None:
         """Close all connections permanently."""
-        for link in self._links.values():
+        for _, link in self.links:
             link.end()
 
     def servers_changed(self) -> None:
@@ -218,7 +256,7 @@ class PeerConnections:
         servers = self._machine.servers
         alive = {id_ for id_, known in servers.items() if known.is_alive}
         found, self._alive = alive - self._alive, alive
-        for id_, link in self._links.items():
+        for id_, link in self.links:
             if id_ in found:
                 link.renew()
             else:

@@ -119,7 +119,6 @@ class StoreServer:
         self.security = security
         self._is_scheduled = self._is_member_due = False
         self.is_over = False
-        self._outgoing: dict[str, list[bytes]] = {}
         self._peers = PeerConnections(machine, security, logger, self._lost)
         self._connections: dict[InboundConnection, None] = {}  # an ordered set
         self.limiter = ConnectionLimiter()
@@ -445,10 +444,7 @@ class StoreServer:
             self.schedule_flush()
         if self._answered:
             self._write_answers()
-        if self._outgoing:
-            for to, frames in self._outgoing.items():
-                self._peers.send(to, frames)
-            self._outgoing.clear()
+        self._peers.flush()
 
     def _write_answers(self) -> None:
         answered, self._answered = self._answered, []
@@ -465,9 +461,9 @@ class StoreServer:
                 self.timings.answered(output.answer, self._loop.time())
             self._waiting.pop(output.request)(output.answer)
         elif type(output) is SendMessage:
-            data, to = frame(encode(output.message)), output.message.to
-            self.timings.sent[to] += len(data)
-            self._outgoing.setdefault(to, []).append(data)
+            data = frame(encode(output.message))
+            self.timings.sent[output.message.to] += len(data)
+            self._peers.queue(output.message, data)
         elif type(output) is Persist:
             self._log_writer.append(output)
         elif type(output) is SaveBootstrapState:

@@ -262,7 +262,7 @@ def test_a_handshake_waits_behind_queued_data() -> None:
     cluster = two()
     stream = connect(cluster)
     cluster.throttle("n2", 100_000, queue_size=200_000)
-    say(cluster, "n1", SendStream(stream, bytes(300_000)), wait=0.0)
+    say(cluster, "n1", SendStream(stream, bytes(300_000)), wait=1.0)
     began = cluster.now
 
     connect(cluster, wait=5.0)
