@@ -8,6 +8,9 @@ from contextlib import ExitStack
 import pytest
 
 import shoal
+from memberlist import Memberlist, exchange
+from memberlist.wire.codec import encode_ack
+from memberlist.wire.messages import STATE_PREFIX
 from tests.interop.agents import text, until
 from tests.support.releases import unpack
 
@@ -82,3 +85,23 @@ def test_a_release_without_member_state_ignores_it(tmp_path):
     assert old.returncode == 0, log
     assert set(rejected.split()) <= {"timeout", "closed"}  # push/pulls on a busy machine
     assert "dropped" not in log
+
+
+@pytest.mark.parametrize("key", [None, bytes(range(32))], ids=["plain", "encrypted"])
+def test_a_serf_agent_accepts_the_state_hash_in_a_tcp_ack(agent, key, monkeypatch):
+    """Without UDP acks, the agent's probes succeed only over TCP."""
+    them = agent("them", "-profile=lan", key=key)
+    payloads = []
+    monkeypatch.setattr(
+        exchange, "encode_ack", lambda *ack: payloads.append(ack[1]) or encode_ack(*ack)
+    )
+    with shoal.sync.Member("a", key=key, join=[them.address], bind="127.0.0.1:0") as a:
+        a.set_state("k", b"v")
+        until(lambda: them.status("a") == "alive")
+        monkeypatch.setattr(Memberlist, "receive_datagram", lambda *_: None)
+
+        until(lambda: them.written().count("Was able to connect to a") >= 2)
+
+        assert payloads[-1].startswith(STATE_PREFIX)
+        assert "Suspect a has failed" not in them.written()
+        assert "[ERR" not in them.written()

@@ -1,14 +1,17 @@
 """Random runs bound the time and the traffic of transfers, and notice missing flow control."""
 
+import asyncio
 import re
 from random import Random
 
 import pytest
 
+import shoal
 from memberlist.state import gossip, messages
 from raft.groups.transfers import MoveQueue, SnapshotQueue
 from raft.server import replication, snapshot_sending, window
 from raft.testing import Chaos, GroupChaos
+from shoal.testing.runner.decorator import play
 from tests.memberlist.state_pool import play_transfers
 
 pytestmark = pytest.mark.simulation
@@ -27,11 +30,11 @@ def send_whole_states_without_backoff(patch):
     patch.setattr(gossip, "BACKOFF_MAX", 1)
 
 
-def finds(play, seeds, pattern):
+def finds(run, seeds, pattern):
     """Return whether a run fails with a message that matches `pattern`."""
     for seed in seeds:
         try:
-            play(seed)
+            run(seed)
         except AssertionError as error:
             print(f"seed {seed}: {error}")
             if re.search(pattern, str(error)):
@@ -77,3 +80,33 @@ def test_random_runs_find_replication_without_flow_control(plant, monkeypatch):
     assert finds(
         lambda seed: Chaos(seed, steps=1500).play(), range(0, 1000, 5), "^(waste|liveness)"
     )
+
+
+def test_nodes_catch_up_over_a_slow_link_after_random_faults(seed):
+    nodes, size, rate = {}, 10_000, 125_000
+
+    async def write(name, address, *others):
+        async with shoal.Node(name, directory="data", bind=address, join=others, expect=3) as node:
+            nodes[name] = node
+            while True:
+                await node.put(name, Random(name).randbytes(size))
+                print("wrote")
+                await asyncio.sleep(1.0)
+
+    def applied(name):
+        store = nodes[name].machine.store
+        return 0 if store is None else store.raft.applied_index
+
+    async def test(cluster):
+        cluster.throttle("n1", rate)
+        _, link = cluster._world.network.links["n1"]
+        calm = []
+        cluster._world.later(40.0, lambda: calm.extend((link.bytes, applied("n1"))))
+        await cluster.run(write, virtual_minutes=70 / 60)
+
+        received, useful = link.bytes - calm[0], size * (applied("n1") - calm[1])
+        await cluster.check_progress("wrote", timeout=15 + 2 * useful / rate, every_host=True)
+        assert applied("n1") >= max(map(applied, nodes)) - 6
+        assert received < 2 * useful + 30 * 2000
+
+    play(test, seed, ("n1", "n2", "n3"))
