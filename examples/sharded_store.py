@@ -14,6 +14,7 @@ import argparse
 import asyncio
 import json
 import socket
+import sys
 from contextlib import closing, suppress
 from pathlib import Path
 from random import Random
@@ -25,7 +26,7 @@ import msgpack
 import shoal
 from kvstore import DeleteRange, Put, SnapshotReader, SnapshotWriter, Store
 from raft import Config, RaftError, Stored
-from raft.groups import GroupOutput, Groups, PersistGroups, SendFrame
+from raft.groups import GroupOutput, Groups, PersistGroups, Replica, ReplicaFailed, SendFrame
 from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed
 from raft.wal import GroupStorage
 from shoal.disk import LogDirectory
@@ -37,6 +38,8 @@ KEY_BYTES_MAX = 200  # A group's name is "/" followed by its lowest key.
 class Range:
     """The replicated state of the keys from `low` up to, but excluding, `high`."""
 
+    supported_versions = (1, 1)
+
     def __init__(self, low: str = "", high: str | None = None) -> None:
         self.low, self.high, self.store = low, high, Store()
         # The arguments that create the group for the upper half, kept until that group exists.
@@ -46,7 +49,7 @@ class Range:
         """Return whether `key` belongs here. A request may have been routed before a split."""
         return self.low <= key and (self.high is None or key < self.high)
 
-    def apply(self, _index: int, command: bytes) -> bytes:
+    def apply(self, _index: int, command: bytes, version: int = 1) -> bytes:
         """Execute a command on every replica."""
         match json.loads(command):
             case ["put", key, value] if self.covers(key):
@@ -57,7 +60,7 @@ class Range:
                 for entry in self.store.range(start=key).entries:
                     upper.store.apply(Put(entry.key, entry.value))
                 self.store.apply(DeleteRange(start=key))
-                self.high, self.handover = key, [f"/{key}", hosts, upper.snapshot()]
+                self.high, self.handover = key, [f"/{key}", hosts, upper.snapshot(), version]
             case ["handed over", group] if self.handover and self.handover[0] == group:
                 self.handover = None
         return b'["retry", null]'
@@ -115,6 +118,8 @@ class Host:
                         self.groups.persisted(self.storage.write([output]), monotonic())
                     case GroupOutput(_, RequestCompleted() | RequestFailed() as outcome):
                         outcome.context.set_result(outcome)
+                    case ReplicaFailed(group, _, error):  # The range's leader replaces it.
+                        print(f"the range {group} cannot start: {error!r}", file=sys.stderr)
             self.has_input.clear()
             due = self.groups.next_timeout()
             with suppress(TimeoutError):
@@ -222,17 +227,25 @@ class Host:
         with suppress(KeyError, RaftError):  # The replica was removed, or is overloaded.
             state, hosts = self.groups[group].applier.application, self.groups.hosts(group)
             if state.handover:
-                upper, first_hosts, data = state.handover
+                upper, first_hosts, data, version = state.handover
                 if self.member.name in first_hosts:
-                    outcome = await self.request(self.groups.create, upper, first_hosts, state=data)
+                    outcome = await self.request(
+                        self.groups.create, upper, first_hosts, state=data, version=version
+                    )
                     if isinstance(outcome, RequestCompleted):
                         await self.submit(group, "handed over", upper)
             elif self.groups.leader(group) == self.member.name:
                 wanted = {peer.name for peer in self.ring.owners(group, REPLICAS)}
                 # Dead hosts come first: moving a live replica away could cost the majority.
                 sources = sorted(set(hosts) - wanted, key=lambda host: host in self.addresses())
-                if targets := sorted(wanted - set(hosts)):
+                targets = sorted(wanted - set(hosts))
+                voters = self.groups[group].raft.configuration.voters
+                if missing := {Replica.parse(voter).host for voter in voters} - set(hosts):
+                    await self.request(self.groups.remove_replica, group, min(missing))
+                elif targets and sources:
                     await self.request(self.groups.move, group, sources[0], targets[0])
+                elif targets:
+                    await self.request(self.groups.add_replica, group, targets[0])
                 elif state.store.usage()[0] > self.split_at:
                     entries = state.store.range("").entries
                     await self.submit(group, "split", entries[len(entries) // 2].key, hosts)

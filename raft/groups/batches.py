@@ -33,7 +33,7 @@ class Batches:
         self._persists: dict[str, list[tuple[Any, Persist]]] = {}
         self._removed: dict[str, None] = {}
         self._records: dict[str, bytes] = {}
-        self._copies: list[tuple[str, str]] = []
+        self._copies: dict[str, str] = {}  # the source by target
         self._seq = 0
         # For each unconfirmed `PersistGroups`: its `seq`, and the last `seq` of each writer in it.
         self._writes: deque[tuple[int, dict[Any, int]]] = deque()
@@ -60,7 +60,7 @@ class Batches:
 
     def delete(self, group: str, record: Record | None) -> None:
         """Delete a group's log, and replace its record in the same write."""
-        if record is not None and any(target == group for _, target in self._copies):
+        if record is not None and group in self._copies:
             self._flush_write()  # The copy needs its own record.
         self._persists.pop(group, None)
         self._removed[group] = None
@@ -71,7 +71,7 @@ class Batches:
         """Replace the state of `target` with that of `source`, after their earlier writes."""
         if any(name in self._persists or name in self._records for name in (source, target)):
             self._flush_write()
-        self._copies.append((source, target))
+        self._copies[target] = source
         self.change(target, record)
 
     def set_disk(self, disk: str) -> None:
@@ -99,9 +99,10 @@ class Batches:
         pairs = [(group, pair) for group, each in self._persists.items() for pair in each]
         self._writes.append((self._seq, {writer: each.seq for _, (writer, each) in pairs}))
         persists = tuple((group, persist) for group, (_, persist) in pairs)
-        rest = tuple(self._removed), tuple(self._records.items()), tuple(self._copies)
+        copies = tuple((source, target) for target, source in self._copies.items())
+        rest = tuple(self._removed), tuple(self._records.items()), copies
         self.outputs.append(PersistGroups(self._seq, persists, *rest))
-        self._persists, self._removed, self._records, self._copies = {}, {}, {}, []
+        self._persists, self._removed, self._records, self._copies = {}, {}, {}, {}
 
     def check_sequence(self, seq: int) -> None:
         """Raise `UnknownSequence` unless the driver has received the write `seq`."""

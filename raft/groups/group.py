@@ -9,7 +9,7 @@ from math import ceil, inf
 from typing import Any, Final, Generic, Protocol, TypeVar
 from zlib import crc32
 
-from attrs import define
+from attrs import define, evolve
 
 from raft.entries import NO_ENTRIES
 from raft.errors import CampaignRefused
@@ -23,6 +23,7 @@ from raft.membership.configuration import Configuration
 from raft.messages import AppendEntries, InstallSnapshot, Message
 from raft.outputs import ConfigurationChanged, Persist, Role
 from raft.raft import Raft
+from raft.statemachine.outputs import RequestFailed
 from raft.stored import HardState
 
 #: The first and the longest interval between probes, in election timeouts.
@@ -308,12 +309,18 @@ class Group(Generic[M]):
         for request in list(self.requests):
             request.extend(raft, now)
             if (outcome := request.outcome(raft, now)) is not None:
-                self._finish(request, outcome)
+                self._finish(request, self._explained(outcome))
             elif type(request) is Move and raft.leader is not None and not is_queued:
                 is_queued = not request.take_turn(raft, now)  # Later moves wait behind it.
                 if not is_queued:
                     self._ask_leader(request, raft.leader, now)
         self._requests_due = now + raft.config.heartbeat_interval if self.requests else inf
+
+    def _explained(self, outcome: Outcome) -> Outcome:
+        if type(outcome) is not RequestFailed:
+            return outcome
+        causes = [f"{server} is missing, because {why}" for server, why in self.missing.items()]
+        return evolve(outcome, reason="; ".join([outcome.reason, *causes]))
 
     def _ask_leader(self, move: Move, leader: str, now: float) -> None:
         nonce = move.nonce if move.replicas is None and now < move.deadline else b""

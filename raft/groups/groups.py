@@ -507,7 +507,7 @@ class Groups(Generic[M]):
             if group is not None and group.is_receiver_of(message):
                 if inbox.disks.admits(group, message.source, disk, now):
                     self._deliver(group, message, now)
-            elif inbox.answer_for_absent(name, message, now):
+            elif inbox.answer_for_absent(name, message, disk, now):
                 continue
             elif group is None:
                 unknown[name] = UnknownGroup(name, message.source)

@@ -50,7 +50,7 @@ class Inbox(Generic[M]):
             self._on_members(notice, disk, now)
         elif group is None or (group.id, group.cluster_id) != (notice.to, notice.cluster_id):
             if isinstance(notice, (Invite, Probe, MoveRequest)):
-                self.answer_for_absent(name, notice, now)
+                self.answer_for_absent(name, notice, disk, now)
         elif type(notice) is Missing:
             self.disks.on_missing(group, notice, disk, now)
         elif self.disks.is_known(group, notice.source, disk, now):
@@ -105,7 +105,9 @@ class Inbox(Generic[M]):
 
     # --- replicas that do not run
 
-    def answer_for_absent(self, name: str, message: Message | Notice, now: float) -> bool:
+    def answer_for_absent(
+        self, name: str, message: Message | Notice, disk: str, now: float
+    ) -> bool:
         """Answer for a replica that does not run here; return whether the host knows of it."""
         replicas, to, cluster_id = self._replicas, message.to, message.cluster_id
         own = [each for each in replicas.all_of(name) if each.view.describes(to, cluster_id)]
@@ -120,7 +122,7 @@ class Inbox(Generic[M]):
             if own[0].phase is FAILED:
                 self._say_missing(name, message, "it could not start", now)
         elif type(message) is Invite:
-            self._on_invite(message, now)
+            self._on_invite(message, disk, now)
         else:
             self._say_missing(name, message, "", now)
             return False
@@ -151,7 +153,7 @@ class Inbox(Generic[M]):
             header = name, message.source, message.to, message.cluster_id
             self._batches.notify(Missing(*header, reason))
 
-    def _on_invite(self, invite: Invite, now: float) -> None:
+    def _on_invite(self, invite: Invite, disk: str, now: float) -> None:
         replicas, name, new = self._replicas, invite.group, Replica.parse(invite.to)
         is_valid = replicas.is_managed and new.host == replicas.host and new.number
         if not is_valid or name in self._batches.changing:
@@ -164,6 +166,7 @@ class Inbox(Generic[M]):
             replicas.invite(invite, now)
         elif current.view.describes(invite.to, invite.cluster_id):
             # A leader adds a replica only if the host has none, so the old one is no member.
-            replicas.remove(current, current.view, now)
+            if self.disks.is_known(current, invite.source, disk, now):
+                replicas.remove(current, current.view, now)
         else:
             self._say_missing(name, invite, "its host has another group of this name", now)

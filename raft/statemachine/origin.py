@@ -133,6 +133,8 @@ class Origin:
         self._logged, self._index = origin_of(raft.snapshot, raft.entries(1, raft.last_index))
         if 0 < self._index <= raft.commit_index:
             self.value, self.is_open = self._logged, False
+        elif raft.id in raft.configuration.witnesses:  # It receives no payloads.
+            self.is_open = False
 
     # --- sessions
 

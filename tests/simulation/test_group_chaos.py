@@ -22,9 +22,9 @@ def replace_by_generation(monkeypatch):
     """Every invitation claims to succeed the host's replica."""
     original = Inbox._on_invite
 
-    def on_invite(self, invite, now):
+    def on_invite(self, invite, *arguments):
         known = [each.cluster_id for each in self._replicas.all_of(invite.group)]
-        original(self, evolve(invite, predecessors=tuple(known)), now)
+        original(self, evolve(invite, predecessors=tuple(known)), *arguments)
 
     monkeypatch.setattr(Inbox, "_on_invite", on_invite)
 

@@ -110,9 +110,9 @@ def test_first_hosts_with_different_states_form_no_group():
         for host in "ab"
     ]
 
-    assert [hosts.wait(call).outcome.reason for call in calls] == [
-        "the group has not elected a leader"
-    ] * 2
+    for call in calls:
+        assert "not elected a leader" in hosts.wait(call).outcome.reason
+        assert "has another group of this name" in call.outcome.reason
     assert hosts.raft("a").stats.rejected["another cluster"]
 
 

@@ -53,7 +53,8 @@ def test_an_empty_host_that_creates_the_group_again_cannot_elect_a_stale_followe
     assert hosts.run_until(lambda: not hosts.machines["c"].failed, 10.0)
 
 
-def test_two_empty_hosts_cannot_overwrite_or_remove_the_last_replica():
+@pytest.mark.parametrize("adds_again", [False, True])
+def test_two_empty_hosts_cannot_overwrite_or_remove_the_last_replica(adds_again):
     hosts = led_by_a()
     hosts.partition(["a"])
     hosts._histories.clear()
@@ -62,6 +63,9 @@ def test_two_empty_hosts_cannot_overwrite_or_remove_the_last_replica():
     hosts.do("b", "create", ABC)
     hosts.do("b", "submit", b"second history")
     hosts.do("b", "remove_replica", "a")
+    if adds_again:
+        hosts.request("b", "add_replica", "g", "a")
+        hosts.run(2.0)
 
     hosts.heal()
     hosts.run(20.0)
