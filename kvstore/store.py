@@ -689,7 +689,7 @@ class Store:
         """Return a 64-bit hash that is the same on replicas in the same state.
 
         The first call hashes all keys, unless writing an incremental snapshot has already hashed
-        them. A later call hashes only the keys that have changed since the previous call. Every
+        them. A later call hashes the changes since the previous one, or all keys if fewer. Every
         call also hashes tables such as the sessions, TTL deadlines and ACL tokens in full. The
         change history is not hashed.
         """
@@ -752,7 +752,7 @@ class Store:
             history.shrink_to(limit - limit // 8)  # The margin makes trimming rare.
         if history.sequence >= history.trim_at:
             first = history.freed
-            self._digest.add(state.trim_history(), first)
+            self._digest.add_freed(state.tree, state.trim_history(), first)
 
     def _completing(self, steps: Iterator[None]) -> Iterator[None]:
         state = self._state

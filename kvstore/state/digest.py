@@ -69,8 +69,8 @@ class EntriesDigest:
     """The sum of the hashes of all key-value entries in a store, computed lazily.
 
     The first call of `value` hashes all entries, unless `start` has supplied the sum. Later calls
-    process only the changes since the previous call. The sum is not replicated or saved in
-    snapshots. A restored store recomputes the sum and gets the same result.
+    process only the changes since the previous call, unless hashing all entries again is cheaper.
+    The sum is not replicated or saved in snapshots. A restored store recomputes it.
     """
 
     def __init__(self) -> None:
@@ -78,6 +78,7 @@ class EntriesDigest:
         # The sum includes all changes before this sequence number. None means that the sum has not
         # been computed yet.
         self._sequence: int | None = None
+        self._last_used = 0  # `_sequence` at the last `value` or `start`
 
     def value(self, tree: Tree) -> int:
         """Return the sum, modulo 2**64, of the hashes of all key-value entries now in `tree`.
@@ -85,6 +86,8 @@ class EntriesDigest:
         Complexity: O(n) for the first call; afterwards O(changes since the previous call).
         """
         history = tree.history
+        self._drop_if_wasteful(tree)
+        self._last_used = history.sequence
         if self._sequence is None:
             self._sum = sum(map(_record_hash, tree.records.values())) & _MASK
             self._sequence = history.sequence
@@ -106,7 +109,16 @@ class EntriesDigest:
         `sequence` is a position in the store's change history. `value` must be the sum for the
         store's state just before the change at that position.
         """
-        self._sum, self._sequence = value & _MASK, sequence
+        self._sum, self._sequence, self._last_used = value & _MASK, sequence, sequence
+
+    def add_freed(self, tree: Tree, changes: Iterable[Change], first: int) -> None:
+        """Account for `changes` before they leave the history of `tree`."""
+        self._drop_if_wasteful(tree)
+        self.add(changes, first)
+
+    def _drop_if_wasteful(self, tree: Tree) -> None:
+        if 2 * (tree.history.sequence - self._last_used) > len(tree.records):  # two hashes each
+            self._sequence = None
 
     def add(self, changes: Iterable[Change], first: int) -> None:
         """Update the sum of the key-value entries' hashes with `changes`.

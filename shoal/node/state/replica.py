@@ -67,9 +67,8 @@ STORE: Final = "store"
 #: responses.
 ANSWER_BYTES_MAX: Final = 1 << 20
 
-#: The maximum size in bytes of an encoded command whose decoded form is cached. The cache is
-#: effective because repeated renewals of a session, repeated reads of a key, and repeated attempts
-#: to acquire a lock have identical bytes.
+#: The maximum size in bytes of an encoded read whose decoded form is cached. The cache is
+#: effective because repeated reads of a key have identical bytes.
 _CACHED_SIZE_MAX: Final = 1024
 
 #: The bytes of a snapshot that are decoded in one step.
@@ -377,7 +376,7 @@ class Replica(SessionState):
         if data.startswith(SKIP):
             store.apply(Noop(), index=max(index, decode_skip(data)))
             return SKIP
-        command, now, actor = _read(data)
+        command, now, actor = read_command(data)
         if type(command) is Configure:
             command = self._within_version(command)
         if milliseconds is not None:
@@ -404,10 +403,7 @@ def _read_store(data: bytes, offset: int) -> Iterator[Store | None]:
 
 
 def _read(data: bytes) -> Proposal:
-    """Decode a command, using a cache for small commands.
-
-    Commands are immutable, so replicas and log entries can share one decoded object.
-    """
+    """Decode a read. Commands are immutable, so requests can share one decoded object."""
     is_cached = len(data) <= _CACHED_SIZE_MAX and type(data) is bytes
     return _read_cached(data) if is_cached else read_command(data)
 
@@ -428,7 +424,7 @@ def _encode(result: Result, largest: int) -> bytes:
     A result is too large if its encoding exceeds `largest` bytes, or if the store has already
     replaced the result with `AnswerTooLarge`.
     """
-    if isinstance(result, AnswerTooLarge):
+    if type(result) is AnswerTooLarge:
         return b""
     data = encode_result(result)
     return data if len(data) <= largest else b""

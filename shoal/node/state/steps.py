@@ -11,7 +11,7 @@ from raft import Entries
 from raft.statemachine.state import CannotApply
 from shoal.node.state.replica import Replica
 
-#: A step ends once it has applied this many entries, or has changed this many keys.
+#: A step ends once it has applied this many entries or commands, or has changed this many keys.
 ENTRIES_MAX, CHANGES_MAX = 2048, 4096
 
 #: The slices of a large deletion in one step; see `Store.resume`.
@@ -41,10 +41,16 @@ class StepwiseApplier:
         store.sliced = replica.is_sliced
         history = store.state.tree.history
         index_max, sequence_max = entries.first_index + ENTRIES_MAX, history.sequence + CHANGES_MAX
+        applied_max = store.applied_index + ENTRIES_MAX  # an entry may hold many commands
         for index, entry in entries.commands():
-            if index >= index_max or history.sequence >= sequence_max:
+            if (
+                index >= index_max
+                or history.sequence >= sequence_max
+                or store.applied_index >= applied_max
+            ):
                 yield
                 index_max, sequence_max = index + ENTRIES_MAX, history.sequence + CHANGES_MAX
+                applied_max = store.applied_index + ENTRIES_MAX
             try:
                 results.append(apply(index, entry) if index > included else None)
             except CannotApply as error:

@@ -24,6 +24,7 @@ from kvstore.commands import (
     Touch,
 )
 from kvstore.config import Config
+from kvstore.state import digest
 from kvstore.store import Store
 from tests.kvstore.driving import made
 
@@ -74,3 +75,26 @@ def test_any_difference_in_state_changes_the_digest(command: Command) -> None:
     other.apply(Noop(), now=10)
 
     assert one.digest() != other.digest()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("keys", "hashes"), [(10, 10), (4000, 2 * 1500)])
+def test_a_later_digest_hashes_the_changes_or_the_keys_whichever_is_cheaper(
+    monkeypatch: pytest.MonkeyPatch, keys: int, hashes: int
+) -> None:
+    stores = [Store(Config(history_changes=10)) for _ in range(2)]
+    for number in range(keys):
+        for store in stores:
+            store.apply(Put(f"key/{number}"))
+    stores[0].digest()
+    hashed: list[object] = []
+    record_hash = digest._record_hash
+    monkeypatch.setattr(digest, "_record_hash", lambda it: hashed.append(it) or record_hash(it))  # type: ignore[func-returns-value]
+
+    for number in range(1500):
+        for store in stores:
+            store.apply(Put("key/0", b"%d" % number))
+    found = stores[0].digest()
+
+    assert len(hashed) == hashes
+    assert found == stores[1].digest()

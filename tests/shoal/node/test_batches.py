@@ -8,6 +8,7 @@ from attrs import evolve
 
 import kvstore as kv
 import shoal
+from raft import Entries
 from raft.sessions import OUTSTANDING_MAX, Command, Register, encode_request
 from raft.statemachine.control import Control
 from shoal.consul.agent import batching as consul
@@ -19,6 +20,7 @@ from shoal.etcd.state.replica import EtcdReplica
 from shoal.node.client.client import StoreClient
 from shoal.node.client.pending import plain
 from shoal.node.client.store import ShoalBackend
+from shoal.node.state import steps
 from shoal.node.state.replica import Replica, request_entry
 from shoal.node.wire.batches import BYTES_MAX, Batching, commands_in, decode_batch, encode_batch
 from shoal.node.wire.messages import RequestKind
@@ -383,6 +385,18 @@ def test_a_malformed_batch_is_an_unknown_command(payload):
     assert not values(server)
 
 
+def test_a_step_of_applying_counts_the_commands_of_batches_that_change_nothing():
+    replica, batch = replica_at(3), encode_batch([kv.encode_command(kv.Noop())] * 256)
+    requests = [Register(), *(Command(1, serial, serial, batch) for serial in range(1, 21))]
+    entries = Entries(1, ((1, 1),), tuple(request_entry(encode_request(it), 1) for it in requests))
+    applier = steps.StepwiseApplier(replica, kv.Watches(replica.store))
+
+    assert [replica.store.applied_index // steps.ENTRIES_MAX for _ in applier.apply(entries)] == [
+        1,
+        2,
+    ]
+
+
 def test_a_value_that_looks_like_a_batch_is_a_value():
     server, value = Server(), encode_batch([PUT])
     results = run(server.write([kv.Put("a", value), kv.Put("b", value)]))
@@ -428,7 +442,7 @@ def test_where_an_etcd_request_may_stand(method, message, expected):
 
 
 @pytest.mark.parametrize(
-    ("name", "steps", "expected"),
+    ("name", "operations", "expected"),
     [
         ("keys.put", None, "ANYWHERE"),
         ("keys.delete_tree", None, "LAST"),
@@ -439,5 +453,5 @@ def test_where_an_etcd_request_may_stand(method, message, expected):
         ("tokens.establish", None, "NEVER"),
     ],
 )
-def test_where_a_consul_write_may_stand(name, steps, expected):
-    assert consul.batching_of(Call(name, (steps,), "", 0.0)).name == expected
+def test_where_a_consul_write_may_stand(name, operations, expected):
+    assert consul.batching_of(Call(name, (operations,), "", 0.0)).name == expected
