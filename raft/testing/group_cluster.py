@@ -183,6 +183,7 @@ class GroupCluster(Network):
 
     def lose_disk(self, host: str) -> None:
         """Restart a host with an empty disk."""
+        self.expect(host)
         if host in self.machines:
             self.crash(host)
         del self._disks[host]

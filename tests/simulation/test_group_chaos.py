@@ -52,9 +52,8 @@ def test_a_lost_write_is_found_without_a_safeguard(mistake, monkeypatch):
         for seed in range(40):
             GroupChaos(seed).play()
 
-    with pytest.raises(InvariantBroken) as caught:
+    with pytest.raises(InvariantBroken):
         play()
-    print(caught.value, caught.value.__notes__)
 
 
 def test_two_leaders_are_found_without_tombstones(monkeypatch):

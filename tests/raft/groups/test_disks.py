@@ -91,6 +91,7 @@ def test_a_loss_before_the_upgrade_from_frames_without_disk_ids_is_reported(monk
     with monkeypatch.context() as patch:
         patch.setattr("raft.groups.batches.with_disk_id", lambda frame, _: frame)
         hosts = led_by_a()
+    hosts.crash("c")
     hosts.lose_disk("c")
 
     hosts.do("a", "submit", b"second")

@@ -5,12 +5,14 @@ from random import Random
 
 import pytest
 
+from raft import Configuration
 from raft.groups import GroupOutput, PersistGroups, ReplicaFailed
-from raft.groups.notices import Invite
+from raft.groups.identity import Record, View, rank
+from raft.groups.notices import Invite, Members, encode_notices, with_disk_id
 from raft.statemachine import Applier, ReplicatedStateMachine, RequestFailed, Task
 from raft.testing.group_cluster import Ledger
 from raft.wal import WalDamaged
-from tests.raft.groups.support import CONFIG, Hosts, Lone, make
+from tests.raft.groups.support import CONFIG, Hosts, Lone, make, new_storage
 from tests.raft.vocabulary import drain, of
 
 pytestmark = pytest.mark.slow
@@ -258,3 +260,54 @@ def test_a_replica_that_fails_for_a_new_group_leaves_nothing():
 
     assert (hosts._storages["a"].groups, hosts.machines["a"].failed) == ([], {})
     hosts.do("a", "create", ABC, state=b"good")
+
+
+def test_a_replica_can_be_dropped_while_it_resumes():
+    hosts = Hosts("a")
+    hosts.crash("b")
+    hosts.ask("a", "create", ["a", "b"], generation=2, timeout=1.0)
+
+    for generation in (2, 1):
+        hosts.machines["a"].drop("g", hosts.now, generation=generation)
+    hosts.pump("a")
+    hosts.run(1.0)
+    hosts.restart("a")
+
+    assert (list(hosts.machines["a"]), hosts._storages["a"].groups) == ([], [])
+    assert "dropped" in hosts.ask("a", "create", ["a"]).reason
+
+
+def test_a_drop_by_a_replica_that_has_missed_the_election_leaves_the_formed_groups_tombstone():
+    hosts = Hosts("", detector=False)
+    hosts.partition(["c"])
+    hosts.request("c", "create", "g", ABC, timeout=1.0)
+    hosts.do("a", "create", ABC)
+    hosts.run(3.0)
+    hosts.give("c", "drop", ("g",), generation=1)
+    hosts.run(0.5)
+    hosts.heal()
+    hosts.cut("a", "c")
+    hosts.cut("b", "c")
+
+    assert hosts.settles_on("")
+    assert "dropped" in hosts.ask("a", "create", ["a"]).reason
+
+
+@pytest.mark.parametrize(("server", "disk"), [("a", "b's old disk"), ("a#g1r1", "b's new disk")])
+def test_a_failed_replica_is_kept_if_its_removal_is_doubtful(server, disk):
+    """An unnumbered ID may have been added again, and an empty host proves nothing."""
+
+    def fail(*_):
+        raise OSError
+
+    source, storage = server.replace("a", "b"), new_storage()
+    record = Record(server * (server != "a"), "id", disks={source: "b's old disk"})
+    storage.write([PersistGroups(1, (), (), (("g", record.encode()),))])
+    host = Lone(storage=storage, make=fail)
+    members = Configuration(voters=[source], cluster_id="id", removed=["a"])
+    notice = Members("g", server, source, "id", View(rank(server)[0], 9, members, 9, 2))
+
+    host.groups.receive(with_disk_id(encode_notices([notice], 999)[0], disk), 0.0)
+
+    assert notice.view.excludes(server, "id")
+    assert list(host.groups.failed) == ["g"]

@@ -1,6 +1,7 @@
 """`GroupCluster` and `GroupChaos` repeat their runs, and report each kind of violation."""
 
 from itertools import count
+from random import Random
 
 import pytest
 
@@ -10,7 +11,7 @@ from raft.groups.identity import Tombstone
 from raft.groups.replicas import Replicas
 from raft.outputs import Cause
 from raft.testing import GroupChaos, InvariantBroken
-from raft.testing.group_chaos import _STEPS
+from raft.testing.group_chaos import _STEPS, _Bootstrap
 from raft.testing.group_cluster import Ledger
 from tests.raft.groups.support import Hosts
 
@@ -45,7 +46,16 @@ def test_steps_are_skipped_while_a_group_has_no_running_replica():
         chaos.cluster.crash(host)
     calls = len(chaos.cluster.calls)
 
-    for step in (chaos._write, chaos._move, chaos._remove_server, chaos._crash):
+    for step in (
+        chaos._write,
+        chaos._move,
+        chaos._remove_server,
+        chaos._crash,
+        chaos._restore,
+        chaos._split,
+        chaos._restore_badly,
+        chaos._go_away,
+    ):
         step("g0")
 
     assert len(chaos.cluster.calls) == calls
@@ -156,3 +166,46 @@ def test_a_paused_host_finishes_no_request_until_it_resumes():
         hosts.wait(call, within=2.0)
     hosts.resume("a")
     assert hosts.wait(call).succeeded
+
+
+def test_an_invitation_that_brings_a_replica_back_is_found(monkeypatch):
+    hosts = Hosts()
+    hosts.do("a", "move", "c", "d")
+    assert hosts.settles_on("abd")
+    monkeypatch.setattr(Tombstone, "covers", lambda *_: False)
+    invitation = next(frame for frame in hosts.frames if frame[1] == "c")
+
+    with pytest.raises(InvariantBroken, match="c#g1r1 of g was created again"):
+        hosts.replay(invitation)
+
+
+def test_a_group_is_restored_after_the_loss_of_its_only_disk():
+    chaos = GroupChaos(2, groups=1, application=lambda: Ledger())  # noqa: PLW0108
+    chaos._bootstraps["g0"] = _Bootstrap(["a"], chaos._next_generation("g0"), None, ["a"], [])
+    chaos._create_again("g0", everywhere=True)
+    chaos.cluster.run(3.0)
+    chaos._restore_badly("g0")
+
+    for _ in range(2):
+        chaos._lose_disk("g0")
+    chaos.cluster.frames[:] = [frame for frame in chaos.cluster.frames if frame[1] == "a"][:1] * 9
+    chaos._emptied_at = 9
+    chaos._replay("g0")
+    chaos.play(0)
+
+    assert (chaos._emptied, chaos._bootstraps["g0"].generation) == ("a", 4)
+
+
+def test_an_empty_host_does_not_create_its_former_group_alone():
+    chaos = GroupChaos(1, groups=1)
+    chaos._bootstraps["g0"] = _Bootstrap(["a"], chaos._next_generation("g0"), None, ["a"], [])
+    chaos._create_again("g0", everywhere=True)
+    cluster = chaos.cluster
+    cluster.wait(cluster.request("a", "add_replica", "g0", "b"))
+    cluster.wait(cluster.request("a", "add_replica", "g0", "c"))
+    chaos._rng = Random(1)  # It chooses "a".
+
+    chaos._lose_disk("g0")
+    chaos.play(0)
+
+    assert (chaos._emptied, chaos._bootstraps["g0"].callers) == ("a", [])

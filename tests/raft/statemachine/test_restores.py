@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from raft import Config, Entries, Entry, ProposalDropped
+from raft import AddLearner, Config, Entries, Entry, ProposalDropped
 from raft.codec import decode, encode
 from raft.messages import AppendEntries, Heartbeat, TimeoutNow
 from raft.sessions import Close, Register, Session, SessionExpired, encode_request
@@ -17,6 +17,7 @@ from raft.statemachine import (
     pump,
 )
 from raft.statemachine.control import CHECK, INITIAL_STATE, ORIGIN, control_entry
+from raft.statemachine.state import SessionState
 from raft.testing import SimulatedDisk
 from raft.wal import StreamingStorage, WalStorage
 from tests.raft.statemachine.support import Ledger
@@ -310,3 +311,19 @@ def test_a_server_that_has_not_seen_the_bootstrap_compares_only_before_any_comma
     assert applier.application.commands == [b"own"]
     applier.apply(6, control_entry(INITIAL_STATE, [b"digest"], b"leader's"))
     assert applier.application.commands == [b"leader's"]
+
+
+def test_a_replica_that_needs_no_origin_gets_none():
+    status, sent, tasks = SessionState().status(), [], []
+    server = ReplicatedStateMachine("a", rng=Random(1), now=0.0, initial=["a"], status=status)
+    for now in (0.0, 2.0):
+        pump(server, now, print, None, handle=tasks.append)
+    request = Session(7).command(b"x")[1]
+
+    server.execute(request, 2.0)
+    server.change([AddLearner("b")], 2.0)
+    pump(server, 2.0, lambda _, data: sent.append(decode(data)), None, handle=tasks.append)
+
+    [(_, entry)] = server.raft.entries(1, 9).commands()
+    assert entry.endswith(request)
+    assert {message.origin for message in sent} == {0}
