@@ -1,5 +1,6 @@
 """Floods a cluster with writes through its usual client, while a bystander holds a lock."""
 
+import json
 import os
 import subprocess
 import sys
@@ -9,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
 from itertools import count
 from pathlib import Path
+from urllib.request import Request, urlopen
 
 import consul
 import grpc
@@ -77,17 +79,37 @@ def zookeeper_client(address, *, holds):
 def consul_client(address, *, holds):
     host, port = address.split(":")
     local = threading.local()
-    with consul.Consul(host=host, port=int(port)) as client:
-        session = client.session.create(ttl=10) if holds else None
+    done, session = threading.Event(), None
 
-    def put(key, value):
+    def client():
         if not hasattr(local, "client"):
             local.client = consul.Consul(host=host, port=int(port))
-        if holds:
-            local.client.session.renew(session)
-        assert local.client.kv.put(key, value, acquire=session)
+        return local.client
 
-    yield put
+    def create():  # py-consul refuses a TTL below 10 s. Consul waits for twice the TTL.
+        body = b'{"TTL": "%ds"}' % (TTL // 2)
+        with urlopen(Request(f"http://{address}/v1/session/create", body, method="PUT")) as response:
+            return json.load(response)["ID"]
+
+    def renew():
+        while not done.wait(TTL / 3):
+            client().session.renew(session)  # raises if the session has expired
+
+    def put(key, value):
+        assert client().kv.put(key, value, acquire=session)
+
+    if not holds:
+        yield put
+        return
+    session, abandoned = create(), create()
+    with ThreadPoolExecutor(1) as pool:
+        renewing = pool.submit(renew)
+        try:
+            yield put
+        finally:
+            done.set()
+    renewing.result()
+    assert client().session.info(abandoned)[1] is None, "the flood was shorter than the TTL"
 
 
 CLIENTS = {
@@ -117,7 +139,8 @@ def flood(kind, address, callers, size):
 
 def measure(kind, seconds, callers=96, size=500_000):
     """Return the latencies of the bystander's writes, and of the writes of two flooding clients."""
-    with run_server(kind, 3, {}) as cluster, ExitStack() as stack:
+    options = {"session_ttl_min": 1} if kind == "consul" else {}
+    with run_server(kind, 3, options) as cluster, ExitStack() as stack:
         first, second, _ = (each.address for each in cluster.servers)
         put = stack.enter_context(CLIENTS[kind](first, holds=True))
         command = [sys.executable, "-m", __spec__.name, kind, str(callers), str(size)]

@@ -72,7 +72,7 @@ ANSWER_BYTES_MAX: Final = 1 << 20
 _CACHED_SIZE_MAX: Final = 1024
 
 #: The bytes of a snapshot that are decoded in one step.
-_READ_BYTES: Final = 256 << 10
+_READ_BYTES: Final = 128 << 10
 
 _read_cached: Final = lru_cache(maxsize=256)(read_command)
 

@@ -18,5 +18,5 @@ def test_a_bystander_overtakes_a_flood(kind):
         f"{kind}: small writes: median {median(small):.2f} s, longest {max(small):.2f} s;", end=" "
     )
     print(f"large writes: median {median(large):.2f} s, counts {[*map(len, floods)]}")
-    assert median(small) < median(large) / 2
+    assert median(small) < median(large) / 4
     assert all(floods)

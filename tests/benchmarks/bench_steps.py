@@ -1,0 +1,79 @@
+"""Measure the longest step of a server that deletes, expires and restores many keys.
+
+    python -m tests.benchmarks.bench_steps [KEYS]
+
+One server runs without I/O, in virtual time. A step is a timer and the outputs that follow it. All
+figures are CPU time, including garbage collection.
+"""
+
+import sys
+from time import process_time
+
+from attrs import evolve
+
+from kvstore import Configure, DeleteRange, Put, SessionClose, SessionOpen, Txn
+from shoal.node.state.replica import Replica
+from tests.support.single_server import Alone
+
+
+def measure(job, steps):
+    times, began = [], process_time()
+    for _ in steps:
+        times.append(process_time() - began)
+        began = process_time()
+    print(f"{job:20} {sum(times):5.1f} s in total, longest step {max(times):.2f} s", flush=True)
+
+
+def running(server, is_done):
+    while not is_done():
+        server.machine.handle_timeout(server.now)
+        server.drain()
+        server.outputs.clear()
+        server.now = max(server.now, server.machine.next_timeout() or server.now + 0.01)
+        yield
+
+
+def applying(server, command):
+    assert server.machine.propose(command, server.now)
+    index = server.machine.raft.last_index
+    server.drain()
+    yield
+    yield from running(server, lambda: server.machine.machine.applied_index >= index)
+
+
+def writing(server, keys, **options):
+    for start in range(0, keys, 125):
+        puts = (Put(f"old/{number:07}", b"x", **options) for number in range(start, start + 125))
+        yield from applying(server, Txn(then=tuple(puts)))
+
+
+def restoring(replica, data):
+    yield from replica.prepare_restore(data)
+    replica.restore(data)
+    yield
+
+
+def main(keys=500_000):
+    server = Alone(compact_every=10**9).led()
+    replica = server.machine.replica
+    list(running(server, lambda: server.now > 5))
+    list(applying(server, Configure(evolve(replica.store.config, session_keys_max=keys))))
+
+    measure("write with a TTL", writing(server, keys, ttl=60_000))
+    data, copy = replica.snapshot(), Replica()
+    measure("expire", running(server, lambda: not replica.store.count("old/")))
+    measure("restore", restoring(copy, data))
+    measure("restore over a copy", restoring(copy, data))
+    del copy
+
+    list(writing(server, keys))
+    measure("delete a prefix", applying(server, DeleteRange("old/")))
+
+    list(applying(server, SessionOpen("session", ttl=3_600_000)))
+    list(writing(server, keys, owner="session"))
+    measure("end a session", applying(server, SessionClose("session")))
+    assert not replica.store.count("old/")
+
+
+if __name__ == "__main__":
+    main(*map(int, sys.argv[1:]))
