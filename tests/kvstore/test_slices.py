@@ -242,3 +242,13 @@ def test_etcd_answers_a_large_deletion_before_its_slices():
     assert (response.deleted, response.revision, etcd.store.busy) == (50, 52, True)
     assert len(list(etcd.distributing())) == 4
     assert len(stream.poll().events) == 50
+
+
+def test_a_transaction_that_deletes_only_its_own_writes_changes_nothing():
+    store = filled(20)
+    before, puts = store.revision, (Put(f"new/{number}") for number in range(11))
+
+    applied = store.apply(Txn(then=(*puts, DeleteRange("new/"))))
+
+    assert (applied.ok, applied.changed, store.busy) == (True, False, False)
+    assert (store.revision, store.count("new/")) == (before, 0)
