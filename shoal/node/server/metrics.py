@@ -145,7 +145,7 @@ def memory_metrics(store: ReplicatedStore) -> Iterator[Family]:
     """Yield the memory that a server is estimated to need, and what it may use."""
     replica, sizes = store.replica, store.sizes
     objects = replica.objects_size if isinstance(replica, ObjectReplica) else 0
-    needed = estimate_memory(replica.store.count(""), sizes.data + objects) + 2 * sizes.history
+    needed = estimate_memory(store.key_count, sizes.data + objects) + 2 * sizes.history
     yield gauge("shoal_store_memory_estimate_bytes", "Estimated peak memory.", needed)
     if (limit := memory_limit()) is not None:
         yield gauge("shoal_store_memory_limit_bytes", "Memory that the process may use.", limit)
