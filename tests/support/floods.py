@@ -88,7 +88,8 @@ def consul_client(address, *, holds):
 
     def create():  # py-consul refuses a TTL below 10 s. Consul waits for twice the TTL.
         body = b'{"TTL": "%ds"}' % (TTL // 2)
-        with urlopen(Request(f"http://{address}/v1/session/create", body, method="PUT")) as response:
+        request = Request(f"http://{address}/v1/session/create", body, method="PUT")
+        with urlopen(request) as response:
             return json.load(response)["ID"]
 
     def renew():
