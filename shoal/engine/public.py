@@ -65,8 +65,10 @@ def renamed_argument(old: str, new: str) -> Callable[[_Function], _Function]:
 
         wrapper: Any = wraps(function)(call_async if iscoroutinefunction(function) else call)
         current = signature(function)
-        aliases = Parameter("aliases", Parameter.VAR_KEYWORD)
-        wrapper.__signature__ = current.replace(parameters=[*current.parameters.values(), aliases])
+        parameters = list(current.parameters.values())
+        if parameters[-1].kind is not Parameter.VAR_KEYWORD:
+            parameters.append(Parameter("aliases", Parameter.VAR_KEYWORD))
+        wrapper.__signature__ = current.replace(parameters=parameters)
         return cast("_Function", wrapper)
 
     return decorate
