@@ -15,6 +15,7 @@ from attrs import evolve, frozen
 
 import shoal
 from raft import Persist
+from shoal.coordination.lease import RENEWALS
 from shoal.node import recovery
 from shoal.node.admin.backup_file import FORMAT, Header
 from shoal.node.cluster import affinity, machine
@@ -201,6 +202,10 @@ class Disaster:
         await asyncio.sleep(away)
         await self.wait_for_recovered_writes([*CLIENTS, self.survivor])
         self.verify()
+        # The holder has moved, so its next renewal fails at the latest.
+        with suppress(TimeoutError):
+            await until(lambda: not self.hold.is_held, 0.25, timeout=TTL / RENEWALS + 1)
+        assert not self.hold.is_held, "a hold survived the recovery"
 
     def verify(self):
         machines = self.world.network.machines
@@ -212,7 +217,6 @@ class Disaster:
                 assert store.get(write.key), f"an acknowledged write is lost: {write}"
         revisions = [write.revision for write in self.writes if write.is_recovered]
         assert len(set(revisions)) == len(revisions), "a revision was issued twice"
-        assert not self.hold.is_held, "a hold survived the recovery"
 
 
 def run(seed, path):
