@@ -17,8 +17,11 @@ from raft.server.window import WINDOW_MIN
 SNAPSHOTS_MAX: Final = 4
 SNAPSHOTS_PER_PEER_MAX: Final = 2
 
-#: No further move to a host starts while this many run, or while they copy this many bytes.
+#: The limit on the moves to one host starts low, because the heartbeats of many waiting learners
+#: fill a slow link. Each quick move raises it.
+MOVES_MIN: Final = 4
 MOVES_MAX: Final = 32
+#: No further move to a host starts while the running ones copy this many bytes.
 MOVE_BYTES_MAX: Final = 4 << 20
 
 #: A group's name, and the peer's host.
@@ -90,20 +93,29 @@ class MoveQueue:
     """The moves that a host has started, by target. A move that is not started costs no traffic."""
 
     def __init__(self) -> None:
-        # The size of each request's group, and when the entry expires unless it is renewed.
-        self._running: dict[str, dict[int, tuple[int, float]]] = {}
+        # The size of each request's group, when the entry expires unless it is renewed, and the
+        # last expiry with which the move counts as quick.
+        self._running: dict[str, dict[int, tuple[int, float, float]]] = {}
+        self._limits: dict[str, int] = {}
 
     def has_room(self, target: str, now: float) -> bool:
         running = self._running.pop(target, {})
         if running := {number: each for number, each in running.items() if each[1] > now}:
             self._running[target] = running
-        size = sum(size for size, _ in running.values())
-        return len(running) < MOVES_MAX and size < MOVE_BYTES_MAX
+        else:
+            self._limits.pop(target, None)
+        size = sum(size for size, *_ in running.values())
+        return len(running) < self._limits.get(target, MOVES_MIN) and size < MOVE_BYTES_MAX
 
     def renew(self, target: str, number: int, raft: Raft, now: float) -> None:
         """Count a move as running for the next election timeout."""
         size = raft.log_size + (0 if raft.snapshot is None else raft.snapshot.size)
-        self._running.setdefault(target, {})[number] = size, now + raft.config.election_timeout
+        running, timeout = self._running.setdefault(target, {}), raft.config.election_timeout
+        quick = running[number][2] if number in running else now + 2 * timeout
+        running[number] = size, now + timeout, quick
 
     def finish(self, target: str, number: int) -> None:
-        self._running.get(target, {}).pop(number, None)
+        if entry := self._running.get(target, {}).pop(number, None):
+            _, expiry, quick = entry
+            raised = min(self._limits.get(target, MOVES_MIN) + 1, MOVES_MAX)
+            self._limits[target] = raised if expiry <= quick else MOVES_MIN

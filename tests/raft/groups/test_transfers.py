@@ -53,6 +53,22 @@ def test_an_abandoned_snapshot_frees_its_place():
     assert queue.due == inf
 
 
+def test_only_quick_moves_raise_the_limit():
+    queue, raft = transfers.MoveQueue(), SimpleNamespace(config=Config(), log_size=1, snapshot=None)
+    numbers, running, counts = iter(range(99)), [], []
+    for now in (0.0, 0.5, 0.9, 1.8):
+        for number in running:
+            queue.renew("e", number, raft, now)
+        if running:
+            queue.finish("e", running.pop(0))
+        while queue.has_room("e", now):
+            running.append(next(numbers))
+            queue.renew("e", running[-1], raft, now)
+        counts.append(len(running))
+
+    assert counts == [4, 5, 6, 5]
+
+
 def created(count, size, sources="a", **options):
     cluster, groups = GroupCluster(1, **options), [f"g{number}" for number in range(count)]
     calls = [
@@ -94,7 +110,7 @@ def test_concurrent_moves_fill_the_link_a_few_at_a_time(sources):
     assert most == (2 if sources == "a" else 4)
 
 
-@pytest.mark.parametrize(("limit", "value"), [("MOVES_MAX", 2), ("MOVE_BYTES_MAX", 30_000)])
+@pytest.mark.parametrize(("limit", "value"), [("MOVES_MIN", 2), ("MOVE_BYTES_MAX", 30_000)])
 def test_a_queued_move_adds_no_learner_until_its_turn(monkeypatch, limit, value):
     monkeypatch.setattr(transfers, limit, value)
     cluster, groups = created(3, 20_000)
