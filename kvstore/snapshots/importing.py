@@ -12,6 +12,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Mapping
 from itertools import accumulate, chain, pairwise
 from math import inf
+from operator import ge
 from typing import Any, Final
 
 from kvstore.acl.access import Acl
@@ -85,6 +86,7 @@ class _Small:
         self.roles: list[Role] = []
         self.tokens: list[Token] = []
         self.marks: list[tuple[int, int]] = []
+        self._queue = Deadlines()  # filled as the rows arrive, which shortens `install`
 
     def add(self, section: str, rows: list[Any]) -> None:
         """Validate and collect `rows` for the snapshot section `section`, such as "sessions"."""
@@ -93,6 +95,9 @@ class _Small:
         elif any(type(row) is not _VALUES[section] for row in rows):
             raise ImportRefused(f"one of the {section} is not valid")
         getattr(self, section).extend(rows)
+        if section == "deadlines":
+            for key, deadline in rows:
+                self._queue.put(key, deadline)
 
     def check(self, sequence: int, with_ttl: set[str], parties: set[str]) -> None:
         """Raise `ImportRefused` if these snapshot rows contradict each other or the stored keys.
@@ -109,7 +114,7 @@ class _Small:
         for section in ("policies", "roles"):
             _check_order(section, [value.name for value in getattr(self, section)])
         _check_order("tokens", [token.accessor for token in self.tokens])
-        if {key for key, _ in self.deadlines} != with_ttl:
+        if len(self.deadlines) != len(with_ttl) or not with_ttl.issuperset(self._queue.table):
             raise ImportRefused("the deadlines do not match the keys with a ttl")
         if not parties <= set(ids):
             raise ImportRefused("a key depends on a session that is not there")
@@ -131,7 +136,7 @@ class _Small:
         The keys and values must already have been imported into `state`.
         """
         state.acl.load(self.policies, self.roles, self.tokens)
-        state.deadlines = Deadlines(self.deadlines)
+        state.deadlines = self._queue
         state.sessions.replace(self.sessions)
         state.sessions.delays = Deadlines(self.delays)
         state.sequences = Sequences()
@@ -254,7 +259,7 @@ class _Import(ABC):
 
 
 def _check_order(section: str, names: list[str]) -> None:
-    if any(name >= following for name, following in pairwise(names)):
+    if any(map(ge, names, names[1:])):
         raise ImportRefused(f"the {section} are not in order")
 
 
@@ -281,7 +286,8 @@ class Importer(_Import):
         )
         # The tree and the history share the same record objects, as in the store that was exported.
         tree.records = self._entries.records
-        self._adders |= {"entries": self._entries.add, "directories": self._add_directories}
+        self._adders |= {"entries": self._add_entries, "directories": self._add_directories}
+        self._with_ttl: set[str] = set()
         history = tree.history
         history.base = history.freed = history.floor_sequence = self._first
         history.sequence = self._end
@@ -309,15 +315,19 @@ class Importer(_Import):
         tree.keys = OrderedKeys(self._entries.keys)
         tree.deleted_keys = OrderedKeys(sorted(tree.tombstones))
         tree.revision = self._revision_max
-        bound = self._entries.bound
-        for record in bound:
-            state.sessions.bind(record[KEY], None, record[LOCK_AND_TTL])
-        with_ttl = {record[KEY] for record in bound if ttl_of(record) is not None}
-        self._small.check(self._end, with_ttl, set(state.sessions.parties()))
+        self._small.check(self._end, self._with_ttl, set(state.sessions.parties()))
         self._small.install(state)
         self._check_directories()
         set_numbers(state, self._numbers)
         return state
+
+    def _add_entries(self, rows: list[Any]) -> None:
+        known = len(self._entries.bound)
+        self._entries.add(rows)
+        for record in self._entries.bound[known:]:
+            self._state.sessions.bind(record[KEY], None, record[LOCK_AND_TTL])
+            if ttl_of(record) is not None:
+                self._with_ttl.add(record[KEY])
 
     def _add_directories(self, rows: list[Any]) -> None:
         directories = self._tree.directories
