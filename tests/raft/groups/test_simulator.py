@@ -6,7 +6,7 @@ from random import Random
 import pytest
 
 from raft import Entries, EntriesCommitted, Entry, Role, RoleChanged
-from raft.groups import GroupOutput, ReplicaRemoved
+from raft.groups import FrameRejected, GroupOutput, ReplicaRemoved
 from raft.groups.identity import Tombstone
 from raft.groups.replicas import Replicas
 from raft.outputs import Cause
@@ -188,9 +188,10 @@ def test_a_group_is_restored_after_the_loss_of_its_only_disk():
 
     for _ in range(2):
         chaos._lose_disk("g0")
-    chaos.cluster.frames[:] = [frame for frame in chaos.cluster.frames if frame[1] == "a"][:1] * 9
-    chaos._emptied_at = 9
+    chaos.cluster.frames[:] = [("b", "a", b"for the lost disk")] * 200
+    chaos._emptied_at = 200
     chaos._replay("g0")
+    assert not [event for _, event in chaos.cluster.events if type(event) is FrameRejected]
     chaos.play(0)
 
     assert (chaos._emptied, chaos._bootstraps["g0"].generation) == ("a", 4)
