@@ -16,6 +16,7 @@ from raft.groups.groups import Groups
 from raft.groups.identity import Replica
 from raft.groups.outputs import (
     CompactionNeeded,
+    Event,
     FrameRejected,
     GroupOutput,
     Output,
@@ -28,6 +29,7 @@ from raft.outputs import PersistGroups, ReplicaCreated, ReplicaRemoved
 
 __all__ = [
     "CompactionNeeded",
+    "Event",
     "FrameRejected",
     "GroupOutput",
     "Groups",

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from functools import wraps
 from hashlib import sha256
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any, ParamSpec, TypeVar
 from warnings import warn
 
 import msgpack
@@ -24,13 +25,21 @@ from raft.wal.streaming import SnapshotFiles
 GENERATION_MAX = 10**18 - 1
 
 
-class _Default(int):
-    """Tells an omitted argument from an equal one."""
+_OMITTED: Any = object()
 
-
-DEFAULT_VERSION: Any = _Default(1)
-
+_P = ParamSpec("_P")
 _T = TypeVar("_T")
+
+
+def marks_omitted_version(create: Callable[_P, _T]) -> Callable[_P, _T]:
+    """Let `Groups.create` tell an omitted `version` from its default, 1."""
+
+    @wraps(create)
+    def call(*arguments: _P.args, **options: _P.kwargs) -> _T:
+        options.setdefault("version", _OMITTED)
+        return create(*arguments, **options)
+
+    return call
 
 
 def check_generation(generation: int, least: int) -> int:
@@ -60,13 +69,11 @@ class Bootstrap:
     def set_state(self, state: bytes | Iterable[bytes] | None, index: int, version: int) -> None:
         """Check the state's arguments, and read a backup's header."""
         if state is None:
-            if (index, version) != (1, 1):
+            if index != 1 or version not in (1, _OMITTED):
                 raise ValueError("first_index and version need a state")
             return
-        given = None if version is DEFAULT_VERSION else version
-        if version is not DEFAULT_VERSION and (
-            type(given) is not int or not 1 <= version < 1 << 31
-        ):
+        given = None if version is _OMITTED else version
+        if version is not _OMITTED and (type(given) is not int or not 1 <= version < 1 << 31):
             raise ValueError(f"version must be a positive integer, not {version!r}")
         initial = InitialState(state, index, given)
         chunks = initial.read()
@@ -113,7 +120,7 @@ class Bootstrap:
                 f"the state of the group {self.group!r} is taken for version 1, but the application"
                 f" supports versions {low} to {high}: pass `version`, or an `Applier.backup`",
                 RuntimeWarning,
-                stacklevel=5,
+                stacklevel=6,
             )
 
     def _read(self, consume: Callable[[Iterator[bytes]], _T]) -> tuple[_T | None, str]:

@@ -11,7 +11,7 @@ from typing import Any, Generic
 from raft.arguments import check_time, check_type
 from raft.codec import DecodeError, decode_batch
 from raft.groups.batches import Batches
-from raft.groups.bootstrap import DEFAULT_VERSION, Bootstrap, check_generation
+from raft.groups.bootstrap import Bootstrap, check_generation, marks_omitted_version
 from raft.groups.budget import LogBudget
 from raft.groups.group import STORING, Group, M
 from raft.groups.identity import check_host, host_of
@@ -174,6 +174,7 @@ class Groups(Generic[M]):
         leader = self._groups[group].raft.leader
         return None if leader is None else host_of(leader)
 
+    @marks_omitted_version
     def create(
         self,
         group: str,
@@ -183,7 +184,7 @@ class Groups(Generic[M]):
         generation: int = 1,
         state: bytes | Iterable[bytes] | None = None,
         first_index: int = 1,
-        version: int = DEFAULT_VERSION,
+        version: int = 1,
         timeout: float = STALL_TIMEOUT,
         context: Any = None,
     ) -> int:

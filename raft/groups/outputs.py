@@ -89,14 +89,7 @@ class FrameRejected:
     reason: str
 
 
-Output: TypeAlias = (
-    SendFrame
-    | PersistGroups
-    | GroupOutput
-    | ReplicaCreated
-    | ReplicaRemoved
-    | ReplicaFailed
-    | ReplicaMissing
-    | UnknownGroup
-    | FrameRejected
+Event: TypeAlias = (
+    ReplicaCreated | ReplicaRemoved | ReplicaFailed | ReplicaMissing | UnknownGroup | FrameRejected
 )
+Output: TypeAlias = SendFrame | PersistGroups | GroupOutput | Event

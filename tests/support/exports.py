@@ -218,6 +218,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
     ),
     "raft.groups": (
         "CompactionNeeded",
+        "Event",
         "FrameRejected",
         "GroupOutput",
         "Groups",
