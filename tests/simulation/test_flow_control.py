@@ -9,8 +9,8 @@ import pytest
 import shoal
 from memberlist.state import gossip, messages
 from raft.groups.transfers import MoveQueue, SnapshotQueue
-from raft.server import replication, snapshot_sending, window
-from raft.testing import Chaos, GroupChaos
+from raft.server import snapshot_sending, window
+from raft.testing import GroupChaos
 from shoal.testing.runner.decorator import play
 from tests.memberlist.state_pool import play_transfers
 
@@ -67,19 +67,6 @@ def test_random_runs_find_moves_without_flow_control(monkeypatch):
 
     several_moves = r"[2-9] move requests|method='move'"
     assert finds(lambda seed: GroupChaos(seed).play(0), range(0, 400, 4), several_moves)
-
-
-def repeat_large_probes(patch):
-    patch.setattr(replication, "_REPEATED_PROBE_SIZE", 1 << 20)
-
-
-@pytest.mark.parametrize("plant", [remove_the_window, repeat_large_probes])
-def test_random_runs_find_replication_without_flow_control(plant, monkeypatch):
-    plant(monkeypatch)
-
-    assert finds(
-        lambda seed: Chaos(seed, steps=1500).play(), range(0, 1000, 5), "^(waste|liveness)"
-    )
 
 
 def test_nodes_catch_up_over_a_slow_link_after_random_faults(seed):

@@ -115,3 +115,26 @@ def test_a_witness_gets_no_contents() -> None:
     assert message is not None
     assert (message.size, message.checksum, message.chunk) == (0, 0, b"")
     assert offsets(state) == []
+
+
+def test_a_resend_that_is_still_due_does_not_back_off_again() -> None:
+    state = sending()
+    offsets(state)
+
+    assert state.retry(1.0)
+    assert state.retry(2.0)
+
+    assert offsets(state, 2.0) == [0]
+    assert state.retry(4.0)
+
+
+def test_a_late_response_undoes_starting_over() -> None:
+    state = sending()
+    offsets(state)
+    state.acknowledged(50, 0.0)
+    offsets(state)
+    state.acknowledged(0, 0.0)
+
+    assert state.acknowledged(60, 0.0)
+
+    assert offsets(state) == [60, 70, 80]
