@@ -448,8 +448,10 @@ class ReplicatedStateMachine:
         self._monitor.report(name, index, label, digest, now)
         self._monitor.step(self._applied, now)
 
-    def note_change(self, name: str) -> None:
+    def note_change(self, name: str, now: float) -> None:
         """Prefer the digest `name` if there are too many to compare all in each interval."""
+        check_type(name, str, "name")
+        self._clock(now)
         self._monitor.changed.add(name)
 
     def abandon(self, reason: str, now: float) -> list[RequestCompleted | RequestFailed]:

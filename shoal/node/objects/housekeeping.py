@@ -91,7 +91,7 @@ class Housekeeping:
             elif instance.submitted == instance.completed and instance.watches:
                 self._expire_watches(instance, now)
             if journal.has_changed:
-                scheduler.store.machine.note_change(control_name(instance.name))
+                scheduler.store.machine.note_change(control_name(instance.name), now)
                 if now >= journal.trial_at and not scheduler.is_stopping:
                     self._try_saving(instance, journal, changed)
             if instance.problem:

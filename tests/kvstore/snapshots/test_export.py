@@ -299,7 +299,8 @@ def test_two_replicas_write_the_same_bytes(log: list[LogEntry]) -> None:
 
 SCRIPT = """
 from hashlib import sha256
-from tests.support.kvstore.busy_store import busy_store, taken
+from tests.support.kvstore.busy_store import busy_store
+from tests.kvstore.snapshots.test_export import taken
 print(sha256(taken(busy_store())).hexdigest())
 """
 

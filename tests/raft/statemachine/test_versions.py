@@ -558,7 +558,7 @@ def test_many_digests_take_turns_and_changed_ones_go_first(monkeypatch):
         checks.clear()
         for _ in range(50):
             for name in changed:
-                cluster.server("n1").note_change(name)
+                cluster.call("n1", "note_change", name)
             cluster.call("n1", "submit", b"a")
             cluster.run(0.2)
         assert checks[NAME] >= 2 * 7
