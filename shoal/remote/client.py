@@ -5,17 +5,16 @@ from __future__ import annotations
 import asyncio
 import os
 import socket
-from collections.abc import Callable
 from inspect import iscoroutinefunction
 from math import isfinite
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from shoal.coordination.arguments import check_name
 from shoal.coordination.coordinator import Coordinator
 from shoal.engine import backend
 from shoal.engine.public import PublicObject
 from shoal.errors import NotRunning, Refused
-from shoal.parsing.arguments import Keys, check_request_timeout, read_keys
+from shoal.parsing.arguments import check_request_timeout, read_keys
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.postgresql.factory import BackendFactory
 from shoal.remote.postgresql.url import PostgresqlUrl
@@ -143,10 +142,10 @@ def connect(
     *,
     name: str | None = None,
     timeout: float = REQUEST_TIMEOUT,
-    key: Keys | None = None,
+    key: str | bytes | list[str] | list[bytes] | None = None,
     tls: Tls = None,
     user: str | None = None,
-    password: str | Callable[[], str] | None = None,
+    password: Any = None,
 ) -> Client:
     """Return a client of a store, for use with `async with`. The client opens no listening port.
 

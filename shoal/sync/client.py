@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from shoal.parsing.arguments import Keys
 from shoal.remote import client
 from shoal.remote.base import Tls
 from shoal.remote.inline import run_inline
@@ -62,10 +61,10 @@ def connect(
     *,
     name: str | None = None,
     timeout: float = client.REQUEST_TIMEOUT,
-    key: Keys | None = None,
+    key: str | bytes | list[str] | list[bytes] | None = None,
     tls: Tls = None,
     user: str | None = None,
-    password: str | Callable[[], str] | None = None,
+    password: Any = None,
 ) -> Client:
     """Return a blocking client of a store, for use in a `with` block.
 
