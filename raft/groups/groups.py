@@ -195,9 +195,9 @@ class Groups(Generic[M]):
         group. Repeating the call is harmless, even after the group has moved to other hosts.
 
         A higher generation replaces the earlier ones that this host has had, and the one that
-        `state` is a backup of. Their replicas on `hosts` are suspended, and all are deleted once
-        the new group has restored `state` and elected a leader. If the application cannot restore
-        `state`, the request fails and nothing is replaced.
+        `state` is a backup of if they share a host. Their replicas on `hosts` are suspended, and
+        all are deleted once the new group has restored `state` and elected a leader. If the
+        application cannot restore `state`, the request fails and nothing is replaced.
 
         Args:
             group: The group's name.
