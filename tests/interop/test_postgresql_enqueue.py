@@ -18,7 +18,7 @@ pytestmark = pytest.mark.interop
 
 @pytest.fixture(scope="module")
 def server():
-    with closing(Postgres(fsync="off")) as server:
+    with closing(Postgres(fsync="off", max_prepared_transactions=1)) as server:
         yield server
 
 
@@ -84,6 +84,15 @@ def test_a_savepoint_that_added_the_first_job_can_be_rolled_back(app, queue):
             enqueue(app, queue.name, "kept")
 
     assert drain(queue) == [b"kept"]
+
+
+def test_a_transaction_that_added_a_job_cannot_be_prepared(app, queue):
+    app.execute("BEGIN")
+    enqueue(app, queue.name, "lost")
+    with pytest.raises(psycopg.errors.FeatureNotSupported, match="NOTIFY"):
+        app.execute("PREPARE TRANSACTION 'order'")
+
+    assert drain(queue) == []
 
 
 def test_values_and_their_order_are_kept(app, queue):

@@ -108,6 +108,19 @@ def test_a_waiter_does_not_pass(server, store, begin, pool, name):
     waiter.result()
 
 
+@pytest.mark.parametrize("is_first", [True, False])
+def test_only_a_guard_before_a_savepoint_survives_its_rollback(store, begin, name, is_first):
+    lock, former, later = acquire(store, name), begin(), begin()
+    if is_first:
+        assert guard(former, name, lock.fencing) is None
+    with former.transaction(force_rollback=True):
+        assert guard(former, name, lock.fencing) is None
+
+    lock = take_over(store, name, lock)
+    later.execute("SET lock_timeout = '100ms'")
+    assert guard(later, name, lock.fencing) == (LockNotAvailable.sqlstate if is_first else None)
+
+
 def test_shared_locks_and_semaphores_are_refused(store, begin, name):
     for hold in (store.lock(name, shared=True), store.semaphore(name, 1)):
         with hold, pytest.raises(FeatureNotSupported, match="needs an exclusive lock"):
