@@ -16,11 +16,6 @@ from multiprocessing import get_context
 from pathlib import Path
 from statistics import median
 
-import asyncpg
-import pgqueuer
-import procrastinate
-from pgqueuer.types import QueueExecutionMode
-
 import shoal
 from tests.interop.postgresql import PgBouncer, Postgres
 
@@ -43,6 +38,8 @@ async def with_shoal(stack, url, handle):
 
 
 async def with_procrastinate(stack, url, handle):
+    import procrastinate  # noqa: PLC0415 - optional
+
     connector = procrastinate.PsycopgConnector(conninfo=url, max_size=WORKERS)
     app = await stack.enter_async_context(procrastinate.App(connector=connector).open_async())
     task = app.task(name="mail")(handle)
@@ -54,6 +51,10 @@ async def with_procrastinate(stack, url, handle):
 
 
 async def with_pgqueuer(stack, url, handle):
+    import asyncpg  # noqa: PLC0415 - optional
+    import pgqueuer  # noqa: PLC0415
+    from pgqueuer.types import QueueExecutionMode  # noqa: PLC0415
+
     connection = await asyncpg.connect(url)
     stack.push_async_callback(connection.close)
     queries = pgqueuer.Queries.from_asyncpg_connection(connection)

@@ -83,7 +83,7 @@ def test_every_command_is_listed():
     section = page("reference/cli.md").partition("## Commands")[2].partition("\n## ")[0]
     first_column = " ".join(re.findall(r"^\| (.*?) \|", section, re.MULTILINE))
 
-    assert sorted(re.findall(r"`(\w+)`", first_column)) == sorted(COMMANDS)
+    assert sorted(re.findall(r"`([\w-]+)`", first_column)) == sorted(COMMANDS)
 
 
 def test_every_exception_is_in_the_tree_and_in_a_table():
