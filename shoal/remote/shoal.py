@@ -122,7 +122,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
         address may still be starting.
         """
         self._connection = self._make_client()
-        self._connection.why_alone = lambda: self._affinity.problem
+        self._connection.why_alone = self._connection.why_replaced = lambda: self._affinity.problem
         now = asyncio.get_running_loop().time
         until = now() + min(START, self._timeout)
         while (errors := await self._discover()) and not self._servers:

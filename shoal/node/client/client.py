@@ -158,6 +158,8 @@ class StoreClient:
         self.timeout = timeout
         self.repeated = 0
         self.why_alone: Callable[[], str] = str
+        # Returns a description if only servers of another cluster are alive, and otherwise "".
+        self.why_replaced: Callable[[], str] = str
         self._size_max = entry_size_max - ENTRY_HEAD_MAX
         self.tracker = LeaderTracker(servers, self._local_id, rng, self.clock)
         self._cluster = cluster

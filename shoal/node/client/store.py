@@ -32,7 +32,7 @@ from kvstore.commands import (
 from kvstore.refusals import Unsupported
 from kvstore.results import CountOk, PutOk, RenewOk, Result, SessionOk
 from shoal.coordination.backend import Backend, Position, expect, now_ms
-from shoal.coordination.errors import ResponseTooLarge, WatchLost
+from shoal.coordination.errors import NoAnswer, ResponseTooLarge, WatchLost
 from shoal.errors import Refused
 from shoal.node.client.client import OversizedResponse, StoreClient
 from shoal.node.wire.batches import Batching
@@ -163,7 +163,13 @@ class ShoalBackend(Backend):
         events: list[Event] = []
         while True:
             request = encode_watch(selection.start, selection.end, cursor, timeout)
-            found = decode_watch_response(await self.send_read(request, RequestKind.WATCH, timeout))
+            try:
+                response = await self.send_read(request, RequestKind.WATCH, timeout)
+            except NoAnswer as error:
+                if problem := self._client().why_replaced():
+                    raise WatchLost(f"{_REPLACED}: {problem}") from error
+                raise
+            found = decode_watch_response(response)
             if found.place is None:
                 raise WatchLost(f"changes after revision {after.revision} are no longer kept")
             events += found.events
