@@ -178,7 +178,8 @@ class ReplicatedStateMachine:
         check_type(settings, Settings, "settings")
         initial = first_configuration(initial)
         state = first_state(initial, initial_state, first_index, initial_version)
-        self.settings, self.is_managed = settings, False
+        self.settings = settings
+        self.is_managed = False
         # Followers forward their control entries, whatever they do with commands.
         self._forwards = settings.forwarding or bool(status.supported or status.digested)
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)

@@ -210,6 +210,23 @@ def test_a_password_function_is_called_for_each_new_connection(server, name):
     assert threading.current_thread() not in threads
 
 
+def test_a_password_that_is_stale_for_a_moment_is_fetched_again(server, name):
+    secrets = [PASSWORD]
+
+    def password():
+        return secrets.pop(0) if len(secrets) > 1 else secrets[0]
+
+    url = f"postgresql://{name}@{server.address}/app?schema={name}"
+    with shoal.sync.connect(url, password=password) as store:
+        store.put("a", b"1")
+        server.sql(f"ALTER ROLE {name} PASSWORD 'rotated'")
+        secrets[:] = PASSWORD, PASSWORD, PASSWORD, "rotated"
+        end = "SELECT pg_terminate_backend(pid, 9000) FROM pg_stat_activity WHERE usename = %s"
+        server.sql(end, [name])
+
+        assert store.get("a").value == b"1"
+
+
 def test_a_faulty_password_function_is_reported(server, monkeypatch):
     monkeypatch.setattr(backend, "CONNECT_TIME", 0)
     url = f"postgresql://app@{server.address}/app"

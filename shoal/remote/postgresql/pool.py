@@ -113,6 +113,11 @@ class Pool:
             if _NO_ROOM.search(str(error)):
                 self._is_scarce = True  # for the sender's next attempt
             raise
+        except Refused as error:
+            # During a rotation, the function may return the old password for a moment.
+            if callable(self._options.get("password")) and "authentication failed" in str(error):
+                raise Failure(str(error)) from None
+            raise
 
     def _borrow(self) -> Connection | None:
         """Return an open connection, which from now on only the background I/O thread uses."""
