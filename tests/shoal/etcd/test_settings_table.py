@@ -57,7 +57,9 @@ def other_value(setting):
 def markdown():
     lines = ["| Settings | Support | Notes |", "|---|---|---|"]
     for names, support, note in rows():
-        lines.append(f"| {', '.join(f'`{name}`' for name in names)} | {support.value} | {note} |")
+        if support is not Support.NO_EFFECT:
+            settings = ", ".join(f"`{name}`" for name in names)
+            lines.append(f"| {settings} | {support.value} | {note} |")
     return "\n".join(lines) + "\n"
 
 
