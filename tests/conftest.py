@@ -23,9 +23,11 @@ providers._get_local_constants = lambda: providers._local_constants
 
 # Drawing a whole input log takes longer than hypothesis likes on two shared cores; slowness of
 # the data is no fault of the machine under test.
-PATIENCE = (HealthCheck.too_slow,)
+IGNORED_CHECKS = (HealthCheck.too_slow,)
 
-settings.register_profile("dev", max_examples=50, deadline=None, suppress_health_check=PATIENCE)
+settings.register_profile(
+    "dev", max_examples=50, deadline=None, suppress_health_check=IGNORED_CHECKS
+)
 # A few fixed examples: enough to reach every line, and reproducible for new contributors.
 settings.register_profile(
     "few",
@@ -33,7 +35,7 @@ settings.register_profile(
     deadline=None,
     derandomize=True,
     database=None,
-    suppress_health_check=PATIENCE,
+    suppress_health_check=IGNORED_CHECKS,
 )
 settings.register_profile(
     "ci",
@@ -42,7 +44,7 @@ settings.register_profile(
     derandomize=True,
     print_blob=True,
     database=None,
-    suppress_health_check=PATIENCE,
+    suppress_health_check=IGNORED_CHECKS,
 )
 settings.register_profile(
     "nightly",
@@ -50,7 +52,7 @@ settings.register_profile(
     stateful_step_count=100,
     deadline=None,
     print_blob=True,
-    suppress_health_check=PATIENCE,
+    suppress_health_check=IGNORED_CHECKS,
 )
 settings.load_profile("ci" if os.environ.get("CI") else "dev")
 

@@ -32,7 +32,7 @@ async def measure(rounds: int, seconds: float, folder: Path) -> None:
             commands, addresses = start_shoal(place)
             stack.enter_context(running([[*each, *options] for each in commands], place))
             key = KEY if options else None
-            nodes[kind] = Node(kind, bind="127.0.0.1:0", join=addresses, key=key, patience=60)
+            nodes[kind] = Node(kind, bind="127.0.0.1:0", join=addresses, key=key, timeout=60)
         for node in nodes.values():
             await node.start()
             await rate(lambda at, node=node: node.put(key_of(at), value_of(at)), 64, 2.0)  # type: ignore[misc]

@@ -42,7 +42,7 @@ JOBS = "writes:1,writes:16,writes:64,reads:1,reads:16,reads:64"
 KEYS = 10_000
 
 #: Timeout in seconds for a cluster to start responding.
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 NUMBERS = count()
 
@@ -108,7 +108,7 @@ def etcd_status(url: str) -> dict[str, Any]:
 
 async def find_etcd_leader(urls: list[str]) -> str:
     """Wait for an etcd leader, and return its host and port."""
-    until = time.monotonic() + PATIENCE
+    until = time.monotonic() + TIMEOUT
     while time.monotonic() < until:
         for url in urls:
             try:
@@ -204,7 +204,7 @@ async def measure(jobs: list[Job], rounds: int, seconds: float, folder: Path) ->
     with running(our_commands, ours) as our_ids, running(their_commands, theirs) as their_ids:
         leader = await find_etcd_leader(urls)
         async with (
-            Node("bench", bind="127.0.0.1:0", join=addresses, patience=PATIENCE) as node,
+            Node("bench", bind="127.0.0.1:0", join=addresses, timeout=TIMEOUT) as node,
             grpc.aio.insecure_channel(leader) as channel,
         ):
             write, read = etcd_calls(channel)

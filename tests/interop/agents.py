@@ -29,7 +29,7 @@ from tests.support.ports import free_address
 from tests.support.waiting import wait_until
 
 #: Seconds that a condition may take to come true, beyond what detecting a failure needs.
-PATIENCE = 120.0
+TIMEOUT = 120.0
 
 #: Serf's own protocol range (memberlist's application versions): without it Serf refuses us.
 SERF_VERSIONS = (2, 5, 5)
@@ -39,7 +39,7 @@ REPOSITORY = Path(__file__).parent.parent.parent
 SERF = shutil.which("serf")
 
 
-def until(condition: Callable[[], object], within: float = PATIENCE) -> float:
+def until(condition: Callable[[], object], within: float = TIMEOUT) -> float:
     """Wait until `condition()` is truthy; return the elapsed seconds.
 
     If the condition still raises `AssertionError` at the timeout, that error is reported.
@@ -174,7 +174,7 @@ class Agent(Started):
         """Run a serf command against this agent: 0.9.4 wants flags before other arguments."""
         assert SERF is not None
         line = [SERF, command, f"-rpc-addr={self.rpc}", *arguments]
-        return subprocess.run(line, capture_output=True, text=True, timeout=PATIENCE, check=False)
+        return subprocess.run(line, capture_output=True, text=True, timeout=TIMEOUT, check=False)
 
     def members(self) -> dict[str, dict[str, Any]]:
         """Return what `serf members` shows, by name."""

@@ -65,7 +65,7 @@ from kvstore.dialects.zookeeper.values import (
     WatcherType,
     ZookeeperError,
 )
-from tests.interop.servers import PATIENCE, ZooKeeper
+from tests.interop.servers import TIMEOUT, ZooKeeper
 
 _corners = count(1)
 
@@ -189,7 +189,7 @@ class RealZooKeeper:
         self._sessions.close()
         self.client.delete(self.root, recursive=True)
 
-    def open_session(self, id: int, timeout: float = PATIENCE) -> RealSession:  # noqa: A002
+    def open_session(self, id: int, timeout: float = TIMEOUT) -> RealSession:  # noqa: A002
         """Open a session, which responses identify by the caller's `id`."""
         client = self._sessions.enter_context(self.server.client(timeout))
         session = RealSession(self, client)
@@ -241,7 +241,7 @@ class RealSession:
         answer = self._client.handler.async_result()
         self._client._call(request, answer)
         try:
-            return answer.get(timeout=PATIENCE)
+            return answer.get(timeout=TIMEOUT)
         except Refused as refused:
             raise ZookeeperError(Code(refused.code)) from None
 

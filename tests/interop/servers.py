@@ -29,7 +29,7 @@ ZOOKEEPER_JAR = Path("/usr/share/java/zookeeper.jar")
 JAVA = shutil.which("java") if ZOOKEEPER_JAR.exists() else None
 
 #: Seconds for one request: a bound for a hanging server, not a measurement.
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 
 def encoded(data: bytes) -> str:
@@ -86,7 +86,7 @@ class Etcd(Started):
             EtcdError: If etcd rejects the request.
         """
         host, port = self.address
-        with closing(http.client.HTTPConnection(host, port, timeout=PATIENCE)) as connection:
+        with closing(http.client.HTTPConnection(host, port, timeout=TIMEOUT)) as connection:
             connection.request("POST", f"/v3/{method}", json.dumps(fields))
             answer: dict[str, Any] = json.loads(connection.getresponse().read())
         if "error" in answer:
@@ -97,7 +97,7 @@ class Etcd(Started):
     def stream(self, method: str, **fields: Any) -> Iterator[Iterator[dict[str, Any]]]:
         """Send a streaming request, such as a watch, and yield an iterator over its responses."""
         host, port = self.address
-        with closing(http.client.HTTPConnection(host, port, timeout=PATIENCE)) as connection:
+        with closing(http.client.HTTPConnection(host, port, timeout=TIMEOUT)) as connection:
             connection.request("POST", f"/v3/{method}", json.dumps(fields))
             response = connection.getresponse()
             yield (json.loads(line)["result"] for line in response)
@@ -147,7 +147,7 @@ class ZooKeeper(Started):
     def client(self, timeout: float = 30.0) -> Iterator[KazooClient]:
         """Yield a connected client with a new session, and close the session afterwards."""
         client = KazooClient(text(self.address), timeout=timeout)
-        client.start(timeout=PATIENCE)
+        client.start(timeout=TIMEOUT)
         try:
             yield client
         finally:

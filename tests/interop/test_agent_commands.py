@@ -22,7 +22,7 @@ from serfclient.client import SerfClient
 
 from memberlist import parse_address
 from shoal.serf.options import OptionError, parse
-from tests.interop.agents import PATIENCE, SERF, Agent, text, until
+from tests.interop.agents import SERF, TIMEOUT, Agent, text, until
 from tests.interop.conftest import killed_after, required
 from tests.interop.mixed import KINDS, OurAgent, finish, handler, lines, output, recorder
 
@@ -207,7 +207,7 @@ def test_leave_ends_the_agent_and_the_others_know(start: Start) -> None:
     said = output(two.cli("leave"))
 
     assert said == "Graceful leave complete\n"
-    assert finish(two.process, PATIENCE) == 0
+    assert finish(two.process, TIMEOUT) == 0
     until(lambda: one.status("two") == "left")
 
 
@@ -216,7 +216,7 @@ def test_an_interrupt_is_a_leave(start: Start) -> None:
 
     two.process.send_signal(signal.SIGINT)
 
-    assert finish(two.process, PATIENCE) in (0, 1)  # theirs gives up after three seconds
+    assert finish(two.process, TIMEOUT) in (0, 1)  # theirs gives up after three seconds
     until(lambda: one.status("two") == "left")
 
 
@@ -225,7 +225,7 @@ def test_sigterm_is_not_a_graceful_leave(start: Start) -> None:
 
     two.process.send_signal(signal.SIGTERM)
 
-    assert finish(two.process, PATIENCE) == 1
+    assert finish(two.process, TIMEOUT) == 1
     until(lambda: one.status("two") == "failed")
 
 
@@ -535,7 +535,7 @@ def test_a_client_answers_queries_of_its_stream(start: Start) -> None:
         header = msgpack.packb({"Command": "respond", "Seq": 77})
         body = msgpack.packb({"ID": told["ID"], "Payload": b"mine"})
         listener.connection._socket.sendall(header + body)
-        answered, _ = query.communicate(timeout=PATIENCE)
+        answered, _ = query.communicate(timeout=TIMEOUT)
     responder.close()
     listener.close()
 

@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from memberlist import Address
-from tests.interop.agents import PATIENCE, Started, text, until
+from tests.interop.agents import TIMEOUT, Started, text, until
 from tests.interop.mixed import OurAgent
 from tests.support.ports import free_address
 
@@ -53,7 +53,7 @@ class Consul(Started):
     def get(self, path: str) -> Any:
         """Return the answer to a GET of the HTTP API."""
         url = f"http://{text(self.http)}/v1/{path}"
-        with urllib.request.urlopen(url, timeout=PATIENCE) as answer:
+        with urllib.request.urlopen(url, timeout=TIMEOUT) as answer:
             return json.load(answer)
 
     def nodes(self) -> list[str]:
@@ -93,7 +93,7 @@ def test_a_client_of_another_data_centre_is_notified(
 ) -> None:
     us = client(tmp_path, consul.pool, "-tag=dc=dc2", stays=False)
 
-    assert us.process.wait(PATIENCE) == 1
+    assert us.process.wait(TIMEOUT) == 1
     assert "srv is a Consul server in the datacenter 'dc1'" in us.written()
     assert "Join completed" not in us.written()
     # Consul also rejects the join, but never notifies the joining member.

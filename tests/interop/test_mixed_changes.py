@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.interop.agents import PATIENCE, text, until
+from tests.interop.agents import TIMEOUT, text, until
 from tests.interop.mixed import KINDS, lines, output, recorder
 from tests.interop.pools import EVERYBODY, Pool
 from tests.interop.rpc_client import RpcClient
@@ -47,7 +47,7 @@ def test_a_join_without_replay_receives_later_events(empty: Pool, joiner: str, h
 def test_a_leave_is_reported_as_a_leave(empty: Pool, leaver: str, watcher: str) -> None:
     empty.fill()
     output(empty[leaver].cli("leave"))
-    empty[leaver].process.wait(PATIENCE)
+    empty[leaver].process.wait(TIMEOUT)
 
     empty.agree(leaver, status="left")
     assert empty[watcher].info("failed") == "0"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.interop.agents import PATIENCE, text, until
+from tests.interop.agents import TIMEOUT, text, until
 from tests.interop.mixed import KINDS, lines, output, recorder
 from tests.interop.pools import Pool
 from tests.interop.rpc_client import RpcClient
@@ -61,7 +61,7 @@ def test_a_member_that_left_does_not_rejoin_automatically(
     leaver = empty.start("leaver", *flags, seed, kind=KINDS[first], address=address)
     empty.agree()
     output(leaver.cli("leave"))
-    leaver.process.wait(PATIENCE)
+    leaver.process.wait(TIMEOUT)
 
     again = empty.start("leaver", *flags, kind=KINDS[then], address=address)
     stayed = set(again.members())

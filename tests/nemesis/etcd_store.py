@@ -17,7 +17,7 @@ from tests.nemesis.history import Change
 from tests.nemesis.stores import Held, Nothing, Unsure, WatchLost
 
 #: Seconds that a call may take.
-PATIENCE = 5.0
+TIMEOUT = 5.0
 
 #: Codes for requests that were not carried out.
 REFUSED = {grpc.StatusCode.NOT_FOUND, grpc.StatusCode.FAILED_PRECONDITION}
@@ -46,19 +46,19 @@ class EtcdStore:
         )
         self._channel = next(self._channels)
 
-    async def _call(self, path: str, request: Any, answer: Any, *, patience: float) -> Any:
+    async def _call(self, path: str, request: Any, answer: Any, *, timeout: float) -> Any:
         call = self._channel.unary_unary(
             path, request_serializer=type(request).SerializeToString, response_deserializer=answer
         )
         try:
-            return await call(request, timeout=patience)
+            return await call(request, timeout=timeout)
         except grpc.aio.AioRpcError as error:
             self._channel = next(self._channels)
             raise (Nothing if error.code() in REFUSED else Unsure) from error
 
     async def _keys(self, method: str, request: Any, answer: Any) -> Any:
         return await self._call(
-            f"/etcdserverpb.KV/{method}", request, answer.FromString, patience=PATIENCE
+            f"/etcdserverpb.KV/{method}", request, answer.FromString, timeout=TIMEOUT
         )
 
     async def get(self, key: str) -> tuple[str, int] | None:
@@ -90,7 +90,7 @@ class EtcdStore:
             "/etcdserverpb.Lease/LeaseGrant",
             pb.LeaseGrantRequest(TTL=int(ttl)),
             pb.LeaseGrantResponse.FromString,
-            patience=PATIENCE,
+            timeout=TIMEOUT,
         )
         lease = _Lease(until=sent + granted.TTL)
         keeper = asyncio.create_task(self._keep(lease, granted.ID, granted.TTL))
@@ -99,7 +99,7 @@ class EtcdStore:
                 "/v3lockpb.Lock/Lock",
                 pb.LockRequest(name=name.encode(), lease=granted.ID),
                 pb.LockResponse.FromString,
-                patience=6 * PATIENCE,
+                timeout=6 * TIMEOUT,
             )
             lease.fencing = taken.header.revision
             yield lease
@@ -110,7 +110,7 @@ class EtcdStore:
                     "/etcdserverpb.Lease/LeaseRevoke",
                     pb.LeaseRevokeRequest(ID=granted.ID),
                     pb.LeaseRevokeResponse.FromString,
-                    patience=PATIENCE,
+                    timeout=TIMEOUT,
                 )
 
     async def _keep(self, lease: _Lease, number: int, ttl: int) -> None:

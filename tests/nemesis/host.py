@@ -73,7 +73,7 @@ async def open_node(options: argparse.Namespace) -> AsyncIterator[Store]:
         bind=options.bind,
         join=options.join.split(","),
         expect=options.expect,
-        patience=5.0,
+        timeout=5.0,
     )
     async with node:
         yield NodeStore(node)

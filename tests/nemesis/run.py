@@ -18,7 +18,7 @@ from tests.nemesis.history import History, read_notes
 from tests.nemesis.judge import gather
 
 #: Seconds after which a cluster that can't be written has failed.
-PATIENCE = 90.0
+TIMEOUT = 90.0
 
 #: The duration of a fault, and of the fault-free period after the first write, in seconds.
 LASTING, PEACE = 6.0, 2.0
@@ -60,12 +60,12 @@ def writes(folder: Path) -> list[tuple[float, float]]:
 
 def wait_for_write(cluster: Cluster, since: float) -> float:
     """Wait for a write that started after `since` to be acknowledged, and return that time."""
-    until = time.monotonic() + PATIENCE
+    until = time.monotonic() + TIMEOUT
     while time.monotonic() < until:
         if answered := [at for began, at in writes(cluster.folder) if began > since]:
             return min(answered)
         time.sleep(0.2)
-    raise NeverWritten(f"no write within {PATIENCE:.0f} s; see {cluster.folder}")
+    raise NeverWritten(f"no write within {TIMEOUT:.0f} s; see {cluster.folder}")
 
 
 def suffer(cluster: Cluster, name: str, rng: Random, lasting: float) -> Row:

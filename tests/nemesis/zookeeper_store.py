@@ -22,7 +22,7 @@ from tests.nemesis.history import Change
 from tests.nemesis.stores import Held, Nothing, Unsure
 
 #: Seconds that a call may take, and a session without a sign of its client.
-PATIENCE, SESSION = 5.0, 4.0
+TIMEOUT, SESSION = 5.0, 4.0
 
 
 @frozen
@@ -52,7 +52,7 @@ class ZookeeperStore:
 
     async def _ask(self, begin: Callable[..., Any], *arguments: Any) -> Any:
         try:
-            return await asyncio.to_thread(lambda: begin(*arguments).get(timeout=PATIENCE))
+            return await asyncio.to_thread(lambda: begin(*arguments).get(timeout=TIMEOUT))
         except (BadVersionError, NodeExistsError, NoNodeError):
             raise
         except (KazooException, KazooTimeoutError) as error:

@@ -24,7 +24,7 @@ from shoal.drivers import asyncio_driver, selectors_driver, threads_driver
 from shoal.drivers.shared import Machine
 
 #: Seconds after which a condition is given up; generous, because it is only used up by failures.
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 M = TypeVar("M", bound=Machine)
 M_co = TypeVar("M_co", bound=Machine, covariant=True)
@@ -127,7 +127,7 @@ class AsyncioHost(Generic[M]):
         self.address = self._driver.address
 
     def _run(self, work: Any) -> Any:
-        return asyncio.run_coroutine_threadsafe(work, self._loop).result(PATIENCE)
+        return asyncio.run_coroutine_threadsafe(work, self._loop).result(TIMEOUT)
 
     def call(self, method: Callable[[M, float], T]) -> T:
         async def work() -> T:
@@ -223,7 +223,7 @@ class TrioHost(Generic[M]):
         self._thread = threading.Thread(target=trio.run, args=(live,))
         self._thread.start()
         try:
-            self._driver = started.result(PATIENCE)
+            self._driver = started.result(TIMEOUT)
         except OSError:
             self._thread.join()
             raise
@@ -269,12 +269,12 @@ class Running(Generic[M]):
             self._news.notify_all()
 
     def wait(self, condition: Callable[[list[Any]], T]) -> T:
-        """Wait until a condition on the events is truthy, and return it; fail after `PATIENCE`."""
-        deadline = time.monotonic() + PATIENCE
+        """Wait until a condition on the events is truthy, and return it; fail after `TIMEOUT`."""
+        deadline = time.monotonic() + TIMEOUT
         with self._news:
             while not (held := condition(self.events)):
                 left = deadline - time.monotonic()
-                assert left > 0, f"not within {PATIENCE} s; events: {self.events[-20:]}"
+                assert left > 0, f"not within {TIMEOUT} s; events: {self.events[-20:]}"
                 self._news.wait(left)
             return held
 

@@ -14,7 +14,7 @@ import serfevents
 from shoal import Node
 
 #: Seconds after which a test is stuck; only failures use them up.
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 QUICK = memberlist.Config.local(probe_interval=0.3, probe_timeout=0.1, gossip_interval=0.05)
 LIMITS = serfevents.Config(leave_propagate_delay=0.05)
@@ -26,7 +26,7 @@ def play(story: Callable[[], Coroutine[Any, Any, None]]) -> None:
 
     async def watched() -> None:
         before = asyncio.all_tasks()
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT):
             await story()
         await asyncio.sleep(0)
         assert asyncio.all_tasks() == before

@@ -15,7 +15,7 @@ SHOAL = [sys.executable, "-m", "shoal"]
 ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT)}
 
 #: Seconds that a process may take to end.
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 
 class Process:
@@ -50,7 +50,7 @@ class Process:
         """Return the exit code, and what was printed since."""
         with self._output:
             rest = self._output.read()
-            return self._process.wait(PATIENCE), rest
+            return self._process.wait(TIMEOUT), rest
 
 
 def serve(folder: Path, *words: str) -> Process:

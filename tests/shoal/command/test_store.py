@@ -18,7 +18,7 @@ from typing import IO
 import pytest
 
 from shoal.command.main import main
-from tests.support.serve import ENVIRONMENT, PATIENCE, SHOAL, Process, serve
+from tests.support.serve import ENVIRONMENT, SHOAL, TIMEOUT, Process, serve
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -38,7 +38,7 @@ def at(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
 @pytest.fixture(autouse=True)
 def _nothing_counts_as_slow(monkeypatch: pytest.MonkeyPatch) -> None:
     """Commands in this process say nothing of waiting, however busy the machine is."""
-    monkeypatch.setattr("shoal.process.run.PROGRESS_DELAY", PATIENCE)
+    monkeypatch.setattr("shoal.process.run.PROGRESS_DELAY", TIMEOUT)
 
 
 # --- keys ------------------------------------------------------------------------------------
@@ -90,7 +90,7 @@ def test_ctrl_c_ends_a_command_that_waits_for_its_input(at: list[str]) -> None:
         while unread(put.stdin):
             time.sleep(0.05)
         put.send_signal(signal.SIGINT)
-        assert put.wait(PATIENCE) == 130
+        assert put.wait(TIMEOUT) == 130
 
 
 def unread(pipe: IO[bytes]) -> int:
@@ -154,7 +154,7 @@ def test_a_watch_ends_with_its_reader_though_nothing_changes(at: list[str]) -> N
         watch.stdout.readline()
         watch.stdout.close()
 
-        assert watch.wait(PATIENCE) == 128 + signal.SIGPIPE
+        assert watch.wait(TIMEOUT) == 128 + signal.SIGPIPE
 
 
 @pytest.mark.parametrize(

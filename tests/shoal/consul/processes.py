@@ -13,7 +13,7 @@ from urllib.request import urlopen
 from tests.support.ports import free_port
 
 #: Seconds until there must be a leader.
-PATIENCE = 180.0
+TIMEOUT = 180.0
 
 
 class Solo:
@@ -35,7 +35,7 @@ class Solo:
         options = [word for name, at in self.ports.items() for word in (f"-{name}-port", str(at))]
         command = [sys.executable, "-m", "shoal", "consul", "agent", "-dev", *options]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
-        until = time.monotonic() + PATIENCE
+        until = time.monotonic() + TIMEOUT
         while not ask(f"{self.url}/v1/catalog/nodes"):
             assert self.process.poll() is None, "the agent has ended"
             assert time.monotonic() < until, "there is no leader"
@@ -47,7 +47,7 @@ class Solo:
         self.process.wait()
 
 
-def ask(url: str, within: float = PATIENCE) -> Any:
+def ask(url: str, within: float = TIMEOUT) -> Any:
     """Return an agent's parsed JSON response, or None if the request fails."""
     try:
         with urlopen(url, timeout=within) as answer:
@@ -123,7 +123,7 @@ class Trio:
 
     def leader(self) -> int:
         """Wait until all servers agree on a leader, and return that server's number."""
-        until = time.monotonic() + PATIENCE
+        until = time.monotonic() + TIMEOUT
         while time.monotonic() < until:
             told = {self.ask(number, "/v1/status/leader") for number in range(3)}
             if len(told) == 1 and told.isdisjoint({None, ""}):

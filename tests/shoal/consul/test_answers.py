@@ -16,7 +16,7 @@ import pytest
 
 from shoal.consul.testing import Server, server
 from shoal.consul.web import request
-from tests.support.consul.client import NODE, PATIENCE, Client
+from tests.support.consul.client import NODE, TIMEOUT, Client
 
 pytestmark = pytest.mark.real_time
 
@@ -240,7 +240,7 @@ def test_an_empty_prepared_query_answer_includes_the_soa_record(
     ask("POST", "/v1/query", {"Name": "q", "Service": {"Service": "named"}})
     host, port = consul.agent.dns_address
 
-    answer = dns.query.udp(dns.message.make_query("q.query.consul.", "AAAA"), host, PATIENCE, port)
+    answer = dns.query.udp(dns.message.make_query("q.query.consul.", "AAAA"), host, TIMEOUT, port)
 
     assert (answer.rcode(), answer.answer) == (dns.rcode.NOERROR, [])
     assert answer.authority[0].to_text().startswith("consul. 0 IN SOA ns.consul.")
@@ -267,7 +267,7 @@ def test_a_blocking_query_returns_when_an_older_state_is_restored(
     ask("PUT", "/v1/kv/restored", 2)
     index = ask("GET", "/v1/kv/restored")[1][0]["ModifyIndex"]
 
-    waiting = HTTPConnection(consul.host, consul.port, timeout=PATIENCE)
+    waiting = HTTPConnection(consul.host, consul.port, timeout=TIMEOUT)
     waiting.request("GET", f"/v1/kv/restored?raw&index={index}&wait=5m")
     ask("GET", "/v1/kv/restored")  # the server has the first question by now
 

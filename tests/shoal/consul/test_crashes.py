@@ -34,7 +34,7 @@ ELECTION = 1.0
 #: Seconds without a write that the death of a leader may cost.
 GAP_MAX = 3 * ELECTION
 #: Seconds after which a client no longer waits for an answer.
-PATIENCE = 3.0
+TIMEOUT = 3.0
 #: Seconds by which a busy machine may be late.
 SLACK = 10.0
 
@@ -106,7 +106,7 @@ class Clients:
         value, begun = str(self._count), time.monotonic()
         operation = self._recorder.called(client, Write(value, key) if writes else Read(key))
         try:
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(TIMEOUT):
                 if writes:
                     status, text = await ask(port, "PUT", f"/v1/kv/k{key}", value)
                 else:
@@ -130,7 +130,7 @@ class Clients:
 
     async def read_all(self) -> None:
         """Read every key."""
-        async with asyncio.timeout(processes.PATIENCE):
+        async with asyncio.timeout(processes.TIMEOUT):
             for key in range(KEYS):
                 while not await self._one("last", key, self._ports[key % 3], writes=False):
                     pass
@@ -143,7 +143,7 @@ class Clients:
 
     async def written_after(self, moment: float) -> float:
         """Return how many seconds after a moment a write was acknowledged that came later."""
-        async with asyncio.timeout(processes.PATIENCE):
+        async with asyncio.timeout(processes.TIMEOUT):
             while self._written <= moment:  # noqa: ASYNC110
                 await asyncio.sleep(0.01)
         return time.monotonic() - moment

@@ -34,7 +34,7 @@ pytestmark = [
 ]
 
 #: Seconds after which an answer that isn't the recorded one never will be.
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 #: Where the record tells that something happens besides.
 MORE_NODES = "two more nodes, registered in the catalog"
@@ -165,7 +165,7 @@ def register(terminal: Terminal, service: dict[str, object], nodes: dict[str, st
 def answered_as(terminal: Terminal, command: str, expected: str) -> tuple[list[str], list[str]]:
     """Type a command, again if it only asks and things still settle; return both answers."""
     asks = re.match(r"dig|curl(?!.* (--request|-X) )", command)
-    deadline = time.monotonic() + (PATIENCE if asks else 0)
+    deadline = time.monotonic() + (TIMEOUT if asks else 0)
     while True:
         found, wanted = comparable(terminal.type(command)), comparable(expected)
         if found == wanted or time.monotonic() > deadline:

@@ -67,7 +67,7 @@ PATIENT = {
 ASKS = re.compile("consul (members|catalog|exec|info|operator .* (list-peers|state)|rtt)")
 
 #: Seconds after which an answer that isn't the recorded one never will be.
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 VARIABLE = [
     (r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}", "ID"),
@@ -130,7 +130,7 @@ def test_commands_print_the_output_recorded_from_consul(
             wanted = [f"exit {code}"]
             if command not in TOLERATED:
                 wanted += comparable(expected)
-            deadline = time.monotonic() + (PATIENCE if ASKS.match(command) else 0)
+            deadline = time.monotonic() + (TIMEOUT if ASKS.match(command) else 0)
             while True:
                 found = typed(line, asked, tmp_path)
                 found = found if command not in TOLERATED else found[:1]

@@ -85,7 +85,7 @@ def test_a_single_server_answers_as_recorded(name: str, tmp_path: Path) -> None:
 
 def test_three_servers_and_a_client_answer_as_recorded(tmp_path: Path) -> None:
     with cluster(tmp_path) as agents:
-        found = replay([each.url for each in agents], "--env", "cluster", "--patience", "12")
+        found = replay([each.url for each in agents], "--env", "cluster", "--timeout", "12")
 
     assert found == []
 

@@ -19,7 +19,7 @@ import pytest
 from memberlist.wire.codec import encode_ping
 from shoal.node.wire.messages import Hello, encode_hello
 from tests.benchmarks.processor_time import used
-from tests.shoal.consul.processes import PATIENCE, Solo, ask
+from tests.shoal.consul.processes import TIMEOUT, Solo, ask
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -65,7 +65,7 @@ def assert_well(consul: Solo) -> None:
     while not taken or min(taken) > 1:
         assert len(taken) < 20, taken
         began = time.monotonic()
-        with urlopen(put, timeout=PATIENCE) as answer:
+        with urlopen(put, timeout=TIMEOUT) as answer:
             assert answer.read().strip() == b"true"
         assert ask(f"{consul.url}/v1/kv/well")[0]["Value"] == "eWVz"
         taken.append(time.monotonic() - began)
@@ -81,7 +81,7 @@ def test_garbage_on_tcp_connections_does_not_affect_other_clients(consul: Solo, 
     rng, before = Random(port), memory(consul)
     for number in range(300):
         size = 4 * MIB if number % 50 == 0 else 2000
-        client = socket.create_connection(("127.0.0.1", consul.ports[port]), timeout=PATIENCE)
+        client = socket.create_connection(("127.0.0.1", consul.ports[port]), timeout=TIMEOUT)
         with client, suppress(ConnectionError):  # the agent may have heard enough
             client.sendall(garbage(port, rng, size))
 
@@ -105,7 +105,7 @@ def test_garbage_datagrams_do_not_affect_other_clients(consul: Solo, port: str) 
 def test_an_endless_request_body_is_not_buffered(consul: Solo, path: str) -> None:
     before, chunk = memory(consul), b"100000\r\n%s\r\n" % bytes(MIB)
     head = f"PUT {path} HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n".encode()
-    with socket.create_connection(("127.0.0.1", consul.ports["http"]), timeout=PATIENCE) as client:
+    with socket.create_connection(("127.0.0.1", consul.ports["http"]), timeout=TIMEOUT) as client:
         client.sendall(head)
         with suppress(ConnectionError, TimeoutError):
             for _ in range(300):
@@ -117,11 +117,11 @@ def test_an_endless_request_body_is_not_buffered(consul: Solo, path: str) -> Non
 
 def test_slow_clients_do_not_delay_other_clients(consul: Solo) -> None:
     value = Request(f"{consul.url}/v1/kv/large", bytes(500_000), method="PUT")
-    urlopen(value, timeout=PATIENCE).close()
+    urlopen(value, timeout=TIMEOUT).close()
     before, place = memory(consul), ("127.0.0.1", consul.ports["http"])
     with ExitStack() as stack:
         for number in range(200):
-            client = stack.enter_context(socket.create_connection(place, timeout=PATIENCE))
+            client = stack.enter_context(socket.create_connection(place, timeout=TIMEOUT))
             if number % 10:  # it never ends its request
                 client.sendall(
                     b"PUT /v1/kv/slow HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nha"
@@ -141,7 +141,7 @@ def test_ten_thousand_silent_connections_do_not_disturb_other_clients(
     began = time.monotonic()
     with ExitStack() as stack:
         for number in range(min(10_000, many_files - 1000)):
-            client = stack.enter_context(socket.create_connection(place, timeout=PATIENCE))
+            client = stack.enter_context(socket.create_connection(place, timeout=TIMEOUT))
             if number % 2:
                 with suppress(ConnectionError):  # already evicted
                     client.sendall(b"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nX-Half: ")
@@ -151,24 +151,24 @@ def test_ten_thousand_silent_connections_do_not_disturb_other_clients(
         size, taken = memory(consul) - before, time.monotonic() - began
         print(f"10,000 silent connections: {size:+.0f} MiB in {taken:.1f} s")
         assert size < 100
-        assert taken < PATIENCE
+        assert taken < TIMEOUT
 
 
 def test_listing_all_keys_does_not_delay_probes(consul: Solo) -> None:
     for first in range(0, 60_000, 64):
         puts = [{"Verb": "set", "Key": f"all/{first + more}"} for more in range(64)]
         body = json.dumps([{"KV": put | {"Value": "dg=="}} for put in puts]).encode()
-        urlopen(Request(f"{consul.url}/v1/txn", body, method="PUT"), timeout=PATIENCE).close()
+        urlopen(Request(f"{consul.url}/v1/txn", body, method="PUT"), timeout=TIMEOUT).close()
 
     def read() -> None:
-        with urlopen(f"{consul.url}/v1/kv/all?recurse", timeout=PATIENCE) as answer:
+        with urlopen(f"{consul.url}/v1/kv/all?recurse", timeout=TIMEOUT) as answer:
             while answer.read(MIB):
                 pass
 
     longest: list[float] = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as prober:
         prober.connect(("127.0.0.1", consul.ports["serf-lan"]))
-        prober.settimeout(PATIENCE)
+        prober.settimeout(TIMEOUT)
         while not longest or min(longest) > 0.1:
             assert len(longest) < 10, longest
             reader, works = Thread(target=read), [0.0]
@@ -193,7 +193,7 @@ def test_clients_cannot_exhaust_a_low_file_descriptor_limit() -> None:
             with ExitStack() as stack:
                 for _ in range(600):
                     place = "127.0.0.1", agent.ports[name]
-                    client = stack.enter_context(socket.create_connection(place, timeout=PATIENCE))
+                    client = stack.enter_context(socket.create_connection(place, timeout=TIMEOUT))
                     if name == "server":
                         with suppress(ConnectionError):  # already evicted
                             client.sendall(greeting)

@@ -27,7 +27,7 @@ from memberlist import (
 )
 from shoal.drivers import asyncio_driver, selectors_driver, threads_driver
 from shoal.drivers.shared import bind, local_address
-from tests.support.hosts import HOSTS, PATIENCE, Running, Told, Toy
+from tests.support.hosts import HOSTS, TIMEOUT, Running, Told, Toy
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]
@@ -129,7 +129,7 @@ def test_a_timeout_that_moves_forward_is_obeyed(start: Start) -> None:
     one.call(lambda machine, now: machine.wake(3600.0, now))
     one.call(lambda machine, now: machine.wake(0.05, now))
 
-    assert one.wait_for("timeout").args[0] < PATIENCE
+    assert one.wait_for("timeout").args[0] < TIMEOUT
 
 
 def test_moving_a_timeout_needs_no_pump() -> None:
@@ -139,7 +139,7 @@ def test_moving_a_timeout_needs_no_pump() -> None:
         driver.call(driver.machine.wake, 3600.0)
         driver.machine.wake(0.01, asyncio.get_running_loop().time())
         driver.wake_by(driver.machine.next_timeout())
-        async with asyncio.timeout(PATIENCE):
+        async with asyncio.timeout(TIMEOUT):
             heard = await told.get()
         await driver.close()
         return heard
@@ -193,7 +193,7 @@ def test_written_data_is_sent_before_the_close(start: Start) -> None:
         ),
     )
 
-    with socket.create_connection(one.address, PATIENCE) as connection:
+    with socket.create_connection(one.address, TIMEOUT) as connection:
         assert len(read_all(connection)) == 4 * MEGABYTE
 
 
@@ -201,7 +201,7 @@ def test_written_data_is_sent_after_the_peer_half_closes(start: Start) -> None:
     one = start()
     react(one, echo)
 
-    with socket.create_connection(one.address, PATIENCE) as connection:
+    with socket.create_connection(one.address, TIMEOUT) as connection:
         connection.sendall(b"question")
         connection.shutdown(socket.SHUT_WR)
         assert read_all(connection) == b"question"
@@ -213,7 +213,7 @@ def test_a_machine_may_reject_a_stream_immediately(start: Start) -> None:
     one = start()
     react(one, lambda told: [CloseStream(1)] if told.what == "accepted" else [])
 
-    with socket.create_connection(one.address, PATIENCE) as connection:
+    with socket.create_connection(one.address, TIMEOUT) as connection:
         assert read_all(connection) == b""
 
 
@@ -222,7 +222,7 @@ def test_a_stopped_machine_accepts_no_streams(start: Start) -> None:
     one.ask(lambda machine: setattr(machine, "is_over", True))
 
     for _ in range(3):
-        with socket.create_connection(one.address, PATIENCE) as connection:
+        with socket.create_connection(one.address, TIMEOUT) as connection:
             assert read_all(connection) == b""
 
     tell(one, SendDatagram(one.address, b"all is well"))
@@ -235,7 +235,7 @@ def test_a_peer_that_does_not_read_is_not_read_either(start: Start) -> None:
     one = start()
     react(one, echo)
     sent = 32 * MEGABYTE
-    with socket.create_connection(one.address, PATIENCE) as connection:
+    with socket.create_connection(one.address, TIMEOUT) as connection:
         writer = threading.Thread(target=connection.sendall, args=(bytes(sent),), daemon=True)
         writer.start()
         one.wait_for("received", 1)
@@ -247,7 +247,7 @@ def test_a_peer_that_does_not_read_is_not_read_either(start: Start) -> None:
         rest = sum(len(connection.recv(1 << 16)) for _ in iter(lambda: unread(one, sent), 0))
 
         assert rest <= sent
-        writer.join(PATIENCE)
+        writer.join(TIMEOUT)
         assert not writer.is_alive()
 
 
@@ -277,9 +277,9 @@ def test_a_peer_that_never_reads_cannot_hold_a_closed_stream(
     farewell = [SendStream(1, bytes(64 * MEGABYTE)), CloseStream(1)]
     react(one, lambda told: farewell if told.what == "accepted" else [])
 
-    with socket.create_connection(one.address, PATIENCE) as connection:
+    with socket.create_connection(one.address, TIMEOUT) as connection:
         one.wait_for("closed", 1)
-        connection.settimeout(PATIENCE)
+        connection.settimeout(TIMEOUT)
         assert count_all(connection) < 64 * MEGABYTE
 
 
@@ -287,19 +287,19 @@ def test_a_peer_that_never_reads_cannot_hold_a_closed_stream(
 def test_a_peer_that_never_reads_does_not_delay_the_end(
     start: Start, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    linger(monkeypatch, PATIENCE)
+    linger(monkeypatch, TIMEOUT)
     one = start()
     react(
         one,
         lambda told: [SendStream(1, bytes(64 * MEGABYTE))] if told.what == "accepted" else [],
     )
 
-    with socket.create_connection(one.address, PATIENCE):
+    with socket.create_connection(one.address, TIMEOUT):
         one.wait_for("accepted", 1)
         begin = time.monotonic()
         one.close()
 
-    assert time.monotonic() - begin < PATIENCE / 2
+    assert time.monotonic() - begin < TIMEOUT / 2
 
 
 def count_all(connection: socket.socket) -> int:
@@ -327,7 +327,7 @@ def test_connections_that_fail_to_open_are_reported(start: Start) -> None:
 
 def test_a_reset_is_reported_once(start: Start) -> None:
     one = start()
-    connection = socket.create_connection(one.address, PATIENCE)
+    connection = socket.create_connection(one.address, TIMEOUT)
     one.wait_for("accepted", 1)
 
     reset = b"\x01\x00\x00\x00\x00\x00\x00\x00"

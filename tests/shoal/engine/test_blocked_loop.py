@@ -69,7 +69,7 @@ def test_a_holder_whose_loop_was_blocked_learns_immediately_that_its_lock_is_los
 
 
 #: Seconds that a call waits, and that an application then blocks its event loop, in these tests.
-PATIENCE, BLOCKED = 1.0, 1.2
+TIMEOUT, BLOCKED = 1.0, 1.2
 
 
 async def until_answered(one: shoal.Node) -> None:
@@ -90,10 +90,10 @@ def test_a_call_does_not_fail_because_its_application_computes(
         async with node("n1", tmp_path) as server:
             await until_answered(server)
             if keeps_store:
-                await compute(node("web", tmp_path, patience=PATIENCE))
+                await compute(node("web", tmp_path, timeout=TIMEOUT))
             else:
                 join = ["{}:{}".format(*server.address)]
-                await compute(node("web", join=join, patience=PATIENCE))
+                await compute(node("web", join=join, timeout=TIMEOUT))
 
     async def compute(web: shoal.Node) -> None:
         async with web:
@@ -115,9 +115,9 @@ def test_a_blocking_call_survives_a_pause_of_all_threads(
     with shoal.sync.Node("n1", directory=tmp_path, bind="127.0.0.1:0", profile=QUICK) as server:
         server.put("config", b"v1")
         join = ["{}:{}".format(*server.address)]
-        with shoal.sync.Node("web", join=join, bind="127.0.0.1:0", patience=PATIENCE) as web:
+        with shoal.sync.Node("web", join=join, bind="127.0.0.1:0", timeout=TIMEOUT) as web:
             holding = Thread(target=lambda: web.look(lambda _: time.sleep(BLOCKED)))
-            with shoal.sync.timeout(PATIENCE):
+            with shoal.sync.timeout(TIMEOUT):
                 holding.start()
                 assert web.get("config") is not None
             holding.join()

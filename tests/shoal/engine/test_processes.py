@@ -20,7 +20,7 @@ from tests.support.nodes import CONSENSUS, LIMITS, QUICK, node
 from tests.support.ports import free_address
 
 #: Seconds after which a program is stuck; only failures use them up.
-PATIENCE = 30.0
+TIMEOUT = 30.0
 
 
 #: What newer Pythons say of a fork beside threads, which is what is tried here.
@@ -203,7 +203,7 @@ def run(program: str) -> str:
         [sys.executable, "-c", program],
         capture_output=True,
         text=True,
-        timeout=PATIENCE,
+        timeout=TIMEOUT,
         check=False,
     )
     assert done.stderr == ""

@@ -32,7 +32,7 @@ NAMES = ("n1", "n2", "n3")
 CRON = Path(__file__).parents[3] / "examples" / "cron.py"
 
 #: Seconds within which there are new runs, whatever was done to the processes before.
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 #: Each process is a copy of this one, which has everything imported: most of a start's time.
 COPIES = multiprocessing.get_context("fork")
@@ -103,7 +103,7 @@ class Crons:
 
     def wait_for_run(self) -> None:
         """Wait until another run is reported."""
-        until, before = time.monotonic() + PATIENCE, len(self.runs())
+        until, before = time.monotonic() + TIMEOUT, len(self.runs())
         while len(self.runs()) == before:
             assert time.monotonic() < until, f"no run in time: {self.logs()}"
             time.sleep(0.05)

@@ -166,7 +166,7 @@ def test_a_damaged_server_never_elects_a_peer_without_acknowledged_writes(tmp_pa
         damage(max((tmp_path / "n2/store").glob("*.wal")), "truncated")
         async with (
             node("n2", tmp_path, expect=3) as n2,
-            node("n3", tmp_path, expect=3, join=[where(n2)], patience=2) as n3,
+            node("n3", tmp_path, expect=3, join=[where(n2)], timeout=2) as n3,
         ):
             with pytest.raises(shoal.NoAnswer):
                 await n3.get("acknowledged")
@@ -223,7 +223,7 @@ def test_a_directory_that_was_set_aside_can_be_recovered_if_no_other_is_left(rec
     directory = copy_of(recorded, 3, tmp_path, "00000002.wal")
 
     async def story():
-        async with node("n1", tmp_path, patience=1) as server:  # alone, it would bootstrap
+        async with node("n1", tmp_path, timeout=1) as server:  # alone, it would bootstrap
             with pytest.raises(shoal.ShoalError):
                 await server.put("key", b"")
 

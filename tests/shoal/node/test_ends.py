@@ -40,7 +40,7 @@ from shoal.node.wire.messages import (
 )
 from shoal.node.wire.responses import Answer, Done, Opened, Retry
 from shoal.storage.log_directory import LogDirectory
-from tests.support.nodes import PATIENCE, node, play
+from tests.support.nodes import TIMEOUT, node, play
 from tests.support.ports import free_port
 from tests.support.same_loop import SameLoop
 
@@ -124,13 +124,13 @@ def test_a_start_that_is_cancelled_frees_the_directory(
         def __init__(self, path: Path, **options: int) -> None:
             super().__init__(path, **options)
             is_reading.set()
-            has_read.wait(PATIENCE)
+            has_read.wait(TIMEOUT)
 
     async def story() -> None:
         with monkeypatch.context() as patched:
             patched.setattr("shoal.node.server.store_directory.LogDirectory", Long)
             starting = asyncio.create_task(node("n1", tmp_path).start())
-            assert await asyncio.to_thread(is_reading.wait, PATIENCE)
+            assert await asyncio.to_thread(is_reading.wait, TIMEOUT)
             starting.cancel()
             with pytest.raises(asyncio.CancelledError):
                 await starting
@@ -229,7 +229,7 @@ def test_closing_while_connecting_leaves_no_connection() -> None:
                 requests.end("the node has left")
                 with pytest.raises(shoal.NoAnswer, match="the node has left"):
                     await asking
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(TIMEOUT):
                 await asyncio.gather(*ends, return_exceptions=True)
 
     play(story)
@@ -245,7 +245,7 @@ def test_a_connection_that_was_accepted_too_late_is_closed_immediately(tmp_path:
             lambda: InboundConnection(service), "127.0.0.1", 0
         ) as server:
             reader, writer = await asyncio.open_connection(*server.sockets[0].getsockname())
-            async with asyncio.timeout(PATIENCE):
+            async with asyncio.timeout(TIMEOUT):
                 with suppress(ConnectionResetError):
                     assert await reader.read() == b""
             writer.close()
@@ -258,7 +258,7 @@ def test_a_client_that_reads_no_responses_costs_little_memory(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """What does not fit is to be asked again."""
-    monkeypatch.setattr("shoal.node.wire.connection.SILENCE_MAX", PATIENCE)  # it reads eventually
+    monkeypatch.setattr("shoal.node.wire.connection.SILENCE_MAX", TIMEOUT)  # it reads eventually
     count = 3 * BACKLOG_MAX // ANSWER_BYTES_MAX
 
     async def story() -> None:
@@ -329,7 +329,7 @@ def test_any_renewal_failure_cancels_the_block_of_a_lock(
     async def hold(one: Node) -> None:
         async with one.lock("job", ttl=1.0):
             monkeypatch.setattr(one._backend, "renew_session", fail)
-            await asyncio.sleep(PATIENCE)
+            await asyncio.sleep(TIMEOUT)
 
     async def fail(_session) -> bool:
         raise LookupError("nobody has thought of this")
@@ -344,9 +344,9 @@ def test_giving_up_on_a_lock_does_not_wait_for_a_leaderless_store(
 
     async def story() -> None:
         async with node("n1", tmp_path, expect=2) as one:
-            async with asyncio.timeout(PATIENCE / 2):
+            async with asyncio.timeout(TIMEOUT / 2):
                 with pytest.raises(TimeoutError):
-                    async with asyncio.timeout(0.05), one.lock("job", ttl=2 * PATIENCE):
+                    async with asyncio.timeout(0.05), one.lock("job", ttl=2 * TIMEOUT):
                         raise AssertionError("there is no store")
 
     play(story)

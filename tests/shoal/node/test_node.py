@@ -13,7 +13,7 @@ import pytest
 import shoal
 from kvstore import Check, Delete, Put
 from shoal import Node
-from tests.support.nodes import PATIENCE, leads, node, play, three, where
+from tests.support.nodes import TIMEOUT, leads, node, play, three, where
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 
@@ -165,7 +165,7 @@ def test_the_body_of_a_lock_that_is_taken_away_is_cancelled(tmp_path: Path) -> N
             async def work() -> None:
                 async with lock:
                     await server.delete("job")
-                    await asyncio.sleep(PATIENCE)
+                    await asyncio.sleep(TIMEOUT)
 
             with pytest.raises(
                 shoal.LockLost, match="another client has deleted or acquired its key"
@@ -269,7 +269,7 @@ def test_an_exception_in_the_block_releases_the_lock_immediately(tmp_path: Path)
                     raise ValueError("as asked")
             with pytest.raises(TimeoutError):
                 async with server.lock("job", ttl=30.0), asyncio.timeout(0.01):
-                    await asyncio.sleep(PATIENCE)
+                    await asyncio.sleep(TIMEOUT)
             task = asyncio.create_task(hold(server))
             await asyncio.sleep(0.1)
             task.cancel()
@@ -280,6 +280,6 @@ def test_an_exception_in_the_block_releases_the_lock_immediately(tmp_path: Path)
 
     async def hold(server: Node) -> None:
         async with server.lock("job", ttl=30.0):
-            await asyncio.sleep(PATIENCE)
+            await asyncio.sleep(TIMEOUT)
 
     play(story)

@@ -32,9 +32,9 @@ SERVERS = {"s.1": ServerInfo(ServerTag("s.1", PORT, 1, Stage.MEMBER), "s", "serv
 class Store(CoordinationAPI):
     """The store as an application uses it, from a host of its own."""
 
-    def __init__(self, name: str, *, patience: float = 5.0) -> None:
+    def __init__(self, name: str, *, timeout: float = 5.0) -> None:
         self.name = name
-        self.asker = StoreClient(name, lambda: SERVERS, None, rng=Random(1), timeout=patience)
+        self.asker = StoreClient(name, lambda: SERVERS, None, rng=Random(1), timeout=timeout)
         self._backend = ShoalBackend(name, lambda: self.asker)
 
 
@@ -71,7 +71,7 @@ def test_cancelled_or_disconnected_writes_are_applied_at_most_once() -> None:
 @pytest.mark.slow
 def test_a_lock_that_is_lost_halfway_has_no_second_holder() -> None:
     async def story(backend: Backend) -> None:
-        stores = [Store("a", patience=2.0), Store("b", patience=2.0)]
+        stores = [Store("a", timeout=2.0), Store("b", timeout=2.0)]
         locks: list[Lock] = []
         fencing: list[int] = []
 

@@ -163,7 +163,7 @@ def test_a_key_that_is_removed_ends_the_connections_made_with_it(tmp_path: Path)
     async def story() -> None:
         async with (
             node("n1", tmp_path, key=KEY) as one,
-            node("web", key=KEY, join=[where(one)], patience=1.0) as client,
+            node("web", key=KEY, join=[where(one)], timeout=1.0) as client,
         ):
             entry = await client.put("a", b"1")
             keyring = one.core.machine._keyring

@@ -20,7 +20,7 @@ def test_a_call_reports_that_no_server_is_known(
     monkeypatch.setattr("shoal.node.client.client.TOLD_AFTER", 0.05)
 
     async def story() -> None:
-        async with node("web", patience=0.5) as one:
+        async with node("web", timeout=0.5) as one:
             with pytest.raises(shoal.NoAnswer):
                 await one.get("config")
 

@@ -12,7 +12,7 @@ from tests.support.ports import free_place
 from tests.support.waiting import wait_until
 
 ENVIRONMENT = os.environ | {"PYTHONPATH": str(ROOT)}
-PATIENCE = 180
+TIMEOUT = 180
 
 
 def run(command, directory, *, env=ENVIRONMENT, stdin=""):
@@ -75,7 +75,7 @@ class Background:
         return self.until(lambda: re.search(pattern, self.output()))
 
     def wait(self):
-        return self._process.wait(PATIENCE)
+        return self._process.wait(TIMEOUT)
 
     def kill(self):
         self._process.kill()

@@ -10,7 +10,7 @@ import pytest
 from kazoo.client import KazooClient
 
 import shoal.sync
-from tests.shoal.portable.helpers import PATIENCE, Background, python, run
+from tests.shoal.portable.helpers import TIMEOUT, Background, python, run
 from tests.support.ports import free_place, free_port
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -23,7 +23,7 @@ def http(url, body=None, method=None):
     """Return the response's body, or None after an error."""
     try:
         opener = build_opener(ProxyHandler({}))
-        with opener.open(Request(url, body, method=method), timeout=PATIENCE) as response:
+        with opener.open(Request(url, body, method=method), timeout=TIMEOUT) as response:
             return response.read()
     except OSError as error:
         getattr(error, "close", lambda: None)()

@@ -25,7 +25,7 @@ from shoal.serf.journal import Journal
 from shoal.serf.snapshots import SnapshotFile
 from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
 from shoal.storage.log_directory import SYNCS_BEFORE_ROOM, Directory
-from tests.shoal.portable.helpers import PATIENCE
+from tests.shoal.portable.helpers import TIMEOUT
 from tests.support.system_calls import check_default_selector, check_power_cuts
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -86,7 +86,7 @@ def test_a_packet_to_a_closed_port_does_not_fail_the_next_read():
         udp, _, gone, _ = map(stack.enter_context, (*bind("127.0.0.1"), *bind("127.0.0.1")))
         closed = gone.getsockname()
         gone.close()
-        udp.settimeout(PATIENCE)
+        udp.settimeout(TIMEOUT)
         udp.sendto(b"lost", closed)
         udp.sendto(b"next", udp.getsockname())
 
@@ -105,7 +105,7 @@ def test_the_engines_selector_takes_more_than_512_sockets():
         for key in selector.get_map().values():
             key.fileobj.sendto(b"x", key.fileobj.getsockname())
 
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + TIMEOUT
         while len(selector.select(1)) < 600:
             assert time.monotonic() < deadline
 
@@ -114,7 +114,7 @@ def test_the_engines_selector_takes_more_than_512_sockets():
 def test_a_signal_cancels_a_command(number):
     async def work():
         signal.raise_signal(number)
-        await asyncio.sleep(PATIENCE)
+        await asyncio.sleep(TIMEOUT)
 
     with ExitStack() as stack:
         for each in platforms.signals("SIGTERM", "SIGBREAK"):
@@ -124,7 +124,7 @@ def test_a_signal_cancels_a_command(number):
 
 def test_a_child_process_is_killed():
     async def main():
-        program = f"import time; time.sleep({PATIENCE})"
+        program = f"import time; time.sleep({TIMEOUT})"
         child = await asyncio.create_subprocess_exec(
             sys.executable, "-c", program, start_new_session=True
         )

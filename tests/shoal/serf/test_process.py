@@ -29,7 +29,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 SCRIPT = Path(__file__).parents[3] / "examples" / "serf_agent.py"
 
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 
 class Process:
@@ -60,7 +60,7 @@ class Process:
 
     def end(self) -> int:
         """Wait for its end; return its exit code."""
-        said, _ = self._process.communicate(timeout=PATIENCE)
+        said, _ = self._process.communicate(timeout=TIMEOUT)
         self.said += said
         return self._process.returncode
 
@@ -211,7 +211,7 @@ def test_every_command_of_the_rpc_is_answered(start: Any) -> None:
     unpacker = msgpack.Unpacker(strict_map_key=False)
     answered: set[int] = set()
 
-    with socket.create_connection(parse_address(agent.rpc, 0), PATIENCE) as connection:
+    with socket.create_connection(parse_address(agent.rpc, 0), TIMEOUT) as connection:
         for number, command in enumerate(commands):
             connection.sendall(pack({"Command": command, "Seq": number}))
             connection.sendall(pack({"Version": 1}) if COMMANDS[command] else b"")
@@ -309,7 +309,7 @@ def test_surplus_clients_are_disconnected(start: Any) -> None:
     idle = [socket.create_connection((host, int(port))) for _ in range(256)]
 
     with socket.create_connection((host, int(port))) as late:
-        late.settimeout(PATIENCE)
+        late.settimeout(TIMEOUT)
         late.sendall(msgpack.packb({"Command": "handshake", "Seq": 0}))
         try:
             answer = late.recv(100)

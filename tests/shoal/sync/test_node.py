@@ -10,7 +10,7 @@ import pytest
 
 import shoal
 from shoal.sync import Node, timeout
-from tests.support.nodes import CONSENSUS, LIMITS, PATIENCE, QUICK
+from tests.support.nodes import CONSENSUS, LIMITS, QUICK, TIMEOUT
 
 pytestmark = pytest.mark.real_time
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.real_time
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Node]:
     with (
-        timeout(PATIENCE),
+        timeout(TIMEOUT),
         Node(
             "n1",
             directory=tmp_path,

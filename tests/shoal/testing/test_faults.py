@@ -143,8 +143,8 @@ def test_shrinking_the_faults_of_a_long_test_is_bounded(
         runs.append(len(cluster.faults))
         assert len(cluster.faults) < 5  # so five have to stay
 
-    def tried(patience: float) -> int:
-        monkeypatch.setattr(running, "SHRINK_TIME", patience)
+    def tried(seconds: float) -> int:
+        monkeypatch.setattr(running, "SHRINK_TIME", seconds)
         runs.clear()
         with pytest.raises(AssertionError):
             faults(seeds=[1])(test)()

@@ -18,7 +18,7 @@ from tests.support.ports import free_port
 
 pytestmark = pytest.mark.interop
 
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 SERVER, CLIENT = shutil.which("clickhouse-server"), shutil.which("clickhouse-client")
 
@@ -56,7 +56,7 @@ class Ensemble:
 
     def leader(self) -> int:
         """Return which server leads."""
-        until = time.monotonic() + PATIENCE
+        until = time.monotonic() + TIMEOUT
         while time.monotonic() < until:
             for number, port in enumerate(self.ports):
                 if "Mode: leader" in ask(port, b"srvr"):
@@ -103,7 +103,7 @@ class ClickHouse:
         """Run a query; if wished until it succeeds."""
         assert CLIENT is not None
         line = [CLIENT, "--host", "127.0.0.1", "--port", str(self.port), "--query", query]
-        until = time.monotonic() + PATIENCE
+        until = time.monotonic() + TIMEOUT
         while True:
             done = subprocess.run(line, check=False, capture_output=True, text=True)
             if done.returncode == 0:

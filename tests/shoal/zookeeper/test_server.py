@@ -30,7 +30,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.real_time
 
-PATIENCE = 30.0
+TIMEOUT = 30.0
 
 METRICS, ADMIN = free_port(), free_port()
 
@@ -60,7 +60,7 @@ class Clients:
 
     def __call__(self, **options: Any) -> Any:
         client = KazooClient(str(self._server), timeout=2.0, **options)
-        client.start(PATIENCE)
+        client.start(TIMEOUT)
         self.all.append(client)
         return client
 
@@ -80,7 +80,7 @@ def test_a_client_sees_its_own_writes_and_their_times(connect: Clients) -> None:
     client.set("/own", b"2")
     data, stat = client.get("/own")
     assert (data, stat.version, stat.ephemeralOwner) == (b"2", 1, 0)
-    assert abs(stat.mtime / 1000 - time.time()) < PATIENCE
+    assert abs(stat.mtime / 1000 - time.time()) < TIMEOUT
     assert client.create("/own/n-", sequence=True) == "/own/n-0000000000"
 
 
@@ -91,7 +91,7 @@ def test_requests_that_are_sent_together_are_done_in_order(connect: Clients) -> 
     sent = [client.create_async(f"/together/{number}") for number in range(200)]
     sent.append(client.delete_async("/together/7"))
     sent.append(client.get_children_async("/together"))
-    children = sent[-1].get(PATIENCE)
+    children = sent[-1].get(TIMEOUT)
     assert sorted(map(int, children)) == [n for n in range(200) if n != 7]
 
 
@@ -170,7 +170,7 @@ def test_a_session_its_watches_and_its_nodes_outlive_a_stop_of_the_server(
     server: RunningServer, connect: Clients
 ) -> None:
     client = KazooClient(str(server), timeout=20.0)
-    client.start(PATIENCE)
+    client.start(TIMEOUT)
     states: list[str] = []
     client.add_listener(states.append)
     client.create("/lasting", ephemeral=True)
@@ -242,7 +242,7 @@ def test_an_exceeded_soft_quota_is_logged(
 
 
 def page(port: int, path: str) -> str:
-    with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=PATIENCE) as answer:
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=TIMEOUT) as answer:
         return str(answer.read().decode())
 
 

@@ -11,7 +11,7 @@ from shoal.consul.testing import Server
 NODE = {"Node": "n", "Address": "10.0.0.1"}
 
 #: Seconds after which there is no answer.
-PATIENCE = 60.0
+TIMEOUT = 60.0
 
 
 class Client:
@@ -22,7 +22,7 @@ class Client:
 
     def __call__(self, method: str, path: str, body: Any = None) -> tuple[int, Any]:
         """Return the status and what the body says."""
-        connection = HTTPConnection(self._consul.host, self._consul.port, timeout=PATIENCE)
+        connection = HTTPConnection(self._consul.host, self._consul.port, timeout=TIMEOUT)
         connection.request(method, path, None if body is None else json.dumps(body))
         answer = connection.getresponse()
         text = answer.read().decode()

@@ -1,6 +1,6 @@
 """Replay recorded Consul exchanges against any server that claims to be Consul.
 
-    replay.py BASE_URL FILE [--env NAME] [--area A] [--only TEXT] [--core] [--patience S] [-v] [--list]
+    replay.py BASE_URL FILE [--env NAME] [--area A] [--only TEXT] [--core] [--timeout S] [-v] [--list]
 
 BASE_URL   http://127.0.0.1:8500, or several, separated by commas, for scenarios
            with more than one agent (a step's "at" counts them from 0).
@@ -309,8 +309,8 @@ def compare(step, answer, bound, headers):
 
 # --- scenarios -------------------------------------------------------------------------
 class Runner:
-    def __init__(self, bases, data, target=None, patience=60):
-        self.bases, self.headers, self.patience = bases, data["headers"], patience
+    def __init__(self, bases, data, target=None, timeout=60):
+        self.bases, self.headers, self.timeout = bases, data["headers"], timeout
         self.target = target or start_target()
 
     def run(self, scenario, report):
@@ -342,7 +342,7 @@ class Runner:
                 thread.join()
                 wrong, bound = box[0]
             else:
-                end = time.monotonic() + min(step.get("within", 0), self.patience)
+                end = time.monotonic() + min(step.get("within", 0), self.timeout)
                 while True:
                     wrong, bound = self.once(step)
                     if not wrong or time.monotonic() > end:
@@ -436,7 +436,7 @@ def main():
     parser.add_argument("--area")
     parser.add_argument("--only", help="scenarios whose name has this text")
     parser.add_argument("--core", action="store_true", help="leave out the scenarios marked as detail (odd corners, mistakes)")
-    parser.add_argument("--patience", type=float, default=60, help="seconds to wait for what settles (default: as recorded)")
+    parser.add_argument("--timeout", type=float, default=60, help="seconds to wait for what settles (default: as recorded)")
     parser.add_argument("-v", action="store_true", help="print scenarios as they run")
     parser.add_argument("--list", action="store_true", help="print the scenarios and stop")
     parser.add_argument("--no-reset", action="store_true")
@@ -445,7 +445,7 @@ def main():
         data = json.load(file)
     bases = args.base.rstrip("/").split(",")
     env = args.env or (None if args.list else looks_like(bases[0]))
-    runner = Runner(bases, data, patience=args.patience)
+    runner = Runner(bases, data, timeout=args.timeout)
     good, total, skipped = collections.Counter(), collections.Counter(), collections.Counter()
     for scenario in data["scenarios"]:
         if (args.area not in (None, scenario["area"]) or (args.only or "") not in scenario["name"]

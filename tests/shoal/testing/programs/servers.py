@@ -6,10 +6,10 @@ import shoal
 from kvstore.entry import Entry
 
 
-def server(name: str, patience: float = 30.0) -> shoal.Node:
+def server(name: str, timeout: float = 30.0) -> shoal.Node:
     """Return one server of a three-server cluster."""
     others = ["n1", "n2", "n3"]
-    return shoal.Node(name, directory=name, join=others, expect=3, patience=patience)
+    return shoal.Node(name, directory=name, join=others, expect=3, timeout=timeout)
 
 
 def revision(seen: Entry | None) -> int:
