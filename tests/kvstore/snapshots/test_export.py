@@ -299,9 +299,9 @@ def test_two_replicas_write_the_same_bytes(log: list[LogEntry]) -> None:
 
 SCRIPT = """
 from hashlib import sha256
+from kvstore.snapshots.snapshot import SnapshotWriter
 from tests.support.kvstore.busy_store import busy_store
-from tests.kvstore.snapshots.test_export import taken
-print(sha256(taken(busy_store())).hexdigest())
+print(sha256(b"".join(SnapshotWriter(busy_store().view()))).hexdigest())
 """
 
 
