@@ -7,7 +7,7 @@ import json
 import sys
 import time
 from base64 import b64encode
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from math import inf
 from typing import Final
 
@@ -19,14 +19,14 @@ from shoal.coordination.queue import DeadJob, Queue
 from shoal.coordination.queue_keys import QueueKeys
 from shoal.parsing.text import printable
 from shoal.process.run import report_if_slow
-from shoal.process.terminal import table, terminal_width
+from shoal.process.terminal import table, terminal_width, width
 from shoal.remote.client import Client
 
 #: The number of dead jobs that are read at a time.
 PAGE: Final = 100
 
-#: The bytes of a value that a table shows.
-SHOWN: Final = 200
+#: The characters of an error or a value that a table shows.
+SHOWN: Final = 60
 
 
 def prepare(name: str, options: argparse.Namespace) -> Callable[[], int]:
@@ -53,15 +53,27 @@ async def dead(store: Client, options: argparse.Namespace) -> int:
         found = [asdict(it) | {"value": b64encode(it.value).decode()} async for it in jobs]
         print(json.dumps(found, indent=2))
     else:
-        rows = [_row(each) async for each in jobs]
-        print(table(("id", "attempts", "failed", "error", "value"), rows, terminal_width()))
+        print(_listing([_row(each) async for each in jobs], terminal_width()))
     return 0
+
+
+def _listing(rows: Sequence[Sequence[object]], room: int | None) -> str:
+    """Return a table if it fits, or else a paragraph for each job. A wrapped ID is hard to copy."""
+    heads = "id", "attempts", "failed", "error", "value"
+    text = table(heads, rows)
+    if room is None or max(map(width, text.splitlines())) <= room:
+        return text
+    return "\n\n".join("\n".join(map("{:<8}  {}".format, heads, row)) for row in rows)
 
 
 def _row(job: DeadJob) -> tuple[object, ...]:
     failed = time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(job.failed_at))
-    value = shown(job.value[:SHOWN]) + "..." * (len(job.value) > SHOWN)
-    return printable(job.id), job.attempts, failed, printable(job.error), value
+    error, value = printable(job.error), shown(job.value[: 4 * (SHOWN + 1)])
+    return printable(job.id), job.attempts, failed, _shortened(error), _shortened(value)
+
+
+def _shortened(text: str) -> str:
+    return text if len(text) <= SHOWN else f"{text[: SHOWN - 3]}..."
 
 
 async def _dead_jobs(queue: Queue, limit: float = inf) -> AsyncIterator[DeadJob]:

@@ -49,7 +49,7 @@ def _parser(name: str, program: str) -> Parser:
         about = "the exit code is 1 if an ID is not that of a dead job"
         add("ids", type=utf8, nargs="*", metavar="ID", help=about)
         add("--all", action="store_true", help=f"{name} all dead jobs")
-    about = "print JSON, with the values in Base64" if name == "dead" else "print JSON"
+    about = "print JSON, with whole errors and Base64 values" if name == "dead" else "print JSON"
     add("--json", action="store_true", help=about)
     add_store(parser)
     return parser

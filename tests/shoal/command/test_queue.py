@@ -66,6 +66,21 @@ def test_dead_jobs_are_listed(dead, run):
     assert (len(lines), lines[2].split()[0], lines[2].isprintable()) == (3, dead[0], True)
 
 
+@pytest.mark.parametrize(("columns", "widest"), [(None, 210), (80, 80)])
+def test_long_errors_and_values_are_shortened(node, run, monkeypatch, columns, widest):
+    monkeypatch.setattr("shoal.command.queue.actions.terminal_width", lambda: columns)
+    queue, error = node.queue("mail", ttl=60), "no such user " * 70
+    ids = queue.put_many([b"\xff" * 1000] * 2)
+    for _ in ids:
+        with queue.take() as job:
+            job.dead_letter(error)
+    lines = run("dead", "mail").splitlines()
+    assert max(map(len, lines)) <= widest
+    assert [word for line in lines for word in line.split() if word in ids] == ids
+    assert sum(line.count("...") for line in lines) == 4
+    assert run("dead", "mail", "--json")[0]["error"] == error
+
+
 def test_dead_jobs_are_requeued_and_deleted(node, dead, run):
     output = run("requeue", "mail", dead[1], "typo", code=1)
     assert output == "requeued 1 job\nthe queue 'mail' has no dead job 'typo'\n"
