@@ -16,6 +16,7 @@ from shoal.coordination.backend import Backend, expect
 from shoal.coordination.errors import Conflict, StoreRefused
 from shoal.coordination.free_keys import name_of
 from shoal.coordination.queue_keys import QueueKeys, Slot, due_in
+from shoal.errors import Refused
 
 #: The limits of one transaction: its operations, and the bytes of its values.
 BATCH_OPERATIONS, BATCH_BYTES = 100, 1 << 18
@@ -38,6 +39,7 @@ class Producer:
     def __init__(self, store: Backend, keys: QueueKeys, window: int) -> None:
         self._store, self._keys, self._window = store, keys, window
         self._do_keys_fit = len(keys.name.encode(errors="replace")) <= LONG_NAME
+        self._outer_markers = keys.outer_markers()
 
     def job(self, value: bytes, deduplication_key: str | None) -> NewJob:
         """Validate a job."""
@@ -53,6 +55,9 @@ class Producer:
         """Add the jobs in order, and return their IDs."""
         store = self._store
         await self._check_keys()
+        for marker in self._outer_markers:
+            with suppress(Refused):  # the client may lack permission for the outer queue
+                await store.write(Put(marker, cas=0))
         if len(jobs) == 1 and not delay and jobs[0].marker is None and self._is_small(jobs[0]):
             return [name_of(await store.append(self._keys.ready, jobs[0].value))]
         due = due_in(delay) if delay else 0

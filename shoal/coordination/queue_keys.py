@@ -7,6 +7,7 @@
 | `jobs.dead/ID` | a job in the dead-letter queue |
 | `jobs.errors/ID` | JSON: the dead job's `attempts`, last `error` and `failed_at` time |
 | `jobs.added/HASH` | the ID of the job with a deduplication key; empty if version 0.4 added it |
+| `jobs.nested/marker` | empty; a nested queue's keys may lie between the jobs |
 | `claims/ID` | the ticket of the worker whose session owns this key |
 
 A job's key holds only the application's value, so a job of the maximum size can be moved. Each
@@ -16,6 +17,7 @@ claimed where it is. Keys of any other form belong to nested queues.
 
 from __future__ import annotations
 
+import re
 from contextlib import aclosing
 from typing import Final, NamedTuple
 
@@ -29,6 +31,9 @@ from shoal.coordination.metrics import QueueSample
 
 #: The number of keys of a lane that a count inspects for foreign ones.
 INSPECTED: Final = 16
+
+_MARKER: Final = "/jobs.nested/marker"
+_AMONG_JOBS: Final = re.compile(r"/jobs(?:\.dead|\.delayed)?/000")
 
 #: The latest due time, which is the latest that fits into an ID.
 DUE_MAX: Final = 16**12 - 1
@@ -54,6 +59,14 @@ class QueueKeys:
         self.ready, self.claims = f"{name}/jobs/", f"{name}/claims/"
         self.delayed, self.added = f"{name}/jobs.delayed/", f"{name}/jobs.added/"
         self.dead, self.errors = f"{name}/jobs.dead/", f"{name}/jobs.errors/"
+
+    def outer_markers(self) -> list[str]:
+        """Return the markers of the queues between whose jobs this queue's keys may lie.
+
+        >>> QueueKeys("mail/jobs/0007").outer_markers(), QueueKeys("mail/jobs/x").outer_markers()
+        (['mail/jobs.nested/marker'], [])
+        """
+        return [self.name[: found.start()] + _MARKER for found in _AMONG_JOBS.finditer(self.name)]
 
     def delayed_key(self, slot: Slot) -> str:
         return f"{self.delayed}{slot.due:016d}/{slot.attempts}/{slot.id}"
@@ -85,13 +98,14 @@ class QueueKeys:
         return None
 
     async def size(self, store: Backend) -> int:
-        return sum(await _count(store, Lane(self.ready), Lane(self.delayed, UNTIL_MAX)))
+        return sum(await _count(store, self.name, Lane(self.ready), Lane(self.delayed, UNTIL_MAX)))
 
     async def sample(self, store: Backend) -> QueueSample:
         """Read the queue's depth, and find its oldest available job."""
         command = self.claim_first()
         ready, due, scheduled, dead = await _count(
             store,
+            self.name,
             Lane(self.ready),
             Lane(self.delayed, command.until),
             Lane(self.delayed, UNTIL_MAX),
@@ -104,13 +118,13 @@ class QueueKeys:
         return QueueSample({**depth, "delayed": scheduled - due, "dead": dead}, oldest)
 
 
-async def _count(store: Backend, *lanes: Lane) -> list[int]:
+async def _count(store: Backend, name: str, *lanes: Lane) -> list[int]:
     """Count the named keys of each lane, at one revision.
 
-    IDs and due times begin with zeros, so the store counts that range, unless its first keys
-    include a nested queue's. The rest of the lane is listed.
+    IDs and due times begin with zeros, so the store counts that range, and the rest is listed. The
+    whole lane is listed if a nested queue shows in its first keys, or has written the marker.
     """
-    reads: list[Range | Count] = []
+    reads: list[Range | Count] = [Count(start=name + _MARKER, end=f"{name}{_MARKER}\0")]
     bounds = []
     for lane in lanes:
         low = lane.prefix + ("00000000" if lane.until is None else "000")
@@ -122,13 +136,14 @@ async def _count(store: Backend, *lanes: Lane) -> list[int]:
             Count(start=high, end=lane.end),
         ]
     results = iter(expect(await store.read(Txn(then=tuple(reads))), TxnOk).results)
+    is_marked = expect(next(results), CountOk).count > 0
     totals = []
     for lane, (low, high) in zip(lanes, bounds, strict=True):
         zeros = expect(next(results), RangeOk)
         outside = Listing(lane, end=low), Listing(lane, start=high)
         listings = [each for each in outside if expect(next(results), CountOk).count]
         total = zeros.count
-        if not all(map(lane.name, zeros.keys)):
+        if is_marked or not all(map(lane.name, zeros.keys)):
             listings, total = [Listing(lane)], 0
         for listing in listings:
             listing.revision = zeros.revision

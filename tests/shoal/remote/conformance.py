@@ -378,6 +378,19 @@ async def a_queue_ignores_the_jobs_of_nested_queues(rig, p):
 
 
 @scenario
+async def a_queue_does_not_count_a_nested_queue_that_is_named_like_a_job(rig, p):
+    async with rig.connect() as store:
+        outer = store.queue(f"{p}q")
+        ids = await outer.put_many([b""] * 40)
+        await outer.put_many([b""] * 40, delay=3000)
+        for name in (f"jobs/{ids[30]}", "jobs.delayed/0009"):
+            nested = store.queue(f"{p}q/{name}")
+            for _ in range(2):
+                await nested.put(b"")
+            assert (await outer.size(), await nested.size()) == (80, 2)
+
+
+@scenario
 async def the_largest_job_is_retried_and_dead_lettered(rig, p):
     async with rig.connect() as store:
         retry = shoal.RetryPolicy(delay=0.001, max_attempts=2)
