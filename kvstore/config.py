@@ -19,8 +19,8 @@ FEATURE_LEVEL: Final = 4
 
 Level 2 adds the options `counted_from` (consecutive revision numbers, as in etcd) and
 `writes_reset_locks`. Level 2 also allows keys longer than 64 KiB, and transactions nested more than
-32 levels deep. Level 3 adds `Increment`, `history_bytes` and `soft_quotas`. A command that needs
-level 4 says so.
+32 levels deep. Level 3 adds `Increment`, `history_bytes` and `soft_quotas`. Level 4 adds
+`ClaimFirst`.
 """
 
 KEY_SIZE_LIMIT: Final = 4 * 1024 * 1024

@@ -230,7 +230,7 @@ class Store:
 
         This covers a `DeleteRange`, also in a transaction, and the end of a session. `apply` then
         returns the result without `changes`, and the store is `busy`. The next command, and any
-        read that the work `delays`, first completes it, and so sees the whole deletion.
+        read for which `delays` is true, first completes the deletion.
         """
         return self._state.sliced
 
@@ -240,11 +240,11 @@ class Store:
 
     @property
     def busy(self) -> bool:
-        """Whether the last command has left work to `resume`."""
+        """Whether the last command is incomplete; see `resume`."""
         return self._state.backlog is not None
 
     def delays(self, read: Command) -> bool:
-        """Return whether `read` would first complete the work that the last command has left."""
+        """Return whether `read` would first have to complete the last command."""
         state = self._state
         if state.backlog is None:
             return False
@@ -257,7 +257,7 @@ class Store:
         return True
 
     def resume(self) -> None:
-        """Do a few milliseconds of the work that the last command has left, if any."""
+        """Continue an incomplete command for a few milliseconds; see `sliced`."""
         state = self._state
         if state.backlog is not None and next(state.backlog, True):
             state.finish()

@@ -23,7 +23,8 @@ the sender's current term, except in
 Every message also has `cluster_id`: the sender's cluster ID, or "" if the ID is unknown.
 `cluster_id` is not listed in a message class's `fields` attribute, and is ignored by comparisons. A
 custom codec should transmit the cluster ID, and set `cluster_id` on the decoded message. The same
-holds for the integer `origin`, with which `raft.statemachine` tells apart clusters with equal IDs.
+holds for the integer `origin`, with which `raft.statemachine` distinguishes clusters with equal
+IDs.
 
 Some field names are shorter than in the paper: `prev_index` is prevLogIndex, `commit` in
 `AppendEntries` is leaderCommit, `last_index` in a vote request is lastLogIndex, and `index` and

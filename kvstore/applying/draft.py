@@ -5,7 +5,7 @@ the original record of each modified key. `Draft.commit` adds at most one change
 history. A rollback restores the original record of every modified key. Writing in place is cheaper
 than working on a copy, because most transactions succeed.
 
-A deletion of many keys is only noted, and the commit performs it in slices. Until then the keys are
+A deletion of many keys is deferred, and the commit performs it in slices. Until then the keys are
 still in the state, so an operation must first `expose` the range that it uses.
 """
 
@@ -61,8 +61,8 @@ class Draft:
         self._forced: dict[str, None] = {}
         self._rearmed: dict[str, int] = {}
         self._numbers: dict[str, int] = {}
-        # The sorted keys and the cause of each noted deletion, by a name that no key can have. The
-        # name marks the deletion's place in `_before`, which overrides it for single keys.
+        # The sorted keys and the cause of each deferred deletion, by a name that no key can have.
+        # The name marks the deletion's place in `_before`, which overrides it for single keys.
         self.deletions: dict[str, tuple[list[str], int]] = {}
 
     # --- the `Writer` interface that operations use
@@ -116,7 +116,7 @@ class Draft:
             self.delete(records[key], cause)
 
     def expose(self, low: str, high: str | None) -> None:
-        """Perform the noted deletions from `low` to the exclusive end `high`."""
+        """Perform the deferred deletions from `low` to the exclusive end `high`."""
         for keys, cause in self.deletions.values():
             end = None if high is None else bisect_left(keys, high)
             for key in keys[bisect_left(keys, low) : end]:
@@ -280,7 +280,7 @@ class Draft:
                 state.rearm(key, ttl)
 
     def _commit_exposed(self) -> Refusal | None:
-        """Commit as if no deletion had been noted."""
+        """Commit as if no deletion had been deferred."""
         self.expose("", None)
         order: dict[str, Record | None] = {}
         for name in self._before:

@@ -1,4 +1,4 @@
-"""Takes the sessions of a restored store away from their clients, by renaming them.
+"""Revokes the sessions of a restored store by renaming them.
 
 A client may have released a lock since the backup, and would keep it held for as long as it renews
 the session. Closing the session instead would free the locks that the client still relies on.

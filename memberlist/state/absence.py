@@ -1,9 +1,9 @@
 """Detects an owner that has restarted as a process without member state.
 
 Such a process may keep its incarnation, and ignores every message. Each member therefore checks a
-random owner now and then, with a request that any `MemberState` answers. If the owner keeps
+random owner periodically, with a request that any `MemberState` answers. If the owner keeps
 acknowledging pings but not these requests, the member spreads an empty generation in its place. An
-owner that does have a state hears of that generation, and replaces it as it would an older one.
+owner that does have a state receives that generation, and replaces it as it would an older one.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class Absence:
         self._unordered: dict[str, int] = {}
 
     def is_check(self, request: Request) -> bool:
-        """Return whether a peer checks this member, which must answer even a stranger."""
+        """Return whether a peer checks this member, which must respond even to an unknown peer."""
         return [(it.owner, it.since) for it in request.wants] == [(self._core.name, VERSION_MAX)]
 
     def reported(self, stamp: Stamp) -> None:

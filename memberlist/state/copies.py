@@ -132,7 +132,7 @@ class Copies:
         return 0 if copy is None else copy.stamp.size
 
     def want(self, owner: str) -> Want:
-        """Return the request for whatever is newer than the copy."""
+        """Return a request for the changes that the copy lacks."""
         last = self.last_stamp(owner) or Stamp(owner, 0, 0, 0, 0)
         return Want(owner, last.generation, last.version if owner in self._copies else 0)
 

@@ -1,7 +1,7 @@
 """Transfers of member state in pieces.
 
-The receiver fetches each piece on a stream of its own, and sizes the pieces so that a probe behind
-them is still answered in time. A response is identified by its hash, so an interrupted transfer
+The receiver fetches each piece on a separate stream, and sizes the pieces so that a probe queued
+after them does not time out. A response is identified by its hash, so an interrupted transfer
 resumes from any peer that has the same bytes. Nothing here retries: rumours and anti-entropy offer
 a missing state again.
 

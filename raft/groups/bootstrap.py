@@ -55,7 +55,7 @@ class Bootstrap:
 
     Attributes:
         source: The cluster ID in a backup, or "".
-        is_unversioned: Whether there is a state whose version nobody has given.
+        is_unversioned: Whether a state was passed without a version.
     """
 
     group: str
@@ -117,7 +117,7 @@ class Bootstrap:
         low, high = getattr(machine, "supported_versions", (1, 1))
         if self.is_unversioned and low < high:
             warn(
-                f"the state of the group {self.group!r} is taken for version 1, but the application"
+                f"version 1 is assumed for the state of {self.group!r}, but the application"
                 f" supports versions {low} to {high}: pass `version`, or an `Applier.backup`",
                 RuntimeWarning,
                 stacklevel=6,

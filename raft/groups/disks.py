@@ -1,8 +1,8 @@
 """Recognises a replica whose host has lost its disk, and with it the replica's votes and log.
 
-Every frame of a managed host carries a random disk ID. A replica stores the ID with which it first
-hears each peer, passes it on to the other members, and ignores that peer with any other ID. A host
-that is asked for a replica that it does not run answers `Missing`.
+Every frame of a managed host carries a random disk ID. A replica stores the ID in each peer's first
+frame, passes it on to the other members, and ignores that peer with any other ID. A host that is
+asked for a replica that it does not run answers `Missing`.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ class DiskChecks(Generic[M]):
         disks, own = dict(zip(notice.servers, notice.disks, strict=False)), self._batches.disk
         if disks.pop(group.id, own) != own and self._replicas.is_managed:
             error = StoredInvalid(
-                f"the peers know {group.id} with another disk: call `remove_replica` and then"
+                f"the peers recorded another disk ID for {group.id}: call `remove_replica` and then"
                 " `add_replica` on one of them"
             )
             self._replicas.fail(group, error, now)

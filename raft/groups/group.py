@@ -68,11 +68,11 @@ class Phase(Enum):
     """The state of a replica on its host. `replicas` lists the transitions."""
 
     STORING = auto()
-    """Not polled until its first state is durable, which a durable application must not precede."""
+    """Not polled until its first state is durable, so the application cannot get ahead of it."""
     RESTORING = auto()
     """Silent until the application has restored the group's initial state."""
     STARTING = auto()
-    """Takes part, but has not yet applied its stored log and an entry of a leader."""
+    """Active, but has not yet applied its stored log and an entry of a leader."""
     RUNNING = auto()
     EXCLUDED = auto()
     """No longer a member, on an unmanaged host, until the application calls `Groups.remove`."""
@@ -392,7 +392,7 @@ class Group(Generic[M]):
         return None
 
     def on_heard(self, server: str, now: float) -> None:
-        """Note a message from a peer that may be missing or awaited."""
+        """Record a message from a peer that may be missing or awaited."""
         self.missing.pop(server, None)
         if server in self.awaited:
             self.awaited[server] = min(

@@ -163,7 +163,7 @@ class Groups(Generic[M]):
     def hosts(self, group: str) -> list[str]:
         """Return the hosts of a group's voters, in the configuration that this host has applied.
 
-        A replica that was reported as `ReplicaMissing` does not count until it is heard again.
+        A replica that was reported as `ReplicaMissing` does not count until it responds again.
         """
         replica = self._groups[group]
         voters = replica.raft.configuration.voters
@@ -194,8 +194,8 @@ class Groups(Generic[M]):
         their replicas when they are contacted. The request completes once a quorum has stored the
         group. Repeating the call is harmless, even after the group has moved to other hosts.
 
-        A higher generation replaces the earlier ones that this host has had, and the one that
-        `state` is a backup of if they share a host. Their replicas on `hosts` are suspended, and
+        A higher generation replaces this host's earlier generations. It also replaces the source of
+        the backup in `state`, if the two share a host. Their replicas on `hosts` are suspended, and
         all are deleted once the new group has restored `state` and elected a leader. If the
         application cannot restore `state`, the request fails and nothing is replaced.
 
@@ -206,11 +206,11 @@ class Groups(Generic[M]):
             generation: To restore a group or to reuse its name, pass a higher one than before.
             state: The initial state of a `raft.statemachine` application: an `Applier.backup` or a
                 snapshot of the application, as bytes or chunks. It is read during the call.
-            first_index: Commands get higher log indexes than this one, and than those in a backup.
+            first_index: Log indexes start above this value, and above those of a backup.
             version: The version of a snapshot. Omitting it gives a `RuntimeWarning` if the
                 application supports several.
             timeout: Seconds after which the request fails. The group keeps trying to form. The
-                default restarts while `state` is being copied.
+                default timeout is extended while `state` is being copied.
             context: Any value. It is returned in the outcome.
 
         Raises:
@@ -335,7 +335,7 @@ class Groups(Generic[M]):
         """Delete one generation of a group, with its data, on every host.
 
         This host's replica stops at once, and `ReplicaRemoved` follows. From then on, the drop
-        survives a restart. The other replicas serve requests until the news reaches them. If the
+        survives a restart. The other replicas serve requests until they are notified. If the
         generation never formed, the replicas that it has suspended resume. Repeating the call is
         harmless.
 
@@ -344,8 +344,8 @@ class Groups(Generic[M]):
             now: The current time.
             generation: As passed to `create`; 0 for a group that was started with `add`.
             timeout: Seconds after which the request fails. The drop continues.
-            context: Any value but None requests an outcome. The request completes when every
-                replica is durably deleted.
+            context: Pass a value other than None to receive an outcome. The request completes when
+                every replica is durably deleted.
 
         Returns:
             The request number.

@@ -28,7 +28,7 @@ from raft.stored import Stored
 HOST_BYTES_MAX: Final = 200
 #: The `View.index` of a dropped generation.
 DROPPED: Final = INDEX_MAX
-#: The most earlier groups of one name that a host keeps as tombstones, or a group as predecessors.
+#: Maximum number of tombstones for one name on a host, and of a group's predecessors.
 HISTORY_MAX: Final = 16
 
 _NUMBERED: Final = re.compile(r"(.+)#g(0|[1-9][0-9]{0,17})r([1-9][0-9]{0,18})", re.DOTALL)
@@ -231,7 +231,7 @@ class Record:
         inviter: The server that invited that replica: its only contact until it has a log.
         tombstones: The removed replicas, newest first.
         predecessors: The cluster IDs of the groups that the replica's group replaces.
-        disks: The disk ID with which each of the replica's peers was first heard.
+        disks: The first disk ID that was received from each of the replica's peers.
     """
 
     replica: str = ""

@@ -107,7 +107,7 @@ class Missing(_Notice):
 
 @frozen
 class Disks(_Notice):
-    """The disk IDs with which `source` has heard `servers`. "?" asks to check a server."""
+    """The disk IDs that `source` has recorded for `servers`. "?" asks to check a server."""
 
     servers: Names
     disks: Names

@@ -166,7 +166,7 @@ class Replicas(Generic[M]):
             self._batches.outputs.append(item)
 
     def on_saved(self, name: str, now: float) -> None:
-        """Continue what waited for a group's changes to be durable."""
+        """Run the actions that waited for a group's changes to be durable."""
         if (replica := self.stopped.get(name)) is not None and replica.phase is RESUMING:
             del self.stopped[name]
             self._launch(name, replica.record, None, now)

@@ -13,7 +13,7 @@ from raft.raft import Raft
 from raft.server.snapshot_sending import BACKOFF_MAX
 from raft.server.window import WINDOW_MIN
 
-#: The most snapshots in one direction, in total and for each peer.
+#: Maximum number of snapshot transfers in one direction, in total and for each peer.
 SNAPSHOTS_MAX: Final = 4
 SNAPSHOTS_PER_PEER_MAX: Final = 2
 

@@ -45,7 +45,7 @@ from raft.server.transfer import Transfer
 from raft.server.window import WINDOW_FIRST, WINDOW_MIN, Window
 from raft.stored import SnapshotFile
 
-#: The most bytes of entries in a probe that follows a heartbeat, and so may be one of many copies.
+#: Maximum size of the entries in a probe, which is small because each heartbeat may repeat it.
 _REPEATED_PROBE_SIZE: Final = 256
 
 

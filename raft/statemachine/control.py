@@ -120,7 +120,7 @@ class Control:
 
     @property
     def origin(self) -> int:
-        """The random number that the cluster's first leader drew, or 0."""
+        """The random number that the cluster's first leader generated, or 0."""
         match self.checks.get(ORIGIN):
             case (Check(voters=(number,)),) if number.isdecimal() and len(number) < 19:
                 return int(number)

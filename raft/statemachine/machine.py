@@ -142,7 +142,7 @@ class ReplicatedStateMachine:
         initial_state: The data that a new cluster starts from: an `Applier.backup`, or a snapshot
             of the application, as bytes or chunks. Every server restores it. Like `initial`, it is
             read only if `stored` is empty. All first members must pass the same bytes.
-        first_index: Commands get higher log indexes than this one, and than those in a backup.
+        first_index: Log indexes start above this value, and above those of a backup.
         initial_version: The version of a snapshot, if the application supports several.
         snapshot_due: A function without side effects that decides when to take a snapshot. If
             given, the function is called instead of `Settings.is_snapshot_due`, with the same

@@ -41,7 +41,7 @@ _IDLE_FACTOR: Final = 3
 #: The pause after a check is at least this many times the leader's time for the check.
 _COST_FACTOR: Final = 20
 
-#: Maximum number of checks per interval, apart from that of the application's own name.
+#: Maximum number of additional digests, such as those of objects, to compare per interval.
 _CHECKS_MAX: Final = 20
 
 
@@ -235,7 +235,7 @@ class Monitor:
             self.changed.discard(name)
 
     def _choose(self, activity: int, now: float) -> list[str]:
-        """Return the names to check now. If too many are due, they take turns in rounds."""
+        """Return the names to check now. If too many are due, choose round-robin."""
         interval, schedules = self.interval, self._schedules
         idle_factor = inf if self._raft.config.quiescence else _IDLE_FACTOR
         due = []

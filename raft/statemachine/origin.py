@@ -1,4 +1,4 @@
-"""A cluster's origin: a random number that tells apart clusters with the same cluster ID.
+"""A cluster's origin: a random number that distinguishes clusters with the same cluster ID.
 
 Several first servers must derive the cluster ID from their arguments, so it recurs when a backup is
 restored twice. The first leader therefore proposes the origin before any request.

@@ -47,8 +47,8 @@ class Settings:
         request_timeout: Seconds for which a command passed to `ReplicatedStateMachine.submit` is
             retried before the request fails.
         membership_timeout: Seconds after which an `add_server` or `remove_server` request fails.
-            The default restarts while a new server is catching up. A value that you pass limits
-            the whole request.
+            The default timeout is extended while a new server makes progress. An explicit value
+            limits the whole request.
         requests_max: Maximum number of pending requests of each kind: submitted commands, queries
             and membership changes. The limit does not apply to `ReplicatedStateMachine.execute`.
         unapplied_max: Maximum number of committed entries that may wait for a slow application.

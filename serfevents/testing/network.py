@@ -248,8 +248,8 @@ class Network:
         Args:
             name: The host.
             rate: Bytes per second in each direction; None removes the limit.
-            queue_size: A packet is dropped if it finds this many bytes queued. Streams take turns
-                to keep the queue half full.
+            queue_size: A packet is dropped if it finds this many bytes queued. Streams share the
+                link, and keep the queue half full.
 
         Raises:
             ValueError: `rate` or `queue_size` is not positive.

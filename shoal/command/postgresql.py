@@ -18,7 +18,7 @@ COMMANDS = {
 
 ABOUT = {
     "sql": "Print the SQL that creates or upgrades the store's schema, for an administrator to run "
-    "with psql. Clients may keep running. Those whose role has the privileges do this themselves.",
+    "with psql. Clients may keep running. A client with the privileges does this automatically.",
     "mark-restored": "Run this after restoring the database from a backup, before clients "
     "reconnect. Holds are lost, watches raise WatchLost, and revisions and fencing tokens continue "
     "above those that the backup lacks. Running it twice is harmless.",

@@ -21,10 +21,10 @@ from shoal.coordination.errors import WatchLost
 #: The keys in the first page of a listing, and the approximate bytes of keys in its largest page.
 FIRST_PAGE, PAGE_BYTES = 128, 1 << 18
 
-#: The most keys that one transaction tries. Each adds a level, and a store allows eight.
+#: Maximum number of keys that a transaction tries. Each adds a level, and a store allows eight.
 CHOICES_MAX: Final = 6
 
-#: The most free keys among which a claim chooses, which bounds how far it strays from the order.
+#: Maximum number of free keys among which a claim chooses, which bounds the reordering.
 WINDOW_MAX: Final = 64
 
 #: Seconds for which a watch is resumed instead of replaced. etcd keeps an unused watch open.

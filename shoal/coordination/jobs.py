@@ -33,7 +33,8 @@ SHORT_ERROR: Final = 60
 #: Milliseconds for which a job that the store refuses to dead-letter is withheld from workers.
 WITHHOLD: Final = 60_000
 
-#: The minimum seconds between two claims of an idle worker. A lagging server wakes it in vain.
+#: The minimum seconds between two claims of an idle worker. A lagging server causes spurious
+#: wake-ups.
 CLAIM_INTERVAL: Final = 0.05
 
 #: Without a retry policy, the failed attempts that are logged.

@@ -24,7 +24,7 @@ BATCH_OPERATIONS, BATCH_BYTES = 100, 1 << 18
 #: A queue whose name has more bytes may have keys that the store refuses.
 LONG_NAME: Final = 200
 
-#: The most bytes that the key of a job adds to the queue's name.
+#: Maximum number of bytes that the key of a job adds to the queue's name.
 KEY_GROWTH: Final = 100
 
 

@@ -158,8 +158,8 @@ class Queue(PublicObject):
             delay: Seconds until the job becomes available; 0 or less for now. The due time comes
                 from this host's wall clock, and each worker compares it with its own.
             deduplication_key: If a job was added with this key within the queue's
-                `deduplication_window`, add nothing, and return that job's ID, or None if Shoal 0.4
-                added it. The call is then safe to repeat after `OutcomeUnknown`.
+                `deduplication_window`, add nothing, and return that job's ID (None if Shoal 0.4
+                added the job). The call is then safe to repeat after `OutcomeUnknown`.
 
         Raises:
             StoreRefused: The value or the queue's name is too large for the store.
@@ -337,7 +337,7 @@ class Queue(PublicObject):
 
 
 def _is_id(job_id: str) -> bool:
-    """Return False for text that is empty, or that could name a nested queue's key."""
+    """Return False for a string that is empty, or that could name a nested queue's key."""
     return bool(check_text("job_id", job_id)) and "/" not in job_id
 
 

@@ -135,7 +135,7 @@ class Worker(Generic[_J]):
         if self._is_stopped:
             job._hand_back()  # noqa: SLF001 - same package
             return
-        # In a task of its own, a handler cannot leave its context or a cancellation to the next.
+        # In a separate task, a handler cannot leave its context or a cancellation to the next.
         call = asyncio.create_task(_call(handler, job))
         self._handlers[call] = None
         try:

@@ -180,7 +180,7 @@ class FrontendNode(EmbeddedNode):
                 `StoreClient.write`). The function's return value becomes the result of the returned
                 `Pending`, a future-like object.
             source: Whose share of the write capacity the write uses; None for the server's own.
-            batching: Where the write may stand in a batch.
+            batching: The positions that the write may have in a batch.
         """
         client = self.core.running_server().local_client
         return client.write(request, read, None, source, batching)

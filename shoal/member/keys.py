@@ -17,7 +17,7 @@ from memberlist import Address
 from shoal.errors import Unreachable
 from shoal.net.race import AllFailed, race
 
-#: The most peers that one search asks, and the seconds for which it waits for them.
+#: Maximum number of peers that one search queries, and its timeout in seconds.
 PEERS_MAX, TIMEOUT = 5, 2.0
 
 #: Seconds between two searches of a member that has not found a peer.

@@ -1,4 +1,4 @@
-"""Finds the most memory that this process may use."""
+"""Finds the memory limit of this process."""
 
 from __future__ import annotations
 

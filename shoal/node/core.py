@@ -64,7 +64,7 @@ ROOM_INTERVAL = 2.0
 _ADVICE: Final = {
     Relation.PREDECESSOR: "stop it, and restart it with an empty directory",
     Relation.SUCCESSOR: "if that cluster replaces this one, stop this server",
-    Relation.UNRELATED: "the two can't be merged",
+    Relation.UNRELATED: "the two cannot be merged",
 }
 
 #: The `errno` values of a failed start that do not indicate a disk fault: the listening address is

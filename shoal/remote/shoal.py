@@ -240,7 +240,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
         self._members = [each for each in listing.members if each not in foreign]
         ready = [it for it in found.values() if it.is_alive and it.server.stage is not Stage.NEW]
         if 2 * len(ready) <= max(it.server.expect for it in found.values()):
-            raise Unreachable(f"{where} knows too few servers")
+            raise Unreachable(f"{where} knows too few live servers for a quorum")
 
     def _note_tried(self, address: Address) -> None:
         if self._comparing is None:

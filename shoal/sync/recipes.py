@@ -116,8 +116,8 @@ class Queue(_Blocking[queue.Queue]):
             delay: Seconds until the job becomes available; 0 or less for now. The due time comes
                 from this host's wall clock, and each worker compares it with its own.
             deduplication_key: If a job was added with this key within the queue's
-                `deduplication_window`, add nothing, and return that job's ID, or None if Shoal 0.4
-                added it. The call is then safe to repeat after `OutcomeUnknown`.
+                `deduplication_window`, add nothing, and return that job's ID (None if Shoal 0.4
+                added the job). The call is then safe to repeat after `OutcomeUnknown`.
 
         Raises:
             StoreRefused: The value or the queue's name is too large for the store.

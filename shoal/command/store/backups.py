@@ -31,7 +31,7 @@ def backup(parser: Parser, arguments: Sequence[str]) -> int:
         "only by a complete backup. The file is not encrypted."
     )
     parser.add_argument("file", type=text, metavar="FILE", help="the backup; - for standard output")
-    about = "need no quorum: copy one server's state, which may lack acknowledged writes"
+    about = "copy one server's state without a quorum; it may lack acknowledged writes"
     parser.add_argument("--stale", action="store_true", help=about)
     add_cluster(parser)
     options = parser.parse_args(arguments)

@@ -28,7 +28,7 @@ _TRANSACTION: Final = name_of(transactions.run)
 
 
 def batching_of(call: Call) -> Batching:
-    """Return where a write may stand in a batch."""
+    """Return the positions that a write may have in a batch."""
     if call.name != _TRANSACTION:
         return _CALLS.get(call.name, Batching.NEVER)
     steps = call.arguments[0]

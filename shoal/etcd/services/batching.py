@@ -17,7 +17,7 @@ _METHODS: Final = {
 
 
 def batching_of(method: str, message: bytes) -> Batching:
-    """Return where a request may stand in a batch."""
+    """Return the positions that a request may have in a batch."""
     if (batching := _METHODS.get(method)) is not None:
         return batching
     try:

@@ -193,7 +193,7 @@ class AdminService:
         return self._backups.begin(backup, self._machine.cluster, snapshot)
 
     async def _snapshot_from(self, index: int) -> Snapshot:
-        """Return a snapshot that covers `index`. One that is under way may finish soonest."""
+        """Return a snapshot that covers `index`. One in progress may finish first."""
         answers: list[Answer] = []
 
         def is_covered() -> bool:

@@ -2,7 +2,8 @@
 
 Every request takes the same path, whether its server is in this process or remote: a `Call` sends
 the attempts over a `Channel`, and a `Request` decides what each response means. A write that starts
-beside or right after concurrent writes waits until the loop's iteration ends, to join a `Batch`.
+together with or right after concurrent writes waits until the loop's iteration ends, to join a
+`Batch`.
 """
 
 from __future__ import annotations

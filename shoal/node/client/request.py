@@ -56,7 +56,7 @@ class Request:
         deadline: The time at which the caller gives up.
         may_have_run: Whether a server may have executed an attempt whose result is unknown.
         payload: The request without its session and serial number.
-        batching: Where the request may stand in a batch.
+        batching: The positions that the request may have in a batch.
     """
 
     __slots__ = ("batching", "data", "deadline", "kind", "may_have_run", "payload")

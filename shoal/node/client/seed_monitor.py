@@ -1,4 +1,4 @@
-"""Looks for a recovered cluster at a client's seeds, where gossip alone would not find it.
+"""Polls a client's seeds for a recovered cluster, where gossip alone would not find it.
 
 Few members look up a seed's name again, and none contacts the address of a failed member unless
 the member there has the same name.

@@ -433,7 +433,7 @@ class NodeMachine(SerfAgent):
         super()._from_membership(output)
 
     def _report_member(self, output: memberlist.Output) -> None:
-        """Hold no vote on this server's name against a server of a predecessor or successor.
+        """Ignore a name conflict with a server of a predecessor or successor cluster.
 
         A restore often reuses the names, and its servers could outvote the original.
         """

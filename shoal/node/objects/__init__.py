@@ -8,7 +8,7 @@ the store keep running during a slow command.
 | module | purpose |
 |---|---|
 | `definition` | `writes`, `reads`, and the codecs that are derived from a class's annotations |
-| `contracts` | whether two classes run a command alike, on the same stored format |
+| `contracts` | whether two classes have equivalent commands and the same stored format |
 | `fingerprints`, `guards`, `schemas` | a contract's parts: source, tested versions, and types |
 | `context` | the time, random numbers and version of the current command |
 | `handle` | `Replicated`, through which applications call methods |

@@ -65,7 +65,7 @@ class Admission:
         try:
             calls = list(map(verdict.narrowing.apply, (call.data, *call.more)))
             decoded = list(map(method.decode_arguments, calls))
-            if verdict.has_variable_default:  # each server would draw its own
+            if verdict.has_variable_default:  # each server would generate another value
                 calls = [
                     verdict.narrowing.apply(method.encode_arguments((), it)[1]) for it in decoded
                 ]
@@ -92,7 +92,7 @@ class Admission:
             self._log_contract(name, agreement)
 
     def forget(self, name: str, *, is_deleted: bool = False) -> None:
-        """Note that a proposed entry may remove the object's contract."""
+        """Drop the cached contract, which a proposed entry may remove."""
         self._proposed.pop(name, None)
         if is_deleted and name in self._definitions:
             self._deleted.add(name)

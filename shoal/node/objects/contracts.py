@@ -27,7 +27,7 @@ class Code(msgspec.Struct, array_like=True, frozen=True, order=True):
     """One release of a function.
 
     Attributes:
-        version: The version that the class declares. It stands for the helpers and constants.
+        version: The version that the class declares. It covers the helpers and constants.
         since: The lowest version whose behaviour the function keeps, if its source is unchanged.
         edited_since: The same if its source has changed, which only its own guards can cover.
     """
@@ -38,7 +38,7 @@ class Code(msgspec.Struct, array_like=True, frozen=True, order=True):
     edited_since: int
 
     def is_equivalent(self, other: Code, active: int) -> bool:
-        """Return whether both behave alike while the version `active` is in force."""
+        """Return whether both are equivalent while the version `active` is in force."""
         is_edited = differ(self.fingerprint, other.fingerprint)
         if self.version == other.version:
             return not is_edited
@@ -104,7 +104,7 @@ class Contract(msgspec.Struct, array_like=True, frozen=True):
         for first, second in product(one.codes, two.codes):
             if not first.is_equivalent(second, active):
                 low, high = sorted((first.version, second.version))
-                raised = f"`version` changed from {low} to {high}, which it does not test"
+                raised = f"`version` changed from {low} to {high}, but the command does not test it"
                 return "its source changed" if low == high else raised
         if one.parameters is not None and two.parameters is not None:
             for name in parameters:

@@ -69,7 +69,7 @@ class Health:
         return self._fault(name) if is_lasting else ""
 
     def _fault(self, name: str) -> str:
-        """Like `blockage`, but a new object may wait for its first version: the deploy goes on."""
+        """Like `blockage`, but ignore a new object's wait for its first version."""
         definition, replica = self._definitions.get(name), self._replica
         is_early = definition is not None and replica.version_of(name) < definition.versions[0]
         if is_early and name not in replica.in_use:
@@ -116,7 +116,7 @@ class Health:
 
     @property
     def summary(self) -> str:
-        """The first trouble of any kind with any object, or ""."""
+        """The first problem with any object, or ""."""
         first, *more = list(filter(None, map(self._trouble, self._names()))) or [""]
         return f"{first} (and {len(more)} more objects; see the log)" if more else first
 

@@ -92,7 +92,7 @@ class Header(msgspec.Struct, array_like=True):
         shared: The references that the encoded state has as separate copies.
         contract: The encoded `Contract` in force; empty if there is none.
         schema: The `Schema` of the class that encoded the state; empty before Shoal 0.5.
-        is_unsaveable: Whether the backlog stands for a state that could not be encoded.
+        is_unsaveable: Whether the backlog replaces a state that could not be encoded.
     """
 
     version: int = 0

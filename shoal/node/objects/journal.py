@@ -46,7 +46,7 @@ class Journal:
             self.size: int = len(saved.state) + sum(len(each.payload) for each in entries)
 
     def freeze(self) -> Callable[..., Saved]:
-        """Return a function that returns the present state, with the entries as its backlog."""
+        """Return a function that returns the current state, with the entries as its backlog."""
         return partial(_with_backlog, self._saved, self._entries.copy())
 
 

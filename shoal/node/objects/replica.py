@@ -72,7 +72,7 @@ class ObjectReplica(Replica):
             call a copy's methods.
         tasks: The tasks that wait to be passed to each copy's thread. It is None during startup
             and recovery, when `schedule` runs them at once.
-        wants_snapshot: Whether a snapshot is due, whatever the size of the log.
+        wants_snapshot: Whether a snapshot is due regardless of the log's size.
         in_use: The names of the objects that have received at least one command.
         on_digest: Called on an object's thread with its name, the index of a check, and the label
             and digest.

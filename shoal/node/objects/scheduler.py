@@ -29,7 +29,7 @@ class Scheduler:
 
     Attributes:
         is_stopping: Whether the server admits no more calls.
-        is_sealed: Whether it answers none either.
+        is_sealed: Whether the server also sends no more responses.
         on_blocked: Called with the name of an object whose copy has become blocked.
     """
 

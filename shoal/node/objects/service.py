@@ -124,7 +124,7 @@ class ObjectService:
 
     @property
     def status(self) -> str:
-        """Any trouble with an object, for `shoal store status`; or ""."""
+        """Any problem with an object, for `shoal store status`; or ""."""
         return self._health.summary or self._transition()
 
     def _transition(self) -> str:

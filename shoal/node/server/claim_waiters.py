@@ -29,7 +29,7 @@ from shoal.node.wire.watch_messages import WAIT_MAX, Cursor, decode_wait, encode
 #: Seconds for which a key is left to the client that was woken for it, which may be paused.
 OFFER_TIME: Final = 1.0
 
-#: The most keys that one response offers.
+#: Maximum number of keys that one response offers.
 OFFERS_MAX: Final = 256
 
 _Prefixes: TypeAlias = tuple[str, str, str | None]
@@ -130,7 +130,7 @@ class ClaimWaiters:
             group.watch = self._watches.watch(request, lambda it: self._changed(group, it))
 
     def _assign(self, group: _Group) -> tuple[dict[int, int], float]:
-        """Return how many workers each client should wake, and when to look again."""
+        """Return how many workers each client should wake, and when to check again."""
         state, now, waiters = self._store().state, self._loop.time(), group.waiters
         earlier, group.offers = group.offers, {}
         woken: Counter[int] = Counter()

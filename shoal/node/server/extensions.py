@@ -1,4 +1,4 @@
-"""The parts that serve requests beside the store. `Server` attaches them to a `StoreServer`."""
+"""The services that `Server` attaches to a `StoreServer`, in addition to the store."""
 
 from __future__ import annotations
 

@@ -37,7 +37,7 @@ _TYPE: Final = b"\0"
 
 
 class Batching(IntEnum):
-    """Where a write may stand in a batch."""
+    """The positions that a write may have in a batch."""
 
     NEVER = 0
     #: For a write that may delete a range or end a session: a server pauses only between entries.

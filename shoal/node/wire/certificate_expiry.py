@@ -1,4 +1,4 @@
-"""Finds out when the certificates of a TLS context expire."""
+"""Reads the expiry times of a TLS context's certificates."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def _times(context: ssl.SSLContext) -> dict[str, float]:
 
 
 def _presented(context: ssl.SSLContext) -> list[bytes]:
-    """`ssl` reveals a context's certificate only to a peer, so shake hands in memory."""
+    """`ssl` reveals a context's certificate only to a peer, so run a handshake in memory."""
     trusting = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     trusting.check_hostname, trusting.verify_mode = False, ssl.CERT_NONE
     found: list[bytes] = []

@@ -83,7 +83,7 @@ class KeyCertificates(Pair):
 
 
 class ClientCertificates(KeyCertificates):
-    """The certificates of a client outside the gossip pool, which no key rotation reaches.
+    """The certificates of a client outside the gossip pool, which is not told of key rotations.
 
     The client signs with the key that signed the latest server's certificate.
     """

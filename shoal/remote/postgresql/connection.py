@@ -84,7 +84,7 @@ def read_options(url: PostgresqlUrl, login: Login) -> dict[str, Any]:
 class Connection:
     """A `Link` that runs on any event loop or inline (see `shoal.remote.inline`).
 
-    Tasks of one event loop may share it, and then take turns.
+    Tasks of one event loop may share it; their statements run one at a time.
 
     Attributes:
         is_direct: Whether the connection has its own server process. Behind a pooler it does not,

@@ -28,7 +28,7 @@ class Failure(Exception):
 
 
 class Unfinished(Exception):
-    """The caller's time is up. The statement goes on, and the connection stays usable."""
+    """The caller's wait has timed out. The statement continues, and the connection stays usable."""
 
 
 class Link(Protocol):

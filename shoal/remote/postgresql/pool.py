@@ -124,7 +124,7 @@ class Pool:
         for sender in (self.direct, self.shared, self.leases):
             if (connection := sender.connection) is not None and not connection.is_closed:
                 if not self.direct.retire() and connection is self.direct.connection:
-                    raise Failure("the role is short of connections, and the client's one is busy")
+                    raise Failure("the role has no free connection, and the shared one is busy")
                 return connection
         return None
 
