@@ -45,6 +45,14 @@ def test_no_internal_constructor_is_documented():
     assert documented == []
 
 
+def test_names_are_listed_as_programs_import_them():
+    headings = re.findall(r"heading: ([\w.]+)", reference.render("shoal.coordination.txn"))
+
+    assert {"shoal.txn", "shoal.txn.put"} <= set(headings)
+    assert [each for each in headings if "coordination" in each] == []
+    assert "#shoal.coordination.txn.put)" in reference.link_names("`txn.put(key)`", "how-to/a.md")
+
+
 def test_a_guide_links_each_public_name_once_in_a_section():
     text = "`node.lock(name)`, `Node.lock`, [`Node`](x.md), `other`\n```\n`Node`\n```\n## `Node`\n"
     link = "(../api/node.md#shoal.Node.lock)"
@@ -90,3 +98,4 @@ def test_the_api_reference_has_every_public_name(tmp_path):
     page = re.sub(r"<[^>]*>|\s", "", (tmp_path / "site/api/recipes.html").read_text("utf-8"))
     assert "shoal.Lock" in page
     assert "Lock(store" not in page
+    assert "PublicObject" not in page

@@ -92,9 +92,15 @@ SHADOWED = {
 #: The runtime's classes that programs construct, apart from records and exceptions. Shoal creates
 #: the instances of all others, so the reference omits their constructors.
 CONSTRUCTED = (
-    *("Node", "Member", "Ring", "SerfAgent", "Driver", "Directory", "LogDirectory"),
+    *("Node", "Member", "SerfAgent", "Driver", "Directory", "LogDirectory"),
     *("Distribution", "Recorder"),
 )
+
+#: Modules that programs import under another name.
+IMPORTED_AS = {"shoal.coordination.txn": "shoal.txn"}
+
+#: Names that are exported only for the programs of earlier releases.
+LEGACY = ("PATIENCE",)
 
 #: Methods by which the parts of a simulator call each other.
 PLUMBING = ("held", "enter", "disturb", "stepped", "expect_input")
@@ -116,7 +122,11 @@ def exported(module: str) -> dict[str, Any]:
         if not name.startswith("_") and getattr(value, "__module__", "") == module
     ]
     values = {name: getattr(found, name) for name in getattr(found, "__all__", own)}
-    return {name: value for name, value in values.items() if not inspect.ismodule(value)}
+    return {
+        name: value
+        for name, value in values.items()
+        if not inspect.ismodule(value) and name not in LEGACY
+    }
 
 
 def methods(module: str, value: object) -> Iterator[str]:
@@ -143,6 +153,20 @@ def has_internal_constructor(name: str, value: object) -> bool:
     return value.__module__.startswith("shoal.") and not is_record and name not in CONSTRUCTED
 
 
+def has_internal_base(value: object) -> bool:
+    """Return whether a class inherits directly from a class of the runtime that is not public."""
+    return any(
+        base.__module__.startswith("shoal.") and base not in _public_classes()
+        for base in (value.__bases__ if inspect.isclass(value) else ())
+    )
+
+
+@cache
+def _public_classes() -> frozenset[type]:
+    values = (value for module in MODULES for value in exported(module).values())
+    return frozenset(filter(inspect.isclass, values))
+
+
 def _runtime_page(name: str, value: object) -> str:
     if inspect.isclass(value) and issubclass(value, BaseException):
         return "errors"
@@ -166,7 +190,7 @@ def contents() -> dict[str, tuple[str, list[str]]]:
 
 
 def title(page: str) -> str:
-    return RUNTIME[page][0] if page in RUNTIME else page
+    return RUNTIME[page][0] if page in RUNTIME else IMPORTED_AS.get(page, page)
 
 
 def _directive(path: str, **options: object) -> str:
@@ -179,12 +203,16 @@ def render(page: str) -> str:
     options: dict[str, object] = {"heading_level": 2}
     if module.endswith(".testing"):
         options["filters"] = ["!^_", f"!^({'|'.join(PLUMBING)})$"]
-    head = f"# {title(page)}\n" if page in RUNTIME else _directive(module, members=False)
+    shown = IMPORTED_AS.get(module, module)
+    head = _directive(module, members=False, heading=shown)
+    if page in RUNTIME:
+        head = f"# {title(page)}\n"
     parts, values = [head], exported(module)
     for name in names:
         path = f"{module}.{name}"
-        own = {"heading": path, "toc_label": name, "show_root_full_path": False}
+        own = {"heading": f"{shown}.{name}", "toc_label": name, "show_root_full_path": False}
         own["merge_init_into_class"] = not has_internal_constructor(name, values[name])
+        own["show_bases"] = not has_internal_base(values[name])
         target = f"{path}.{name}" if SHADOWED.get(module) == name else path
         parts.append(_directive(target, **options, **own))
     return "\n".join(parts)
@@ -225,6 +253,8 @@ def _spellings(package: str) -> dict[str, str]:
         owner, _, method = path.rpartition(".")
         spellings |= {name: target for name in short.get(path, ()) if name[0].isupper()}
         spellings |= {f"{name}.{method}": target for name in short.get(owner, ())}
+        if shown := IMPORTED_AS.get(owner):
+            spellings |= {f"{name}.{method}": target for name in (shown, shown.partition(".")[2])}
     return spellings
 
 
