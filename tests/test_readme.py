@@ -73,6 +73,12 @@ def test_each_package_has_a_page_with_an_example_that_is_run(package: str) -> No
     assert re.search(rf"^>>> .*from {package}[. ]", page, re.MULTILINE)
 
 
+def test_the_manual_has_fewer_than_45000_words() -> None:
+    words = sum(len(page.read_bytes().split()) for page in ROOT.glob("docs/**/*.md"))
+
+    assert 0 < words < 45_000
+
+
 PAGES = sorted({ROOT / "README.md", *ROOT.glob("[!.]*/**/*.md")} - {*ROOT.glob("build/**/*.md")})
 
 
