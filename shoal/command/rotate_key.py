@@ -26,9 +26,9 @@ def main(arguments: Sequence[str], program: str) -> int:
     """Run the command; return the exit code."""
     parser = Parser(
         prog=program,
-        description="Make the last key of --key OLD,NEW the only key of every live member. Give "
-        "both keys to every client, and put them in every member's configuration, first. The "
-        "command joins the cluster while it runs, and can be repeated.",
+        description="Make the last key of --key OLD,NEW the only key of every live member. First "
+        "add the new key to the configuration of every client and member. The command "
+        "joins the cluster while it runs, and can be repeated.",
     )
     add_place(parser)
     add = parser.add_argument
