@@ -25,8 +25,8 @@ from kvstore.errors import DecodeError
 from kvstore.results import AnswerTooLarge, Result
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.store import Store
-from raft.sessions import Command as SessionCommand
 from raft.sessions import (
+    RETAINED_BYTES_MAX,
     Duplicate,
     Execute,
     RequestMalformed,
@@ -38,6 +38,7 @@ from raft.sessions import (
     Sessions,
     decode_request,
 )
+from raft.sessions import Command as SessionCommand
 from raft.statemachine.control import Control
 from raft.statemachine.state import (
     CONTROL_APPLIED,
@@ -340,8 +341,13 @@ class Replica(SessionState):
             cached = response = encode_batch(results)
             if size_max is not None and max(map(len, results)) >= LARGE:
                 cached = encode_batch(list(map(shortened, results, commands)))
-        self.sessions.executed(cached, size_max=size_max)
+        self._cache(cached, size_max)
         return response
+
+    def _cache(self, response: bytes, size_max: int | None = None) -> None:
+        # The response to an etcd request has no size limit. Its retry is then `Oversized`.
+        fits = len(response) <= RETAINED_BYTES_MAX
+        self.sessions.executed(response if fits else b"", size_max=size_max)
 
     def _apply_batch(self, index: int, commands: list[bytes], milliseconds: int) -> list[bytes]:
         results, room = [], RESULT_BYTES
