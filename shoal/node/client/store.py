@@ -37,7 +37,7 @@ from shoal.errors import Refused
 from shoal.node.client.client import OversizedResponse, StoreClient
 from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind
-from shoal.node.wire.results import read_result
+from shoal.node.wire.results import name_version, read_result
 from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
 from shoal.node.wire.watch_messages import Cursor, decode_watch_response, encode_wait, encode_watch
 
@@ -139,7 +139,8 @@ class ShoalBackend(Backend):
                 "the command was applied, but its response is too large: read the keys separately"
             )
             raise ResponseTooLarge(text) from None
-        return read_result(response, is_write=True)
+        result = read_result(response, is_write=True)
+        return name_version(command, result) if type(result) is Unsupported else result
 
     async def wait(self, command: Get | Range | Count | Keys, index: int, timeout: float) -> Result:
         """Execute a blocking query."""
@@ -170,6 +171,8 @@ class ShoalBackend(Backend):
                     raise WatchLost(f"{_REPLACED}: {problem}") from error
                 raise
             found = decode_watch_response(response)
+            if after.origin and after.origin.isdisjoint(self._client().clusters or after.origin):
+                raise WatchLost(_REPLACED)
             if found.place is None:
                 raise WatchLost(f"changes after revision {after.revision} are no longer kept")
             events += found.events
@@ -177,8 +180,6 @@ class ShoalBackend(Backend):
             if not cursor.seen:  # otherwise the revision continues in the next response
                 break
         reached = self.position(cursor.revision - 1)
-        if after.origin and reached.origin and after.origin.isdisjoint(reached.origin):
-            raise WatchLost(_REPLACED)
         # A server that has not reached the position is lagging, or belongs to a new store.
         if reached.revision == after.revision and await self.revision() < after.revision:
             raise WatchLost(_REPLACED)

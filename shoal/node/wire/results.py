@@ -4,13 +4,16 @@ from __future__ import annotations
 
 from attrs import evolve
 
-from kvstore.codec.codec import VERSION, decode_result, encode_result
+from kvstore.codec.codec import UNREADABLE, VERSION, decode_result, encode_result
+from kvstore.codec.levels import GATE
 from kvstore.codec.packing import unpack_head
 from kvstore.codec.result_forms import FIRST_REFUSAL, RESULTS
+from kvstore.commands import Command
 from kvstore.errors import DecodeError
-from kvstore.refusals import Malformed, Refusal, TxnFailed
+from kvstore.refusals import Malformed, Refusal, TxnFailed, Unsupported
 from kvstore.results import Result
 from shoal.coordination.errors import OutcomeUnknown, StoreRefused
+from shoal.node.state.versions import INITIAL, VERSIONS
 
 
 def read_result(response: bytes, *, is_write: bool = False) -> Result:
@@ -29,6 +32,23 @@ def read_result(response: bytes, *, is_write: bool = False) -> Result:
     if is_write:
         raise OutcomeUnknown(f"the command may have been applied, with a result {why}")
     raise StoreRefused(f"the store sent a result {why}")
+
+
+def name_version(command: Command, refusal: Unsupported) -> Unsupported:
+    """Name the store version that `command` needs, which the replicated refusal cannot.
+
+    That refusal must equal the one of a release that cannot decode the command.
+    """
+    if refusal.reason != UNREADABLE or type(command) not in GATE.classes:
+        return refusal
+    able = (n for n, row in VERSIONS.items() if GATE.refusal(command, row.feature_level) is None)
+    if (needed := min(able, default=INITIAL)) == INITIAL:
+        return refusal
+    return Unsupported(
+        type(command).__name__,
+        f"store version {needed} is not active: upgrade every server to Shoal"
+        f" {VERSIONS[needed].release}, and end any hold with `shoal store versions --release`",
+    )
 
 
 def for_level(response: bytes, level: int) -> bytes:

@@ -10,6 +10,7 @@ import pytest
 from attrs import evolve
 
 from kvstore import Config, Configure, ConfigureOk, Unsupported, decode_result, encode_command
+from kvstore.commands import ClaimFirst
 from raft.statemachine.control import ACTIVATE, control_entry
 from shoal.command.main import main
 from shoal.node.cluster.server_tag import ServerTag, Stage, parse_server
@@ -137,6 +138,24 @@ def test_a_configure_command_cannot_move_the_feature_level_away_from_the_version
     copy.apply(5, control_entry(ACTIVATE, STORE, 2))
     assert type(configure(history_changes=7)) is ConfigureOk
     assert (copy.store.config.feature_level, copy.store.config.history_changes) == (3, 7)
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+def test_a_command_of_an_inactive_version_names_the_version_and_the_remedy(tmp_path, monkeypatch):
+    async def story():
+        with monkeypatch.context() as earlier:
+            support_up_to(2, earlier)
+            async with node("n1", tmp_path) as server:
+                await until(lambda: version(server) == 2)
+                assert await store(server, "versions", "--hold") == 0
+        async with node("n1", tmp_path) as server:
+            return await server.execute(ClaimFirst("jobs/", "claims/", "session"))
+
+    assert str(asyncio.run(story())) == (
+        "ClaimFirst is not supported: store version 3 is not active: upgrade every server to"
+        " Shoal 0.5.0, and end any hold with `shoal store versions --release`"
+    )
 
 
 def test_a_server_tag_says_whether_the_server_knows_versions():
