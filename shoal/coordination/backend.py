@@ -121,6 +121,8 @@ class Backend(ABC):
         session_ttl_max: The longest TTL of a session, in seconds.
         small_value_max: The size in bytes up to which a value leaves room for other operations in
             the same request.
+        cluster_id: The cluster that last opened or renewed a session, for a store that keeps
+            restored sessions renewable; otherwise 0.
         sessions: The client's sessions.
         idle_workers: The client's callers that wait for a job.
         metrics: The metrics of the client's recipes.
@@ -133,6 +135,7 @@ class Backend(ABC):
     resolves_writes = True
     session_ttl_max = inf
     small_value_max = 512 << 10
+    cluster_id = 0
 
     def __init__(self, name: str) -> None:
         self.name = name

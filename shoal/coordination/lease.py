@@ -82,6 +82,7 @@ class _Backend(Protocol):
     """The part of `Backend` that sessions use."""
 
     session_ttl_max: float
+    cluster_id: int
 
     async def read(self, command: Operation) -> Result: ...
     async def write(self, command: Command) -> Result: ...
@@ -113,6 +114,7 @@ class Lease:
         self._active = active
         self._loop = asyncio.get_running_loop()
         self._expiry = self._boot_expiry = -inf
+        self._cluster_id = 0
         self._users = 0
         self._waiters = 0  # the number of users that are still waiting for a hold
         self._is_retired = False
@@ -155,6 +157,7 @@ class Lease:
             self.id = await store.open_session(self.ttl * (1 + MARGIN), name)
         else:
             self.id = await store.open_marked_session(self.ttl, name)
+        self._cluster_id = store.cluster_id
         self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
 
     async def renew(self) -> bool:
@@ -162,6 +165,9 @@ class Lease:
         sent = self._loop.time(), boot_time()
         if not await self._store.renew_session(self.id):
             self.lose("the session has expired or was closed")
+            return False
+        if self._store.cluster_id != self._cluster_id:  # it may own keys that were released since
+            self.lose("the store was restored")
             return False
         if self._users == self._waiters or self.is_alive:  # an expired hold must stay expired
             self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl

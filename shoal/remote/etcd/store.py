@@ -330,10 +330,13 @@ class EtcdStore(RemoteStore):
             id_ = int(mark, 16) << 32 | randbits(32)
             request = pb.LeaseGrantRequest(TTL=-(-milliseconds // 1000), ID=id_)
             try:
-                return int((await self._checked(endpoints.GRANT, request)).ID)
+                response = await self._checked(endpoints.GRANT, request)
             except StoreRefused as error:
                 if "lease already exists" not in str(error):  # also after a lost response
                     raise
+            else:
+                self.cluster_id = response.header.cluster_id
+                return int(response.ID)
 
     async def renew_session(self, session: str) -> bool:
         """Renew the session's lease; return False if the lease has expired or was revoked."""
@@ -343,7 +346,9 @@ class EtcdStore(RemoteStore):
             if response.TTL <= 0:
                 return False
             # A leader renews leases without a quorum, so a deposed leader may have responded.
-            if (await self._header()).raft_term <= response.header.raft_term:
+            header = await self._header()
+            if header.raft_term <= response.header.raft_term:
+                self.cluster_id = header.cluster_id
                 return True
         raise NoAnswer("the leader changed during every attempt to renew the lease", sent=True)
 

@@ -277,3 +277,19 @@ def test_consul_indexes_continue_and_blocking_queries_return_after_a_recovery(tm
         call(server, "key", b"new")
         value, later = call(server, f"key?raw&index={index}&wait=5m")
         assert (value, later > index) == (b"new", True)
+
+
+@pytest.mark.slow
+def test_a_client_stops_renewing_its_lease_in_a_restored_etcd(tmp_path):
+    async def story(server):
+        async with shoal.connect(f"etcd://{server}") as client:
+            await (held := client.lock("held", ttl=6)).acquire()
+            async with client.lock("released", ttl=6):
+                await asyncio.to_thread(save, server, tmp_path / "backup")
+            await asyncio.to_thread(restore, server, tmp_path / "data", tmp_path / "backup")
+
+            async with client.lock("released", timeout=30):
+                assert not held.is_held
+
+    with shoal.etcd.testing.server(data_dir=tmp_path / "data") as server:
+        play(partial(story, server))
