@@ -6,7 +6,7 @@ The client fetches the list of servers from any cluster member, and does not joi
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from random import Random, SystemRandom
@@ -29,7 +29,7 @@ from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Done
 from shoal.node.wire.skip import encode_skip
-from shoal.node.wire.status import STATUS_REQUEST, ClusterStatus, decode_status
+from shoal.node.wire.status import STATUS_REQUEST, decode_absent, decode_status
 from shoal.node.wire.tls import TlsStream
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.gateways import Gateways
@@ -130,7 +130,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
             if now() > until or not is_starting:
                 raise Unreachable("; ".join(map(str, errors))) from errors[0].__cause__
             await asyncio.sleep(AGAIN)
-        self._comparing = self.spawn(self._compare(skip=self._tried))
+        self._comparing = self.spawn(self._compare(lambda it: it not in self._tried))
         await asyncio.wait([self._comparing], timeout=ADDRESS_TIMEOUT)
         self.spawn(self._refresh())
 
@@ -169,12 +169,15 @@ class ShoalServers(ShoalBackend, RemoteStore):
             await race(attempts, Unreachable)
         except AllFailed as failed:
             return failed.errors
-        if self._comparing is not None and self._comparing.done():
-            known = set(self._members) if self._affinity.is_formed else ()
-            self._comparing = self.spawn(self._compare(skip=known))
+        known = set(self._members) if self._affinity.is_formed else ()
+        self._compare_again(lambda it: it not in known)
         return []
 
-    async def _compare(self, skip: Collection[Address]) -> None:
+    def _compare_again(self, is_wanted: Callable[[Address], bool]) -> None:
+        if self._comparing is not None and self._comparing.done():
+            self._comparing = self.spawn(self._compare(is_wanted))
+
+    async def _compare(self, is_wanted: Callable[[Address], bool]) -> None:
         """Query the URL's addresses, because any of them may lead to a later cluster."""
 
         async def query(address: Address) -> None:
@@ -182,7 +185,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
                 await self._query(address)
 
         async def query_name(name: Address) -> None:
-            await asyncio.gather(*(query(it) for it in await self._resolve(name) if it not in skip))
+            await asyncio.gather(*map(query, filter(is_wanted, await self._resolve(name))))
 
         await asyncio.gather(*map(query_name, self._url.addresses))
 
@@ -278,21 +281,30 @@ class ShoalServers(ShoalBackend, RemoteStore):
                 some = self._rng.sample(self._members, min(len(self._members), CANDIDATES_MAX))
                 errors = await self._discover([it for it in some if it not in self._url.addresses])
                 due = now() + (0 if errors else self._rng.uniform(0.5, 1.5) * REFRESH_MAX)
+            elif silent := self._silent_addresses():  # a recovered server may have started there
+                self._compare_again(silent.__contains__)
 
-    async def _poll(self, client: StoreClient) -> ClusterStatus | None:
-        """Return one server's status; None unless it has a leader and lists only known servers."""
+    def _silent_addresses(self) -> set[Address]:
+        down = {(it.host, it.gossip_port) for it in self._servers.values() if not it.is_alive}
+        return down.difference(self._members)
+
+    async def _poll(self, client: StoreClient) -> bytes | None:
+        """Return one server's status; None unless it has a leader and agrees with the list."""
         server = self._polled or client.tracker.choose(RequestKind.STALE, "")
         self._polled = ""
         try:
             answer = await client.read_from(server, STATUS_REQUEST)
         except ConnectionError:
             return None
-        status = decode_status(answer.result, has_quorum=False) if type(answer) is Done else None
+        data = answer.result if type(answer) is Done else b""
+        status = decode_status(data, has_quorum=False)
         if status is None or status.leader is None:
             return None
         self._polled = server  # an idle client keeps one connection
         names = {known.name for known in self._servers.values()}
-        return status if names.issuperset(status.voters + status.learners) else None
+        live = {known.name for known in self._servers.values() if known.is_alive}
+        is_current = names.issuperset(status.voters + status.learners)
+        return data if is_current and live.isdisjoint(decode_absent(data)) else None
 
 
 def _failed(known: ServerInfo) -> ServerInfo:

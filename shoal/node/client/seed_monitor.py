@@ -28,7 +28,7 @@ ListMembers: TypeAlias = Callable[[Address, Sequence[bytes]], Awaitable[list[Rem
 
 
 class SeedMonitor:
-    """Searches while the client's cluster has no live server, or the pool holds another cluster."""
+    """Searches while the cluster or a seed's server is down, or the pool holds another cluster."""
 
     def __init__(self, machine: NodeMachine, discovery: Discovery, fetch: ListMembers) -> None:
         self._machine, self._discovery, self._fetch = machine, discovery, fetch
@@ -45,7 +45,8 @@ class SeedMonitor:
 
     @property
     def _is_needed(self) -> bool:
-        return bool(self._machine.foreign_servers) or self._is_down
+        machine = self._machine
+        return bool(machine.foreign_servers or machine.silent_seeds) or self._is_down
 
     @property
     def _is_down(self) -> bool:
@@ -56,8 +57,10 @@ class SeedMonitor:
     async def _search(self) -> None:
         while self._is_needed:
             addresses = await self._discovery.resolve_seeds()
+            if not self._is_down:
+                addresses = sorted(self._machine.silent_seeds)
             # One member's join is enough to merge the pools.
-            if self._is_down and self._rng.random() * len(self._machine.members) <= SEARCHES:
+            if self._rng.random() * len(self._machine.members) <= SEARCHES:
                 await asyncio.gather(*map(self._try, addresses))
             await asyncio.sleep(INTERVAL)
         self._task = None

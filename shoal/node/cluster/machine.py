@@ -31,7 +31,7 @@ from raft import (
     Message,
     Stored,
 )
-from serfevents import MembersChanged, NameConflictDecided, NameConflictSeen
+from serfevents import MembersChanged, NameConflictDecided, NameConflictSeen, Status
 from shoal.member.remote_member import decode_member
 from shoal.node.cluster.affinity import Affinity
 from shoal.node.cluster.bootstrap import (
@@ -228,6 +228,20 @@ class NodeMachine(SerfAgent):
     def used_cluster(self) -> str:
         """The ID of the cluster that receives this member's requests; "" if there is none yet."""
         return self._cluster or self.affinity.cluster
+
+    @property
+    def absent_servers(self) -> list[str]:
+        """The names of the servers that are down or belong to another cluster."""
+        down = [each for each in self.servers.values() if not each.is_alive]
+        return sorted({each.name for each in down + self.foreign_servers} - {self.name})
+
+    @property
+    def silent_seeds(self) -> set[Address]:
+        """The seeds at which a server is down, and no other member is alive."""
+        down = {(it.host, it.gossip_port) for it in self.own_servers.values() if not it.is_alive}
+        silent = down & self._seeds
+        live = (it.address for it in self.events.members if it.status is Status.ALIVE)
+        return silent and silent.difference(live)
 
     @property
     def is_led(self) -> bool:
@@ -439,11 +453,17 @@ class NodeMachine(SerfAgent):
         """
         if isinstance(output, NameConflict) and output.other.name == self.name and self._cluster:
             for known in list_servers([decode_member(output.other)]):
-                if are_related(self._cluster, known.server.joined):
+                if self._may_be_related(known):
                     self._namesake = known, self._now
                     self._members_changed()
                     return
         super()._report_member(output)
+
+    def _may_be_related(self, known: ServerInfo) -> bool:
+        assert self.store is not None
+        if self.store.replica.has_numeric_cluster:  # such an ID does not show its origin
+            return known.server.joined not in ("", self._cluster)
+        return are_related(self._cluster, known.server.joined)
 
     def _look(self) -> None:
         """Suspend or resume this server's participation in Raft, as the clone detector decides.

@@ -287,7 +287,7 @@ class StoreServer:
 
     def _read_stale(self, data: bytes) -> Answer:
         if data == STATUS_REQUEST:
-            return Done(encode_status(self._status()))
+            return Done(encode_status(self._status(), self._machine.absent_servers))
         return self._store.replica.query(data)
 
     def _status(self) -> ClusterStatus:

@@ -5,6 +5,8 @@ The request is a stale read with a reserved payload, as Shoal 0.4 expects.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
 from typing import Final
 
 import msgpack
@@ -30,9 +32,13 @@ class ClusterStatus:
     has_quorum: bool
 
 
-def encode_status(status: ClusterStatus) -> bytes:
-    """Return a server's response to `STATUS_REQUEST`."""
-    return STATUS_REQUEST + bytes(msgpack.packb((status.leader, status.voters, status.learners)))
+def encode_status(status: ClusterStatus, absent: Sequence[str] = ()) -> bytes:
+    """Return a server's response to `STATUS_REQUEST`.
+
+    `absent` names the servers that are down or belong to another cluster. Shoal 0.4 ignores it.
+    """
+    fields = status.leader, status.voters, status.learners, absent
+    return STATUS_REQUEST + bytes(msgpack.packb(fields))
 
 
 def decode_status(data: bytes, *, has_quorum: bool) -> ClusterStatus | None:
@@ -42,14 +48,24 @@ def decode_status(data: bytes, *, has_quorum: bool) -> ClusterStatus | None:
     >>> decode_status(encode_status(status), has_quorum=True) == status
     True
     """
+    match _fields(data):
+        case ((str() | None) as leader, tuple(voters), tuple(learners), *_) if all(
+            isinstance(server, str) for server in (*voters, *learners)
+        ):
+            return ClusterStatus(leader, voters, learners, has_quorum)
+    return None
+
+
+def decode_absent(data: bytes) -> frozenset[str]:
+    """Return the names that were passed to `encode_status` as `absent`."""
+    match _fields(data):
+        case (_, _, _, tuple(names), *_):
+            return frozenset(name for name in names if isinstance(name, str))
+    return frozenset()
+
+
+def _fields(data: bytes) -> object:
     if data.startswith(STATUS_REQUEST):
-        try:
-            fields = msgpack.unpackb(data[len(STATUS_REQUEST) :], use_list=False)
-        except (ValueError, TypeError):
-            return None
-        match fields:
-            case ((str() | None) as leader, tuple(voters), tuple(learners), *_) if all(
-                isinstance(server, str) for server in (*voters, *learners)
-            ):
-                return ClusterStatus(leader, voters, learners, has_quorum)
+        with suppress(ValueError, TypeError):
+            return msgpack.unpackb(data[len(STATUS_REQUEST) :], use_list=False)
     return None

@@ -197,3 +197,33 @@ def test_client_nodes_find_a_restore_under_another_name(tmp_path, monkeypatch):
             assert [await is_recovered(each) for each in clients] == [True, True]
 
     play(story)
+
+
+@pytest.mark.parametrize("kind", ["node", "connect"])
+@pytest.mark.parametrize("shares_pool", [False, True])
+def test_a_client_soon_leaves_an_old_majority_that_still_serves(
+    tmp_path, monkeypatch, kind, shares_pool
+):
+    monkeypatch.setattr("shoal.node.client.seed_monitor.INTERVAL", 0.2)
+    monkeypatch.setattr("shoal.member.discovery.SEARCH_INTERVAL", 1e6)
+    monkeypatch.setattr("shoal.remote.shoal.REFRESH", 0.2)
+    monkeypatch.setattr("shoal.remote.shoal.REFRESH_MAX", 1e6)
+
+    async def story():
+        async with AsyncExitStack() as stack:
+            start = stack.enter_async_context
+            leader, _, follower = await cluster(stack, tmp_path, 3)
+            at = f"127.0.0.1:{free_port()}" if shares_pool else where(follower)
+            await restore(leader, tmp_path, "other")
+            app = await start(client(kind, where(leader), at))
+            assert not await is_recovered(app)
+            await asyncio.sleep(1)  # the first refreshes are unconditional
+            if not shares_pool:
+                await follower.close()
+                await until(lambda: leader.machine.absent_servers)
+                await asyncio.sleep(1)
+            await start(node("other", tmp_path, bind=at, join=[where(leader)] * shares_pool))
+
+            await until(lambda: is_recovered(app), 0.2)
+
+    play(story)
