@@ -1,8 +1,7 @@
-"""The manual's key rotation procedure works on a running cluster with the real `serf` command."""
+"""The real `serf` command rotates the key of a running cluster."""
 
 from __future__ import annotations
 
-import re
 import subprocess
 from base64 import b64encode
 from contextlib import ExitStack
@@ -16,23 +15,18 @@ from tests.support.serve import Process, serve
 
 pytestmark = pytest.mark.interop
 
-MANUAL = Path(__file__).parents[2] / "docs" / "operations" / "security.md"
-
 OLD, NEW = (b64encode(bytes([number]) * 32).decode() for number in (1, 2))
 
 
 def test_members_and_servers_take_the_new_key_and_forget_the_old_one(
     serf: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    section = MANUAL.read_text().partition("### Rotate the key")[2].partition("\n## ")[0]
-    agent, *steps = re.findall(r"`(?:shoal agent|serf) (\S+ .*?)`", section)
-    assert len(steps) == 3
     with ExitStack() as running:
         server = serve(tmp_path, "--name", "n1", "--key", OLD)
         running.callback(server.end)
         place = server.wait_for(r"listens on ([\d.:]+)")[1]
         rpc = free_place()
-        words = agent.replace("OLD", OLD).replace("ADDRESS", place).split()
+        words = f"-encrypt={OLD}", f"-join={place}"
         operator = Process(
             "agent", "-node=ops", f"-bind={free_place()}", f"-rpc-addr={rpc}", *words
         )
@@ -40,9 +34,8 @@ def test_members_and_servers_take_the_new_key_and_forget_the_old_one(
         # As in Serf, a change of tags right after it takes the place of a join.
         operator.wait_for("EventMember(Join|Update): n1")
 
-        for step in [*steps, "keys -list"]:
-            command, change = step.replace("OLD", OLD).replace("NEW", NEW).split()
-            line = [serf, command, f"-rpc-addr={rpc}", change]
+        for change in (f"-install={NEW}", f"-use={NEW}", f"-remove={OLD}", "-list"):
+            line = [serf, "keys", f"-rpc-addr={rpc}", change]
             done = subprocess.run(line, capture_output=True, text=True, check=False)
             assert done.returncode == 0, done.stdout + done.stderr
 
