@@ -112,7 +112,7 @@ class Server(FrontendServer):
         async def serve(
             sockets: _Sockets, grpc: Mapping[bytes, Method], json: Mapping[bytes, Method]
         ) -> None:
-            http = _http(backend, json, lambda: metrics(backend, watching, telemetry))
+            http = _http(backend, json, lambda: metrics(backend, watching, telemetry, tls))
             port = Port(grpc, http, telemetry, self.node.answer_soon, settings)
             self._stack.push_async_callback(port.close)
             for url, bound in sockets:

@@ -89,10 +89,13 @@ class ReloadingContext(ssl.SSLContext):
         self._current = build()
 
     def wrap_bio(self, *args: Any, **options: Any) -> ssl.SSLObject:
-        """Reload the TLS files if they have changed, then wrap a new connection.
+        """Wrap a new connection; asyncio calls this method for each client."""
+        return self._reloaded().wrap_bio(*args, **options)
 
-        asyncio calls this method for each client.
-        """
+    def get_ca_certs(self, binary_form: bool = False) -> Any:
+        return self._reloaded().get_ca_certs(binary_form)
+
+    def _reloaded(self) -> ssl.SSLContext:
         stamps = self._read_stamps()
         if stamps != self._stamps:
             self._stamps = stamps
@@ -104,7 +107,7 @@ class ReloadingContext(ssl.SSLContext):
                 )
             else:
                 LOGGER.info("reloaded the TLS files")
-        return self._current.wrap_bio(*args, **options)
+        return self._current
 
     def _read_stamps(self) -> list[tuple[int, int, int]]:
         try:

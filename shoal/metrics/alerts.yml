@@ -94,7 +94,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: a TLS certificate ({{ $labels.certificate }}) expires within 14 days; new connections to the store then fail"
+          summary: "{{ $labels.instance }}: a TLS certificate ({{ $labels.certificate }}) expires within 14 days; new connections then fail"
 
       - alert: StateDiverged
         expr: >

@@ -406,7 +406,7 @@ class NodeCore(CoordinationAPI, MemberCore):
 
     def metrics(self) -> str:
         """Return the metrics in Prometheus text format; see `shoal.metrics.serve`."""
-        figures = super().metrics() + render(expiry_metrics(self.settings.tls))
+        figures = super().metrics() + render(expiry_metrics(self.settings.tls_context))
         return figures + ("" if self.server is None else self.server.metrics())
 
     def store_client(self) -> StoreClient:

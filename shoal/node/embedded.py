@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import ssl
+from collections.abc import Callable, Iterator
 from typing import Any, Final, Self
 
 from raft import Role
 from shoal.drivers.asyncio_driver import Driver
+from shoal.metrics import Family
+from shoal.node.admin.overview import foreign_gauge
 from shoal.node.application import NodeApplication
 from shoal.node.client.client import StoreClient
 from shoal.node.cluster.machine import NodeMachine
@@ -15,6 +18,7 @@ from shoal.node.core import NodeCore
 from shoal.node.server.metrics import Timings
 from shoal.node.server.server import Answering
 from shoal.node.state.versions import INITIAL
+from shoal.node.wire.certificate_expiry import expiry_metrics
 from shoal.node.wire.responses import Answer, Done
 
 __all__ = ["EmbeddedNode"]
@@ -72,6 +76,22 @@ class EmbeddedNode(NodeApplication):
         """Why this server must not serve from its replica: it has halted or diverged. Else ""."""
         store = self.machine.store
         return "" if store is None else store.machine.problem
+
+    @property
+    def foreign_names(self) -> list[str]:
+        """The names of the live servers of other clusters in the gossip pool."""
+        return sorted(each.name for each in self.machine.foreign_servers)
+
+    @property
+    def tls_context(self) -> ssl.SSLContext | None:
+        """A context with the operator's certificates for connections between members."""
+        return self.core.settings.tls_context
+
+    def alert_metrics(self, client_port: ssl.SSLContext | None) -> Iterator[Family]:
+        """Yield the metrics of the alerts `TwoClusters` and `CertificateExpiring`."""
+        if self.machine.store is not None:
+            yield foreign_gauge(self.machine.foreign_servers)
+        yield from expiry_metrics(self.tls_context, client_port)
 
     @property
     def is_activating(self) -> bool:

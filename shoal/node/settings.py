@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Mapping
 from functools import partial
 from typing import Any, Final
@@ -12,7 +13,7 @@ import raft
 from shoal.member.options import check_count, check_port, check_request_timeout
 from shoal.node.objects.definition import ServerDefinition, define_all
 from shoal.node.state.limits import Limits
-from shoal.node.wire.certificates import Certificates, read_tls
+from shoal.node.wire.certificates import Certificates, Pair, read_tls
 from shoal.node.wire.framing import clamp_to_frame_size
 
 #: The default timeout of a store request, in seconds.
@@ -59,6 +60,11 @@ class NodeSettings:
     @property
     def store_limits(self) -> Limits:
         return Limits(self.quota, self.history_size)
+
+    @property
+    def tls_context(self) -> ssl.SSLContext | None:
+        """The current context for inbound connections, if the operator has supplied `tls`."""
+        return self.tls.contexts()[0] if isinstance(self.tls, Pair) else None
 
     @classmethod
     def split(cls, arguments: Mapping[str, Any]) -> tuple[NodeSettings, dict[str, Any]]:

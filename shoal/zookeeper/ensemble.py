@@ -15,6 +15,7 @@ import raft
 from shoal.errors import CannotStart
 from shoal.frontend.node import FrontendNode
 from shoal.net.addresses import format_address
+from shoal.node.cluster.lineage import are_related
 from shoal.node.cluster.roster import Assignment
 from shoal.node.cluster.server_tag import Stage
 from shoal.zookeeper.settings import EVERYWHERE, Member, Settings
@@ -50,7 +51,7 @@ class ZookeeperNode(FrontendNode):
         return zxid, result
 
     def is_outnumbered(self, participants: Collection[str]) -> bool:
-        """Return whether a majority of `participants` are alive but in a different Raft cluster.
+        """Return whether a majority of `participants` are alive but in an unrelated Raft cluster.
 
         `participants` holds the names of the ensemble's voting servers. Such a split can happen
         after `shoal zookeeper import`, which puts the data on only one server. If that server is
@@ -61,6 +62,7 @@ class ZookeeperNode(FrontendNode):
             for known in self.machine.servers.values()
             if known.is_alive and known.name in participants
             if known.server.stage is Stage.MEMBER and known.server.cluster != self.machine.cluster
+            if not are_related(self.machine.cluster, known.server.cluster)
         ]
         return bool(self.machine.cluster) and 2 * len(elsewhere) > len(participants)
 

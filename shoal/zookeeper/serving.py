@@ -88,7 +88,7 @@ class Server(FrontendServer):
         self._begin(sessions.live())
         if (settings.directory / "initialize").exists():
             self._begin(self._remove_initialize_file())
-        figures = Figures(sessions, settings)
+        figures = Figures(sessions, settings, tls)
         answer = partial(answer_word, figures)
         for each, context in bound:
             await self._listen(lambda: Connection(sessions, settings, answer), each, context)

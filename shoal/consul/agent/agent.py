@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import ssl
 import tempfile
 import time
 from collections.abc import Awaitable, Callable, Iterable
@@ -267,6 +268,11 @@ class Agent:
 
     async def _serve(self) -> None:
         """Do nothing; `ServingAgent` overrides this method to open the HTTP and DNS listeners."""
+
+    @property
+    def https_context(self) -> ssl.SSLContext | None:
+        """The TLS context of new HTTPS connections; None without an HTTPS listener."""
+        return None
 
     async def _work(self) -> None:
         """Run the background tasks that last until the agent stops."""

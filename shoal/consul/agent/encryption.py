@@ -43,6 +43,7 @@ class AgentCertificates:
         self._name = f"server.{datacenter}.{settings.domain.strip('.')}"
         self._verifies_incoming = settings.verify_incoming or settings.verify_incoming_rpc
         self._made_for: object = None
+        self._from_files: ssl.SSLContext | None = None
         self._accepting = self._connecting = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
 
     @property
@@ -65,6 +66,11 @@ class AgentCertificates:
             return TlsStream(self._connecting, accepts=False, name=self._name)
         return TlsStream(self._connecting, accepts=False) if self._keys() else None
 
+    def from_files(self) -> ssl.SSLContext | None:
+        """Return a context with the current files, and without the derived certificates."""
+        self.update()
+        return self._from_files
+
     # --- internals
 
     def update(self) -> None:
@@ -81,7 +87,10 @@ class AgentCertificates:
             made_for = keys, [file.stat().st_mtime_ns for file in self._files()]
             if made_for != self._made_for:
                 incoming, outgoing = self._for_incoming(keys), self._for_outgoing(keys)
+                from_files, _ = mutual_contexts()
+                self._load(from_files)
                 self._accepting, self._connecting = incoming, outgoing
+                self._from_files = from_files if self._files() else None
                 self._made_for = made_for
         except (OSError, ssl.SSLError):
             if self._made_for is None:

@@ -40,7 +40,8 @@ async def as_text(agent: Agent) -> str:
     """Return the metrics in the Prometheus text format."""
     figures, help_ = await _figures(agent), agent.telemetry.help
     times = [summary(name, help_.get(name, name), each) for name, each in _times(agent).items()]
-    return render([*figures, *times, *_process(agent)])
+    for_alerts = agent.node.alert_metrics(agent.https_context)
+    return render([*figures, *times, *_process(agent), *for_alerts])
 
 
 async def as_json(agent: Agent) -> dict[str, Any]:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ssl
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -17,7 +18,7 @@ from raft import (
     RemoveMember,
 )
 from serfevents import Member as Peer
-from shoal.consul.agent.encryption import Keys
+from shoal.consul.agent.encryption import AgentCertificates, Keys
 from shoal.consul.agent.gossip_keys import GossipKeys
 from shoal.consul.state.acl_gate import AclGate
 from shoal.consul.state.replica import ConsulReplica
@@ -59,7 +60,7 @@ class ConsulNode(GossipKeys, EmbeddedNode):
         *,
         keyring: Path | None = None,
         allowed: Iterable[str] = (),
-        certify: Callable[[Keys], Certificates | None] | None = None,
+        certify: Callable[[Keys], AgentCertificates | None] | None = None,
         other_keys: Keys = tuple,
         gate: AclGate | None = None,
         **options: Any,
@@ -68,6 +69,7 @@ class ConsulNode(GossipKeys, EmbeddedNode):
         EmbeddedNode.__init__(self, name, **options)
         self._gate = gate or AclGate()
         self._certify_by = certify
+        self._certificates: AgentCertificates | None = None
         self._other_keys = other_keys
         self.relay: Callable[[bytes], Awaitable[Answer]] | None = None
         self.broken = asyncio.Event()
@@ -101,7 +103,13 @@ class ConsulNode(GossipKeys, EmbeddedNode):
         if self._certify_by is None:
             return super().make_certificates(tls, keyring)
         own: Keys = tuple if keyring is None else lambda: keyring.keys
-        return self._certify_by(lambda: tuple(dict.fromkeys((*own(), *self._other_keys()))))
+        made = self._certify_by(lambda: tuple(dict.fromkeys((*own(), *self._other_keys()))))
+        self._certificates = made
+        return made
+
+    @property
+    def tls_context(self) -> ssl.SSLContext | None:
+        return None if self._certificates is None else self._certificates.from_files()
 
     def on_failed(self, reason: NotRunning) -> None:  # noqa: ARG002 - calls raise the reason
         """Set `broken`."""

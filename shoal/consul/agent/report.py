@@ -59,6 +59,8 @@ async def statistics(agent: Agent) -> dict[str, dict[str, str]]:
         "leader": _word(agent.node.leads),
         "leader_addr": known.leader,
     }
+    if foreign := agent.node.foreign_names:
+        figures["consul"]["foreign_servers"] = ",".join(foreign)
     figures["raft"] = _raft_statistics(agent, store.raft, known)
     if wide := agent.datacenters.statistics():
         figures["serf_wan"] = wide

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ssl
 from collections.abc import Callable
 
 from shoal.consul.agent.agent import Agent
@@ -40,6 +41,10 @@ class ServingAgent(Agent):
                 self._names.append(names)
                 self.dns_address = self.dns_address if self.dns_address[1] else address
                 port = address[1]  # reuse a chosen free port on all addresses
+
+    @property
+    def https_context(self) -> ssl.SSLContext | None:
+        return self._web.tls
 
     def _apply_reload(self, read: Settings) -> None:
         """Apply the settings that can change without a restart.

@@ -168,6 +168,11 @@ class HttpServer:
             port = addresses[0][1]  # reuse a chosen free port on all addresses
         return addresses[0]
 
+    @property
+    def tls(self) -> ssl.SSLContext | None:
+        """The TLS context of new HTTPS connections."""
+        return None if self._secure is None else self._secure.current
+
     def use_tls(self, context: ssl.SSLContext) -> None:
         """Use another TLS context for new HTTPS connections."""
         assert self._secure is not None

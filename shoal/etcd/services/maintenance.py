@@ -55,6 +55,7 @@ class Maintenance:
             f"memberID:{member} alarm:{kinds[kind].name} "
             for member, kind in sorted(copy.state.alarms)
         ]
+        foreign = [f"{name} belongs to another cluster" for name in node.foreign_names]
         response = pb.StatusResponse(
             header=self._backend.header(),
             version=VERSION,
@@ -64,7 +65,7 @@ class Maintenance:
             raftIndex=raft.commit_index,
             raftTerm=raft.term,
             raftAppliedIndex=copy.index,
-            errors=[*leaderless, *alarms, *filter(None, [self._backend.node.problem])],
+            errors=[*leaderless, *alarms, *filter(None, [node.problem]), *foreign],
             isLearner=self._backend.member_id in copy.state.learners,
         )
         return encoded(response)

@@ -5,6 +5,7 @@ Source: etcd's documentation "Metrics"; etcd contrib/mixin, for the dashboards' 
 
 from __future__ import annotations
 
+import ssl
 import time
 from collections.abc import Iterator
 from typing import Final
@@ -25,7 +26,9 @@ _STREAMS: Final = {
 }
 
 
-def metrics(backend: Backend, watching: Watching, telemetry: Telemetry) -> str:
+def metrics(
+    backend: Backend, watching: Watching, telemetry: Telemetry, tls: ssl.SSLContext | None
+) -> str:
     """Return all metrics in the format that Prometheus reads."""
     return render(
         [
@@ -34,6 +37,7 @@ def metrics(backend: Backend, watching: Watching, telemetry: Telemetry) -> str:
             *_watches(backend, watching),
             *_calls(telemetry),
             *_process(),
+            *backend.node.alert_metrics(tls),
         ]
     )
 

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from msgspec import structs
 
 from raft import Status
+from shoal.metrics import Family, gauge
 from shoal.net.addresses import format_address
 from shoal.node.admin.messages import Follower, Overview, Report, ServerStatus
 from shoal.node.cluster.lineage import relation
@@ -72,6 +73,10 @@ def combine(
 
 def foreign_problem(cluster: str, known: ServerInfo) -> str:
     return f"belongs to {relation(cluster, known.server.cluster).description}"
+
+
+def foreign_gauge(foreign: Collection[ServerInfo]) -> Family:
+    return gauge("shoal_store_foreign_servers", "Live servers of other clusters.", len(foreign))
 
 
 def _is_running(server: ServerStatus, known: Mapping[str, ServerInfo]) -> bool:

@@ -21,7 +21,7 @@ from shoal.node.admin.client import AdminClient
 from shoal.node.admin.errors import TryAgain
 from shoal.node.admin.membership import LeaderCommands
 from shoal.node.admin.messages import ANY, LEADER, AnyCommand, Overview, Report
-from shoal.node.admin.overview import combine, followers, foreign_problem
+from shoal.node.admin.overview import combine, followers, foreign_gauge, foreign_problem
 from shoal.node.cluster.server_tag import Stage, name_in
 from shoal.node.state.versions import COMPLETE
 from shoal.node.wire import responses
@@ -75,8 +75,7 @@ class AdminService:
 
     def metrics(self) -> Iterator[Family]:
         """Yield the number of servers of other clusters, and the leader's view of the voters."""
-        foreign = self._machine.foreign_servers
-        yield gauge("shoal_store_foreign_servers", "Live servers of other clusters.", len(foreign))
+        yield foreign_gauge(self._machine.foreign_servers)
         if self._raft.role is not Role.LEADER:
             return
         voters = self._raft.configuration.voters

@@ -5,6 +5,7 @@ Source: ZooKeeper ServerMetrics.java, ZooKeeperServer.java (dumpMonitorValues).
 
 from __future__ import annotations
 
+import ssl
 import time
 from collections.abc import Iterator
 from typing import Final
@@ -22,9 +23,10 @@ VERSION: Final = "3.8.0-shoal, built on 02/25/2022 08:49 UTC"
 class Figures:
     """The metrics of one server."""
 
-    def __init__(self, sessions: Sessions, settings: Settings) -> None:
+    def __init__(self, sessions: Sessions, settings: Settings, tls: ssl.SSLContext | None) -> None:
         self.sessions = sessions
         self.settings = settings
+        self._tls = tls
         self._began = time.monotonic()
 
     @property
@@ -57,6 +59,7 @@ class Figures:
         sessions, copy = self.sessions, self.sessions.copy
         traffic = sessions.traffic
         least, average, most = traffic.latency
+        foreign = ",".join(sessions.node.foreign_names)
         return {
             "version": VERSION,
             "server_state": self.mode,
@@ -76,6 +79,7 @@ class Figures:
             "uptime": self.uptime,
             **_files(),
             **self._followers(),
+            **({"foreign_servers": foreign} if foreign else {}),
         }
 
     def _followers(self) -> dict[str, float]:
@@ -100,6 +104,7 @@ class Figures:
         for name, value in self.monitor().items():
             if not isinstance(value, str):
                 yield gauge(name, f"The value that the `mntr` command reports for {name}.", value)
+        yield from self.sessions.node.alert_metrics(self._tls)
         timings = self.sessions.node.timings
         for name, what, times in (
             ("fsynctime", "Milliseconds per fsync of the Raft log.", timings.syncs),

@@ -6,6 +6,7 @@ import signal
 import subprocess
 import sys
 import time
+from urllib.request import urlopen
 
 import pytest
 
@@ -16,6 +17,8 @@ from tests.support.ports import free_port
 from tests.support.zookeeper.snapshots import write_snapshot
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+PROVIDER = "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider"
 
 
 class Ensemble:
@@ -102,6 +105,30 @@ def test_a_server_stops_serving_if_the_majority_has_bootstrapped_without_it(ense
     wait_for(lambda: "server.1: stops serving" in ensemble.log(1))
     with pytest.raises(ConnectionError):
         Client(ensemble.ports[1])
+
+
+def test_a_recovered_server_keeps_serving_when_the_lost_majority_returns(ensemble, tmp_path):
+    metrics = free_port()
+    settings = [f"metricsProvider.{each}" for each in ("httpHost=127.0.0.1", f"httpPort={metrics}")]
+    settings.append(f"metricsProvider.className={PROVIDER}")
+    ensemble.start([1, 2, 3], voters=[1, 2, 3])
+    with connect(ensemble.ports[1]) as client:
+        client.do(create("/kept"))
+    ensemble.kill(1, 2, 3)
+    assert main(["store", "recover", str(tmp_path / "1")]) == 0
+    ensemble.start([1], voters=[1, 2, 3], more="\n".join(settings))
+    connect(ensemble.ports[1]).close()
+
+    ensemble.start([2, 3], voters=[1, 2, 3])
+
+    wait_for(lambda: "zk_foreign_servers\tserver.2,server.3" in word(ensemble.ports[1], "mntr"))
+    wait_for(lambda: "zk_foreign_servers\tserver.1" in word(ensemble.ports[2], "mntr"))
+    with urlopen(f"http://127.0.0.1:{metrics}/metrics") as page:
+        assert b"shoal_store_foreign_servers 2" in page.read()
+    time.sleep(1)  # the server checks at each tick
+    with connect(ensemble.ports[1]) as client:
+        client.do(create("/kept/later"))
+    assert "stops serving" not in ensemble.log(1)
 
 
 def test_servers_that_are_removed_from_the_configuration_lose_their_votes(ensemble):
