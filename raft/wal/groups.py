@@ -210,7 +210,10 @@ class GroupStorage:
 
         Raises:
             WalDamaged: The file of the group's streamed snapshot is missing or truncated.
+            WalFailed: A write failed.
         """
+        if self._has_failed:
+            raise WalFailed("an earlier write failed: open the storage again")
         stored = unverified(self, group)
         if self._files is not None:
             self.snapshots(group).verify(stored)

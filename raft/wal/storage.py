@@ -8,6 +8,7 @@ on a simulated disk.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import cached_property
 from typing import Final
 
 from attrs import evolve
@@ -49,7 +50,6 @@ class WalStorage:
     Attributes:
         recovered: The details of what recovery found in the log files, such as an incomplete last
             write.
-        stored: The recovered state, to pass to `Raft` as `stored`.
         syncs: Number of times that `write` has synced a batch of `Persist`s, for statistics.
 
     >>> from random import Random
@@ -82,6 +82,7 @@ class WalStorage:
         self._has_failed = self._is_closed = False
         contents = read_log(disk, trailing=trailing)
         self.recovered, self.stored = contents.recovered, contents.stored
+        self._is_taken = False
         # Names of the current snapshot's file ("" without a snapshot), and of files to delete.
         self._snapshot = contents.snapshot_file
         self._obsolete = [name for name in snapshot_names(disk.names()) if name != self._snapshot]
@@ -92,6 +93,12 @@ class WalStorage:
         self._writer = WalWriter(self.recovered, log_id=log_id, segment_bytes=segment_bytes)
         self._sync_recovered()
         self._begin_segment()
+        self._first_names = disk.names()
+
+    @cached_property
+    def stored(self) -> Stored:
+        """The result of `load`, to pass to `Raft` as `stored`."""
+        return self._read()
 
     def load(self) -> Stored:
         """Return the stored state. After a `write`, the files are read again.
@@ -99,10 +106,15 @@ class WalStorage:
         Raises:
             WalFailed: A write failed.
         """
-        stored = self.stored
+        # Another storage that opens the directory begins a new segment.
+        return self.stored if self._disk.names() == self._first_names else self._read()
+
+    def _read(self) -> Stored:
+        if self._is_taken:
+            raise AttributeError("`take_stored` has freed the stored state")
         if self._has_failed:
             raise WalFailed("an earlier write failed: reopen the log")
-        return read_log(self._disk, trailing=self._trailing).stored if self.syncs else stored
+        return read_log(self._disk, trailing=self._trailing).stored
 
     def take_stored(self) -> Stored:
         """Return `stored`, and free this object's references to its snapshot and entries.
@@ -112,6 +124,7 @@ class WalStorage:
         """
         stored = self.stored
         del self.stored
+        self._is_taken = True
         self.recovered = evolve(self.recovered, entries=NO_ENTRIES)
         return stored
 
@@ -138,6 +151,7 @@ class WalStorage:
                 "recovered state"
             )
         self._has_failed = True
+        vars(self).pop("stored", None)
         disk, writer = self._disk, self._writer
         if writer.is_full:
             self._begin_segment()

@@ -9,6 +9,7 @@ unreferenced files, but never a reference to a missing file.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import cached_property
 from itertools import count
 from typing import Final, Protocol
 from zlib import crc32
@@ -214,7 +215,6 @@ class StreamingStorage:
         WalDamaged: The file of the stored snapshot is missing or truncated.
 
     Attributes:
-        stored: The state that the server starts from.
         snapshots: The snapshot files.
     """
 
@@ -222,8 +222,12 @@ class StreamingStorage:
         self._log = log
         self._has_failed = False
         self.snapshots = SnapshotFiles(disk)
-        self.stored = evolve(log.load(), streaming=True)
         self.snapshots.delete_all_but([self.snapshots.verify(self.stored)])
+
+    @cached_property
+    def stored(self) -> Stored:
+        """The result of `load`, to pass to `Raft` as `stored`."""
+        return self.load()
 
     def load(self) -> Stored:
         """Return the stored state, including every completed write."""
@@ -242,6 +246,7 @@ class StreamingStorage:
         if self._has_failed:
             raise WalFailed("an earlier write failed: open the storage again")
         self._has_failed = True
+        vars(self).pop("stored", None)
         self.snapshots.store_chunks(persists)
         self._log.write(persists)
         self.snapshots.delete_obsolete(persists)

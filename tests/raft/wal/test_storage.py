@@ -52,10 +52,10 @@ def test_a_snapshot_that_a_crash_tore_is_written_again() -> None:
     persist = Persist(1, HardState(1), NO_ENTRIES, snapshot)
     driver = WalStorage(disk, log_id=LOG)
     disk.append(f"{3:020}.snapshot", b"da")  # the next life's first record is the third
+    assert driver.load().snapshot is None
 
     WalStorage(disk, log_id=LOG).write([persist])
 
-    assert driver.load().snapshot is None
     assert WalStorage(disk, log_id=LOG).load().snapshot == snapshot
 
 
