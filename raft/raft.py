@@ -600,6 +600,7 @@ class Raft:
         *,
         state: SnapshotData | SnapshotFile | None = None,
         index: int = 1,
+        commands: Sequence[bytes] = (),
     ) -> None:
         """Bootstrap a new cluster: the configuration becomes the first entry of the log.
 
@@ -608,8 +609,8 @@ class Raft:
         will join an existing cluster.
 
         If `configuration.cluster_id` is empty, a cluster ID is generated. With one member, the ID
-        is random. With several members, the ID is a hash of the configuration, `state` and
-        `index`, so servers that differ in these do not form a cluster. If you choose the ID, you
+        is random. With several members, the ID is a hash of the configuration and the other
+        arguments, so servers that differ in these do not form a cluster. If you choose the ID, you
         must ensure that their states are equal.
 
         Args:
@@ -618,10 +619,12 @@ class Raft:
             state: The application's initial state, in the form that `compact` accepts. It becomes
                 the first snapshot. Every server, including this one, receives `SnapshotInstalled`.
             index: The log index of `state`. Commands get higher indexes.
+            commands: The payloads of the entries that follow `state`. They are committed at once.
 
         Raises:
             AlreadyBootstrapped: The server has a log or a nonzero term.
-            ValueError: The configuration does not contain this server, or `index` is invalid.
+            ValueError: The configuration does not contain this server, `index` is invalid, or
+                there are `commands` but no `state`.
         """
         core = self._core
         check_configuration(configuration)
@@ -635,14 +638,17 @@ class Raft:
         data = None if state is None else check_snapshot(index, state, streaming=core.streaming)
         if index != 1 and (data is None or not 1 <= index <= INDEX_MAX // 2):
             raise ValueError(f"the first index needs a state, and must be from 1 to 2**62: {index}")
+        payloads = check_payloads(commands, INDEX_MAX)[0] if commands else ()
+        if payloads and data is None:
+            raise ValueError("the first commands need a state")
         self._core.clock(now)
         self._server.elections.become_follower(1, None, Cause.FORCED)
-        configuration = with_cluster_id(core, configuration, data, index)
+        configuration = with_cluster_id(core, configuration, data, index, payloads)
         if data is None:
             force_configuration(core, self._server.durability, configuration)
         else:
             snapshot = Snapshot(index, 1, configuration, index, data)
-            force_snapshot(core, self._server.durability, snapshot)
+            force_snapshot(core, self._server.durability, snapshot, payloads)
 
     def change(
         self,

@@ -17,8 +17,10 @@ from raft.entries import Entries, Entry, EntryKind
 from raft.groups.identity import Replica
 from raft.groups.mover import INITIAL
 from raft.membership.configuration import Configuration
+from raft.raft import Raft
+from raft.statemachine.backups import BackupHeader
 from raft.statemachine.initial import InitialState
-from raft.statemachine.state import ReplicaStatus
+from raft.statemachine.state import ReplicaStatus, is_command
 from raft.stored import HardState, Snapshot, Stored
 from raft.wal.streaming import SnapshotFiles
 
@@ -54,7 +56,6 @@ class Bootstrap:
     """The arguments of `Groups.create`. The snapshot's `chunks` may be readable only once.
 
     Attributes:
-        source: The cluster ID in a backup, or "".
         is_unversioned: Whether a state was passed without a version.
     """
 
@@ -63,7 +64,7 @@ class Bootstrap:
     generation: int
     chunks: Iterable[bytes] | None = None
     first_index: int = 1
-    source: str = ""
+    backup: BackupHeader | None = None
     is_unversioned: bool = False
 
     def set_state(self, state: bytes | Iterable[bytes] | None, index: int, version: int) -> None:
@@ -79,7 +80,11 @@ class Bootstrap:
         chunks = initial.read()
         self.chunks = chain([initial.header(ReplicaStatus().name, initial.version or 1)], chunks)
         self.first_index, self.is_unversioned = initial.index, initial.version is None
-        self.source = "" if initial.backup is None else initial.backup.cluster_id
+        self.backup = initial.backup
+
+    @property
+    def commands(self) -> tuple[bytes, ...]:
+        return () if self.backup is None else self.backup.commands
 
     def replica(self, host: str) -> str:
         return Replica(host, self.generation, 1).id
@@ -98,10 +103,12 @@ class Bootstrap:
             voters=voters, metadata=dict.fromkeys(voters, INITIAL), cluster_id=cluster_id
         )
         entries = [Entry(1, 1, b"", EntryKind.CONFIGURATION, configuration)]
+        if data is not None:
+            entries = [Entry(1, at, each) for at, each in enumerate(self.commands, index + 1)]
         stored = Stored(
-            hard_state=HardState(max(1, vote.term), vote.voted_for, index),
+            hard_state=HardState(max(1, vote.term), vote.voted_for, index + len(self.commands)),
             snapshot=None if data is None else Snapshot(index, 1, configuration, index, data),
-            entries=Entries.of(entries if data is None else []),
+            entries=Entries.of(entries),
             streaming=files is not None,
         )
         return stored, cluster_id
@@ -123,6 +130,18 @@ class Bootstrap:
                 stacklevel=6,
             )
 
+    def warn_if_incomplete(self, old: Raft, applied: int) -> None:
+        """Warn if a snapshot of the application cannot include all commands of the replaced log."""
+        unapplied = old.entries(applied + 1, old.last_index).commands()
+        is_snapshot = self.chunks is not None and self.backup is None
+        if is_snapshot and any(is_command(entry) for _, entry in unapplied):
+            warn(
+                f"this host's replica of the group {self.group!r} has not applied its last"
+                " commands, which may have been acknowledged: pass its `Applier.backup`",
+                RuntimeWarning,
+                stacklevel=6,
+            )
+
     def _read(self, consume: Callable[[Iterator[bytes]], _T]) -> tuple[_T | None, str]:
         """Hash all arguments into a cluster ID, so that hosts that disagree form no group."""
         digest = sha256(msgpack.packb((self.group, self.hosts, self.generation)))
@@ -133,4 +152,6 @@ class Bootstrap:
                 yield chunk
 
         result = None if self.chunks is None else consume(hashed(self.chunks))
+        for command in self.commands:
+            digest.update(sha256(command).digest())
         return result, digest.hexdigest()[:16]

@@ -152,15 +152,17 @@ class Group(Generic[M]):
     def is_restored(self) -> bool:
         """Whether the application has the state that the group was created with."""
         snapshot = self.raft.snapshot
-        return snapshot is None or snapshot.term > 1 or self._applied >= snapshot.index
+        if snapshot is None or snapshot.term > 1:
+            return True
+        return self.applied >= max(snapshot.index, self._stored_commit)
 
     @property
     def has_started(self) -> bool:
-        applied = self._applied
+        applied = self.applied
         return applied >= self._stored_commit and (self.raft.term_at(applied) or 0) > 1
 
     @property
-    def _applied(self) -> int:
+    def applied(self) -> int:
         return getattr(self.machine, "applied_index", self.raft.applied_index)
 
     def is_receiver_of(self, message: Message) -> bool:

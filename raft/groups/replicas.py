@@ -312,6 +312,8 @@ class Replicas(Generic[M]):
             machine = self._make(name, server, stored, now)
             self._check_made(machine, server, stored)
             bootstrap.warn_if_unversioned(machine)
+            if (old := self.groups.get(name)) is not None:
+                bootstrap.warn_if_incomplete(old.raft, old.applied)
             is_accepted = True
         finally:
             if not is_accepted and files and stored.snapshot and (file := stored.snapshot.file):
@@ -338,7 +340,9 @@ class Replicas(Generic[M]):
         views = [each.view for each in (*replicas, *self.tombstones[bootstrap.group])]
         earlier = [view.cluster_id for view in views if 0 < view.generation < bootstrap.generation]
         inherited = [cluster_id for each in replicas for cluster_id in each.record.predecessors]
-        source = bootstrap.source if bootstrap.generation > 1 else ""
+        source = (
+            bootstrap.backup.cluster_id if bootstrap.backup and bootstrap.generation > 1 else ""
+        )
         return tuple(filter(None, dict.fromkeys([source, *earlier, *inherited])))[:HISTORY_MAX]
 
     def _store_first(self, group: Group[M], stored: Stored, *, is_replacing: bool) -> None:

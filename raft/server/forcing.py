@@ -37,7 +37,11 @@ def complete_configuration(core: Core, configuration: Configuration) -> Configur
 
 
 def with_cluster_id(
-    core: Core, configuration: Configuration, state: SnapshotData | None, index: int
+    core: Core,
+    configuration: Configuration,
+    state: SnapshotData | None,
+    index: int,
+    commands: tuple[bytes, ...],
 ) -> Configuration:
     """Return a new cluster's `configuration` with a cluster ID.
 
@@ -53,14 +57,19 @@ def with_cluster_id(
         file = SnapshotFile.referred_to(state)
         size, checksum = (len(state), crc32(state)) if file is None else (file.size, file.checksum)
         seed += b" %d %d %d" % (index, size, checksum)
+        seed += b"".join([sha256(command).digest() for command in commands])
     return evolve(configuration, cluster_id=sha256(seed).hexdigest()[:16])
 
 
-def force_snapshot(core: Core, durability: Durability, snapshot: Snapshot) -> None:
-    """Begin an empty log with `snapshot`, as if a leader had sent it."""
+def force_snapshot(
+    core: Core, durability: Durability, snapshot: Snapshot, commands: tuple[bytes, ...]
+) -> None:
+    """Begin an empty log with `snapshot` and `commands`, as if a leader had committed them."""
     core.log = Log(snapshot.index, snapshot.term)
     durability.replaced(snapshot, 0)
-    core.snapshot, core.commit = snapshot, snapshot.index
+    if commands:
+        core.log.append(snapshot.term, commands)
+    core.snapshot, core.commit = snapshot, core.log.last_index
     core.cluster_id = snapshot.configuration.cluster_id
 
 

@@ -15,6 +15,7 @@ from typing import Any, Final, Protocol, cast
 from attrs import evolve
 
 from raft.entries import NO_ENTRIES, Entries
+from raft.membership.configuration import Configuration
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
 from raft.statemachine.backups import BackupHeader, write_backup
 from raft.statemachine.checkpoints import Checkpoints
@@ -31,6 +32,7 @@ from raft.statemachine.state import (
     read_header,
     split_header,
 )
+from raft.statemachine.tail import LogTail, without_sessions
 from raft.stored import Snapshot, SnapshotData, SnapshotFile, Stored
 from raft.wal.streaming import SnapshotFiles
 
@@ -104,9 +106,8 @@ class Applier(SessionState):
     A task is an `Apply`, `Query`, `TakeSnapshot` or `Restore` output. Each command is executed at
     most once, even if the command is retried.
 
-    An applier shares no state with its `ReplicatedStateMachine`, so the applier may run on another
-    thread. An applier also implements the `raft.testing.Application` protocol, for use in simulated
-    clusters.
+    An applier may run on another thread than its `ReplicatedStateMachine`. It also implements the
+    `raft.testing.Application` protocol, for use in simulated clusters.
 
     Args:
         application: The application. Unless it implements `load_checkpoint`, it must be in the
@@ -124,9 +125,11 @@ class Applier(SessionState):
         "_checkpoints",
         "_cluster_id",
         "_is_chunked",
+        "_members",
         "_preloaded",
         "_requests",
         "_snapshots",
+        "_tail",
         "application",
     )
 
@@ -144,6 +147,8 @@ class Applier(SessionState):
             self._has_news = True
         self._batch = NO_ENTRIES
         self._cluster_id = ""
+        self._members: tuple[str, ...] = ()
+        self._tail: LogTail | None = None
         self._preloaded: Preloaded | None = None
         if isinstance(application, type):
             raise TypeError(f"application must be an instance, not the class {application!r}")
@@ -184,6 +189,14 @@ class Applier(SessionState):
         """
         if self._checkpoints is not None:
             self._checkpoints.check(stored)
+            # A durable state can be backed up before the first task.
+            self._tail = self._tail or LogTail(stored.entries)
+            for configuration in _configurations(stored):
+                self._configure(configuration)
+
+    def _configure(self, configuration: Configuration) -> None:
+        self._cluster_id = configuration.cluster_id or self._cluster_id
+        self._members = configuration.members
 
     def run(self, task: Task) -> Any:
         """Run an `Apply`, `Query`, `TakeSnapshot` or `Restore` task on the application.
@@ -204,6 +217,7 @@ class Applier(SessionState):
         match task:
             case Apply(entries):
                 if task.stored is not None:
+                    self._tail = task.tail
                     self.check(task.stored)
                 return self._apply_all(entries)
             case Query() | TakeSnapshot() if self.halted is not None:
@@ -219,6 +233,7 @@ class Applier(SessionState):
                 return self._take_snapshot() if self.index == index and not self._is_early else None
             case Restore(snapshot):
                 if task.stored is not None:
+                    self._tail = task.tail
                     self.check(task.stored)
                 return self._install(snapshot)
             case _:
@@ -320,14 +335,14 @@ class Applier(SessionState):
         yield from self._application_chunks(self.control)
 
     def backup(self) -> bytes:
-        """Return the application's state with its version, its cluster's ID and a checksum.
+        """Return the application's state with its version, its cluster's identity and a checksum.
 
         Pass the result as `initial_state`, or as the `state` of `raft.groups.Groups.create`. It
-        includes the commands that this server has applied; complete a query first to include all
-        acknowledged ones. Do not call this method while a task runs.
+        includes every command in this server's log: a restore applies those that are not applied
+        yet, because they may have been acknowledged. Do not call this method while a task runs.
 
         Raises:
-            ValueError: This server has no state yet.
+            ValueError: This server has no state yet, or its log needs a later release.
         """
         return b"".join(self.backup_chunks())
 
@@ -335,7 +350,11 @@ class Applier(SessionState):
         """Return a `backup` in chunks. Read them all before the next task runs."""
         if not self.index or self._is_early:
             raise ValueError("this server has no state to back up yet")
-        header = BackupHeader(self.control.version(self.name), self.index, self._cluster_id)
+        tail = [] if self._tail is None else self._tail.after(self.index)
+        later = [each.configuration.members for each in tail if each.configuration is not None]
+        members = tuple(dict.fromkeys(chain(self._members, *later)))
+        version, commands = self.control.version(self.name), without_sessions(self, tail)
+        header = BackupHeader(version, self.index, self._cluster_id, members, commands)
         return write_backup(header, self._application_chunks(self.control))
 
     def _application_chunks(self, control: Control) -> Iterator[bytes]:
@@ -392,7 +411,7 @@ class Applier(SessionState):
         self._check_reached(entries.first_index - 1)
         for index, configuration in entries.marks:
             if configuration is not None:
-                self._cluster_id = configuration.cluster_id or self._cluster_id
+                self._configure(configuration)
                 if index == 1 >= self.index and len(configuration.members) > 1:
                     self._preloaded, self._has_news = self._measure(), True
         included, self._batch = self.index, entries
@@ -407,7 +426,8 @@ class Applier(SessionState):
 
     def _install(self, snapshot: Snapshot) -> Results | None:
         """Restore a snapshot, unless the log is already applied up to the snapshot's index."""
-        self._cluster_id, self._preloaded = snapshot.configuration.cluster_id, None
+        self._configure(snapshot.configuration)
+        self._preloaded = None
         if snapshot.index > self.index and self.halted is None:
             try:
                 if snapshot.file is not None:
@@ -434,6 +454,11 @@ class Applier(SessionState):
                 f"the task needs the state at index {index}, but the state is at index"
                 f" {self.index}: run every task, in order"
             )
+
+
+def _configurations(stored: Stored) -> list[Configuration]:
+    first = [] if stored.snapshot is None else [stored.snapshot.configuration]
+    return [*first, *(each for _, each in stored.entries.marks if each is not None)]
 
 
 def _check_bytes(value: object, method: str) -> bytes:

@@ -1,10 +1,11 @@
 """The format of a backup, which describes the application's snapshot that it contains.
 
-    `_MAGIC`, the header's size (2 bytes), the header, the snapshot, BLAKE2b of the header and
-    the snapshot (16 bytes)
+    `_MAGIC`, the header's size (2 bytes), the header, the commands, the snapshot, BLAKE2b of these
+    three (16 bytes)
 
-The header is the msgpack array `[format, version, index, cluster ID]`. A later release may append
-fields.
+The header is the msgpack array `[format, version, index, cluster ID, members, size of commands]`.
+The last two fields are optional, and a later release may append more. The commands are a msgpack
+array. Only format 2 has them, so that a reader of format 1 cannot skip them.
 """
 
 from __future__ import annotations
@@ -12,35 +13,47 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from itertools import chain
-from typing import Final
+from typing import Final, TypeGuard, TypeVar
 
 import msgpack
-from attrs import astuple, frozen
+from attrs import frozen
 
 from raft.statemachine.control import unpack
 
 _MAGIC: Final = b"\x89raft backup\r\n\x1a\n"
-_FORMAT: Final = 1
+_FORMATS: Final = (1, 2)
+#: This many IDs fit the header.
+_MEMBERS_MAX: Final = 128
 _DIGEST_BYTES: Final = 16
 _START: Final = len(_MAGIC) + 2
 _DAMAGED: Final = "the backup is truncated or damaged"
 
+_T = TypeVar("_T")
+
 
 @frozen
 class BackupHeader:
-    """The version and the log index of a backup's state, and the ID of its cluster."""
+    """What a backup holds besides the snapshot, whose version and log index come first.
+
+    Attributes:
+        commands: The payloads of the log entries to apply after the snapshot.
+    """
 
     version: int
     index: int
     cluster_id: str
+    members: tuple[str, ...] = ()
+    commands: tuple[bytes, ...] = ()
 
 
 def write_backup(header: BackupHeader, state: Iterable[bytes]) -> Iterator[bytes]:
     """Yield the chunks of a backup."""
-    packed = msgpack.packb((_FORMAT, *astuple(header)))
+    commands = [msgpack.packb(header.commands)] if header.commands else []
+    fields = header.version, header.index, header.cluster_id, header.members[:_MEMBERS_MAX]
+    packed = msgpack.packb((_FORMATS[len(commands)], *fields, sum(map(len, commands))))
     digest = blake2b(packed, digest_size=_DIGEST_BYTES)
     yield _MAGIC + len(packed).to_bytes(2, "big") + packed
-    for chunk in state:
+    for chunk in chain(commands, state):
         digest.update(chunk)
         yield chunk
     yield digest.digest()
@@ -58,17 +71,29 @@ def read_backup(chunks: Iterator[bytes]) -> tuple[BackupHeader | None, Iterator[
     end = _START + int.from_bytes(data[len(_MAGIC) : _START], "big")
     data = _extend(data, chunks, end)
     match unpack(data[_START:end]):
-        case (int(found), int(version), int(index), str(cluster_id), *_) if found == _FORMAT:
-            header = BackupHeader(version, index, cluster_id)
-            return header, _verified(data[_START:end], chain([data[end:]], chunks))
+        case (int(found), int(version), int(index), str(cluster_id), *rest) if found in _FORMATS:
+            members, size = (*rest, None)[:2] if rest else ((), 0)
         case _:
             raise ValueError(f"{_DAMAGED}, or was written by a later release")
+    if type(size) is not int or size < 0 or not _is_tuple_of(str, members):
+        raise ValueError(_DAMAGED)
+    data = _extend(data, chunks, end + size)
+    if not _is_tuple_of(bytes, commands := unpack(data[end : end + size])):
+        raise ValueError(_DAMAGED)
+    header = BackupHeader(version, index, cluster_id, members, commands)
+    return header, _verified(data[_START : end + size], chain([data[end + size :]], chunks))
+
+
+def _is_tuple_of(kind: type[_T], value: object) -> TypeGuard[tuple[_T, ...]]:
+    return type(value) is tuple and all(type(each) is kind for each in value)
 
 
 def _extend(data: bytes, chunks: Iterator[bytes], size: int) -> bytes:
-    while len(data) < size and (chunk := next(chunks, None)) is not None:
-        data += chunk
-    return data
+    parts, missing = [data] if data else [], size - len(data)
+    while missing > 0 and (chunk := next(chunks, None)) is not None:
+        parts.append(chunk)
+        missing -= len(chunk)
+    return b"".join(parts)
 
 
 def _verified(header: bytes, chunks: Iterator[bytes]) -> Iterator[bytes]:

@@ -47,6 +47,11 @@ class InitialState:
         self._state, self.index, self.version = state, index, version
         self.backup: BackupHeader | None = None
 
+    @property
+    def commands(self) -> tuple[bytes, ...]:
+        """The payloads of the entries that follow the first snapshot; known after `read`."""
+        return () if self.backup is None else self.backup.commands
+
     def read(self) -> Iterator[bytes]:
         """Read a backup's header, and return the chunks of the application's snapshot."""
         self.backup, chunks = read_backup(iter(self._state))

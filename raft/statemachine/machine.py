@@ -44,7 +44,7 @@ from raft.outputs import (
 from raft.raft import Raft
 from raft.statemachine.commands import Commands
 from raft.statemachine.control import CONTROL, HOLD, UNDECLARED, Control, control_entry
-from raft.statemachine.initial import first_configuration, first_state
+from raft.statemachine.initial import InitialState, first_configuration, first_state
 from raft.statemachine.membership import Goal, Membership, Mode
 from raft.statemachine.monitor import Monitor
 from raft.statemachine.origin import Origin
@@ -69,6 +69,7 @@ from raft.statemachine.state import (
     milliseconds,
     request_entry,
 )
+from raft.statemachine.tail import LogTail
 from raft.stored import (
     NOTHING_STORED,
     Snapshot,
@@ -185,8 +186,9 @@ class ReplicatedStateMachine:
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
         raft.may_replay = settings.starts_empty
         self.now = now
+        self._tail = LogTail(raft.entries(1, raft.last_index)) if status.records_origin else None
         # Passed on, and dropped, with the first task.
-        self._stored: Stored | None = stored
+        self._first: dict[str, Any] = {"stored": stored, "tail": self._tail}
         self._unapplied_size = 0
         self._outputs: deque[Output] = deque()
         # Request numbers start above an earlier process's numbers, if it used the same clock.
@@ -212,10 +214,19 @@ class ReplicatedStateMachine:
             self._applied = 0
             self._restore(stored.snapshot)
         if initial.members and not (raft.term or raft.last_index):
-            data = None if state is None else self._keep(state.snapshot(status))
-            raft.bootstrap(initial, now, state=data, index=1 if state is None else state.index)
+            self._bootstrap(initial, state, status)
         self._leadership = (raft.leader, raft.term, raft.configuration_index)
         self.update(status, now)
+
+    def _bootstrap(
+        self, members: Configuration, state: InitialState | None, status: ReplicaStatus
+    ) -> None:
+        raft, now = self.raft, self.now
+        if state is None:
+            raft.bootstrap(members, now)
+        else:
+            data = self._keep(state.snapshot(status))
+            raft.bootstrap(members, now, state=data, index=state.index, commands=state.commands)
 
     def _keep(self, chunks: Iterator[bytes]) -> SnapshotData | SnapshotFile:
         """Return the chunks of the first snapshot in the form that `Raft.bootstrap` accepts."""
@@ -271,14 +282,17 @@ class ReplicatedStateMachine:
         if type(output) is EntriesCommitted:
             self._dispatched += len(output.entries.payloads)
             self._unapplied_size += output.entries.size
-            self._outputs.append(Apply(output.entries, stored=self._stored))
-            self._stored = None
+            self._outputs.append(Apply(output.entries, **self._first))
+            self._first.clear()
         elif type(output) is not Persist:
             self._translate(output)
             if type(output) is SnapshotNeeded:  # Handled here; the driver gets only the task.
                 return ReplicatedStateMachine.poll(self)
-        elif output.snapshot is not None:
-            self._snapshots.writes.append((output.seq, output.snapshot.index))
+        else:
+            if self._tail is not None:
+                self._tail.on_persist(output, self._applied)
+            if output.snapshot is not None:
+                self._snapshots.writes.append((output.seq, output.snapshot.index))
         return output
 
     def next_timeout(self) -> float | None:
@@ -844,8 +858,8 @@ class ReplicatedStateMachine:
 
     def _restore(self, snapshot: Snapshot) -> None:
         self._dispatched = snapshot.index
-        self._outputs.append(Restore(for_application(snapshot), stored=self._stored))
-        self._stored = None
+        self._outputs.append(Restore(for_application(snapshot), **self._first))
+        self._first.clear()
 
     def _dispatch_query(self, query: Query) -> None:
         if refusal := self._refusal:

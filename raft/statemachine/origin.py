@@ -1,8 +1,8 @@
 """A cluster's origin: a random number that distinguishes clusters with the same cluster ID.
 
 Several first servers must derive the cluster ID from their arguments, so it recurs when a backup is
-restored twice. The first leader therefore proposes the origin before any request.
- Messages carry it, and it masks the session IDs that clients see.
+restored twice. The first leader therefore proposes the origin before any request. Messages carry
+it, and it masks the session IDs that clients see.
 
 A cluster whose first leader ran Shoal 0.4 has the origin 0, which matches any other.
 """
@@ -52,7 +52,8 @@ def origin_of(snapshot: Snapshot | None, entries: Entries) -> tuple[int, int]:
             return 0, snapshot.index
     for index, entry in entries.commands():
         fields = unpack(entry[1:]) if entry[:1] == CONTROL else ()
-        if fields[:1] != (INITIAL_STATE,):
+        # The commands of term 1 come from a backup.
+        if fields[:1] != (INITIAL_STATE,) and entries.term_at(index) > 1:
             return (NO_CONTROL.after(index, fields) or NO_CONTROL).origin, index
     return 0, 0
 

@@ -15,6 +15,7 @@ from attrs import define, field, frozen
 
 from raft.entries import Entries
 from raft.outputs import Output as RaftOutput
+from raft.statemachine.tail import LogTail
 from raft.stored import Snapshot, Stored
 
 
@@ -28,10 +29,12 @@ class Apply:
         entries: The entries to apply. They begin directly after the last index of the previous
             `Apply` or `Restore` task.
         stored: In a server's first task, the log that it started from, for `Applier.check`.
+        tail: In that task, the entries that are not applied, for `Applier.backup`.
     """
 
     entries: Entries
     stored: Stored | None = field(default=None, eq=False, repr=False, kw_only=True)
+    tail: LogTail | None = field(default=None, eq=False, repr=False, kw_only=True)
 
 
 @define
@@ -83,10 +86,12 @@ class Restore:
     Attributes:
         snapshot: The snapshot.
         stored: As in `Apply`.
+        tail: As in `Apply`.
     """
 
     snapshot: Snapshot
     stored: Stored | None = field(default=None, eq=False, repr=False, kw_only=True)
+    tail: LogTail | None = field(default=None, eq=False, repr=False, kw_only=True)
 
 
 @define

@@ -239,7 +239,7 @@ class SessionState:
             CannotApply: This code does not know the entry or its version.
         """
         kind = entry[:1]
-        if self._is_early and _is_command(entry):
+        if self._is_early and is_command(entry):
             raise self._unsupported(self.name, self.control.version(self.name))
         if kind == REQUEST and len(entry) >= REQUEST_OFFSET:
             self.index = index
@@ -343,7 +343,8 @@ class SessionState:
         return start + len(table).to_bytes(_WORD, "big") + table
 
 
-def _is_command(entry: bytes) -> bool:
+def is_command(entry: bytes) -> bool:
+    """Return whether a log entry holds a command of the application."""
     try:
         is_request = entry[:1] == REQUEST
         return entry[:1] == INTERNAL or (

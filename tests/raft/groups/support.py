@@ -34,6 +34,9 @@ class Hosts(GroupCluster):
     def raft(self, host):
         return self.replicas("g")[host].raft
 
+    def backup(self, host):
+        return self.replicas("g")[host].applier.backup()
+
     @property
     def leader(self):
         replicas = self.replicas("g")

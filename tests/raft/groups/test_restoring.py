@@ -159,6 +159,43 @@ def test_a_backup_keeps_its_version_and_a_snapshot_without_one_gives_a_warning()
     assert caught[0].filename == __file__
 
 
+def with_a_restarted_survivor(**options):
+    hosts = Hosts(**options)
+    hosts.do("a", "submit", b"last")
+    hosts.crash("b")
+    hosts.crash("c")
+    hosts.restart("a")
+    assert commands(hosts, "a") == [b"first"]
+    return hosts
+
+
+@pytest.mark.parametrize("streaming", [False, True])
+def test_the_backup_of_a_restarted_survivor_has_its_last_write(streaming):
+    hosts = with_a_restarted_survivor(streaming=streaming)
+
+    hosts.do("a", "create", [*"ade"], generation=2, state=hosts.backup("a"))
+
+    assert hosts.do("e", "query", b"") == [b"first", b"last"]
+
+
+def test_a_snapshot_of_a_restarted_survivor_gives_a_warning():
+    hosts = with_a_restarted_survivor()
+
+    with pytest.warns(RuntimeWarning, match="not applied its last commands") as caught:
+        hosts.machines["a"].create("g", ["a"], hosts.now, generation=2, state=b"first")
+
+    assert caught[0].filename == __file__
+
+
+def test_a_backup_whose_last_command_fails_keeps_the_survivor(monkeypatch):
+    hosts = with_a_restarted_survivor()
+    monkeypatch.setattr(Ledger, "apply", lambda *each: 1 / (each[2] != b"last") and b"")
+
+    failure = hosts.ask("a", "create", [*"ade"], generation=2, state=hosts.backup("a"))
+
+    assert ("ZeroDivisionError" in failure.reason, hosts.raft("a").id) == (True, "a#g1r1")
+
+
 # --- replicas that cannot start
 
 

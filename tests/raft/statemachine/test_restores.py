@@ -1,14 +1,16 @@
 """Backups describe themselves, and a restored cluster mixes with no other."""
 
 from collections import deque
+from hashlib import blake2b
 from random import Random
 
+import msgpack
 import pytest
 
-from raft import AddLearner, Config, Entries, Entry, ProposalDropped
+from raft import AddLearner, Config, Configuration, Entries, Entry, ProposalDropped, Raft, Stored
 from raft.codec import decode, encode
 from raft.messages import AppendEntries, Heartbeat, TimeoutNow
-from raft.sessions import Close, Register, Session, SessionExpired, encode_request
+from raft.sessions import Close, Command, Register, Session, SessionExpired, encode_request
 from raft.statemachine import (
     Applier,
     InlineStateMachine,
@@ -16,8 +18,11 @@ from raft.statemachine import (
     Task,
     pump,
 )
-from raft.statemachine.control import CHECK, INITIAL_STATE, ORIGIN, control_entry
-from raft.statemachine.state import SessionState
+from raft.statemachine.backups import read_backup
+from raft.statemachine.control import ACTIVATE, CHECK, INITIAL_STATE, ORIGIN, control_entry
+from raft.statemachine.state import INTERNAL, SessionState, request_entry
+from raft.statemachine.tail import LogTail
+from raft.stored import HardState, Snapshot
 from raft.testing import SimulatedDisk
 from raft.wal import StreamingStorage, WalStorage
 from tests.raft.statemachine.support import Ledger
@@ -99,7 +104,7 @@ def test_a_backup_restores_its_state_and_version_from_chunks_of_any_size(size):
 
 
 def test_every_truncation_and_changed_byte_of_a_backup_is_refused():
-    backup = backup_of(Ledger())
+    backup = survivor(INTERNAL + b"x").applier.backup()
     for at in range(16, len(backup)):
         for damaged in (backup[:at], backup[:at] + bytes([backup[at] ^ 1]) + backup[at + 1 :]):
             with pytest.raises(ValueError, match=r"truncated or damaged|backup's version"):
@@ -118,6 +123,138 @@ def test_a_backup_of_another_version_is_refused():
 def test_a_server_without_state_has_no_backup():
     with pytest.raises(ValueError, match="no state to back up"):
         Applier(Ledger()).backup()
+
+
+def test_a_backup_without_members_is_restored():
+    header = msgpack.packb((1, 1, 5, "id"))
+    digest = blake2b(header + b"x", digest_size=16).digest()
+    backup = b"\x89raft backup\r\n\x1a\n" + len(header).to_bytes(2) + header + b"x" + digest
+
+    assert Servers({"a": Ledger()}, initial_state=backup).commands("a") == [b"x"]
+
+
+def test_a_backup_whose_commands_are_not_bytes_is_refused():
+    backup = survivor(INTERNAL + b"x").applier.backup()
+
+    with pytest.raises(ValueError, match="damaged"):
+        read_backup(iter([backup.replace(b"\x91\xc4\x02", b"\x91\xd9\x02")]))
+
+
+# --- commands that are not applied
+
+
+def survivor(*payloads, application=None, commit=0):
+    """Return a follower that holds `payloads` from index 2 on, and hears no more of its leader."""
+    server = InlineStateMachine(
+        application or Ledger(), "b", rng=Random(1), now=0.0, initial=list("abc")
+    )
+    entries = Entries.of(Entry(2, index, each) for index, each in enumerate(payloads, 2))
+    server.receive(AppendEntries("b", "a", 2, 1, 1, entries, commit), 0.0)
+    pump(server, 0.0, lambda *_: None, None)
+    return server
+
+
+def test_a_backup_includes_the_commands_that_are_not_known_to_be_committed():
+    requests = [Register(), *(Command(2, serial, 1, b"%d" % serial) for serial in (1, 1, 2, 2))]
+    requests.append(Command(9, 1, 1, b"expired"))
+    entries = [request_entry(encode_request(each), 0) for each in requests]
+    server = survivor(*entries, INTERNAL + b"tick", commit=3)
+
+    servers = Servers({name: Ledger() for name in "abc"}, initial_state=server.applier.backup())
+
+    assert server.applier.application.commands == [b"1"]
+    assert [servers.commands(name) for name in "abc"] == [[b"1", b"2", b"tick"]] * 3
+    assert servers.all["c"].control.origin
+
+
+def test_a_backup_includes_the_activation_of_a_version_between_its_commands():
+    activation = control_entry(ACTIVATE, "application", 2)
+    server = survivor(INTERNAL + b"old", activation, INTERNAL + b"new", application=Versioned())
+
+    servers = Servers({"a": Versioned()}, initial_state=server.applier.backup())
+
+    assert servers.commands("a") == [b"old", b"migrated", b"new"]
+
+
+def test_a_backup_omits_the_commands_that_a_later_leader_has_replaced():
+    server = survivor(*(INTERNAL + each for each in (b"kept", b"lost", b"lost too")))
+    entries = Entries.of([Entry(3, 3, INTERNAL + b"new")])
+    server.receive(AppendEntries("b", "c", 3, 2, 2, entries, 0), 0.0)
+    pump(server, 0.0, lambda *_: None, None)
+
+    servers = Servers({"a": Ledger()}, initial_state=server.applier.backup())
+
+    assert servers.commands("a") == [b"kept", b"new"]
+
+
+def test_first_servers_whose_backups_differ_in_a_command_form_no_cluster():
+    options = {"rng": Random(1), "now": 0.0, "initial": ["a", "b"]}
+    backups = [survivor(INTERNAL + each).applier.backup() for each in (b"x", b"y")]
+
+    a, b = (InlineStateMachine(Ledger(), "a", initial_state=each, **options) for each in backups)
+
+    assert a.raft.cluster_id != b.raft.cluster_id
+
+
+def restarted(*payloads):
+    members = Configuration(voters=list("abc"), cluster_id="id")
+    applier = Applier(Ledger())
+    applier.index = 5
+    entries = Entries.of(Entry(2, index, each) for index, each in enumerate(payloads, 6))
+    snapshot = Snapshot(5, 2, members, 1, applier.snapshot())
+    return Stored(hard_state=HardState(2, None, 5), snapshot=snapshot, entries=entries)
+
+
+def test_an_applier_on_another_thread_backs_up_the_log_after_a_restart():
+    stored, applier, tasks = restarted(INTERNAL + b"x"), Applier(Ledger()), []
+    server = ReplicatedStateMachine("b", rng=Random(1), now=0.0, stored=stored)
+    pump(server, 0.0, print, None, handle=tasks.append)
+    applier.run(next(each for each in tasks if isinstance(each, Task)))
+
+    assert Servers({"a": Ledger()}, initial_state=applier.backup()).commands("a") == [b"x"]
+
+
+def test_a_durable_application_backs_up_the_log_before_its_first_task():
+    class Saved(Ledger):
+        checkpoint = None
+
+        def save_checkpoint(self, checkpoint):
+            self.checkpoint = checkpoint
+
+        def load_checkpoint(self):
+            return self.checkpoint
+
+    options = {"rng": Random(1), "now": 0.0, "stored": restarted(INTERNAL + b"x")}
+    pump(InlineStateMachine(application := Saved(), "b", **options), 0.0, print, None)
+
+    backup = InlineStateMachine(application, "b", **options).applier.backup()
+
+    header = read_backup(iter([backup]))[0]
+    assert (header.cluster_id, header.commands) == ("id", (INTERNAL + b"x",))
+
+
+def test_a_backup_is_refused_if_the_log_cannot_be_included():
+    with pytest.raises(ValueError, match="this release does not know"):
+        survivor(b"\x10later").applier.backup()
+
+    applier = survivor(INTERNAL + b"x").applier
+    applier._tail = LogTail(restarted(b"after a snapshot").entries)
+    with pytest.raises(ValueError, match="not restored its latest snapshot"):
+        applier.backup()
+
+
+def test_the_backup_of_a_server_with_other_preloaded_data_has_none_of_the_commands():
+    entries = control_entry(INITIAL_STATE, [b"digest"], None), INTERNAL + b"x"
+    server = survivor(*entries, application=ledger(b"own"), commit=3)
+
+    assert Servers({"a": Ledger()}, initial_state=server.applier.backup()).commands("a") == [b"own"]
+
+
+def test_first_commands_need_a_state():
+    server = Raft("a", Config(), rng=Random(1), now=0.0)
+
+    with pytest.raises(ValueError, match="need a state"):
+        server.bootstrap(Configuration(voters=["a"]), 0.0, commands=[b"x"])
 
 
 # --- origins
