@@ -36,7 +36,7 @@ from raft.statemachine.tail import LogTail, without_sessions
 from raft.stored import Snapshot, SnapshotData, SnapshotFile, Stored
 from raft.wal.streaming import SnapshotFiles
 
-#: The snapshots of equal states in memory may differ by this many bytes, such as a timestamp's.
+#: The snapshots of equal states in memory may differ by this many bytes, but at most a quarter.
 _SIZE_SLACK: Final = 64
 
 
@@ -290,7 +290,7 @@ class Applier(SessionState):
                 own = self._preloaded or (None if state is False else self._measure())
                 if own is None or any(digest in digests for digest in own.digests):
                     return
-                slack = 0 if self._checkpoints else _SIZE_SLACK
+                slack = 0 if self._checkpoints else min(_SIZE_SLACK, own.size // 4)
                 if type(state) is not bytes or own.size > len(state) + slack:
                     raise CannotApply(
                         "the application started with other data than the first leader's: pass the"

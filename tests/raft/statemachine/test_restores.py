@@ -399,7 +399,7 @@ def test_a_first_server_adopts_the_preloaded_data_of_the_leader(own):
 
 @pytest.mark.parametrize(
     ("leader", "own", "kind"),
-    [(b"", bytes(100), Ledger), (b"", b"row", Durable), (LARGE, b"small", Ledger)],
+    [(b"", b"row", Ledger), (b"a row", b"b rows", Durable), (LARGE, b"small", Ledger)],
     ids=["more data", "more durable data", "too large for the log"],
 )
 def test_a_first_server_that_cannot_adopt_the_data_halts_and_keeps_its_own(leader, own, kind):
