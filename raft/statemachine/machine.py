@@ -18,12 +18,12 @@ from typing import Any, Final
 
 from attrs import evolve
 
-from raft.arguments import TIME_MAX, check_time, check_type
+from raft.arguments import TIME_MAX, check_change, check_time, check_type
 from raft.codec import DecodeError, decode
 from raft.config import Config
 from raft.entries import Entries, LogId, LogIds
 from raft.errors import Drop, NotLeader, ProposalDropped, ReadRefused
-from raft.membership.changes import Change, SingleChange
+from raft.membership.changes import AddVoter, Change, SingleChange
 from raft.membership.configuration import Configuration
 from raft.messages import AppendEntries, Message, Propose
 from raft.outputs import (
@@ -157,7 +157,7 @@ class ReplicatedStateMachine:
         settings: The snapshot policy, timeouts and limits.
         now: The latest time that this object has accepted as a `now` argument, in seconds.
         is_managed: Whether `raft.groups.Groups` starts this cluster's servers, and so `add_server`
-            refuses new ones.
+            and `change` refuse new voters.
     """
 
     def __init__(
@@ -712,6 +712,10 @@ class ReplicatedStateMachine:
         expected_index: int | None = None,
     ) -> LogId:
         """Propose a membership change; see `Raft.change`. Only the leader accepts this call."""
+        change = check_change(change)
+        for step in change.changes:
+            if type(step) is AddVoter and (refusal := self._managed_refusal(Goal(step.id, True))):
+                raise ValueError(refusal)
         log_id = self.raft.change(change, self._clock(now), expected_index=expected_index)
         self._follow_leader()
         return log_id

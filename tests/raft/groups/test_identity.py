@@ -2,7 +2,7 @@
 
 import pytest
 
-from raft import Configuration
+from raft import AddVoter, Configuration
 from raft.groups.identity import HISTORY_MAX, Record, View, rank
 from raft.groups.notices import Invite
 from tests.raft.groups.support import Hosts, Lone
@@ -141,3 +141,10 @@ def test_a_membership_call_that_cannot_succeed_is_refused_at_once(method, server
 
     assert (remedy in failure.reason, failure.indeterminate) == (True, False)
     hosts.do("a", "remove_server", "d")
+
+
+def test_a_change_that_adds_a_voter_which_no_host_would_start_is_refused():
+    hosts = Hosts()
+
+    with pytest.raises(ValueError, match="add_replica"):
+        hosts.machines[hosts.leader]["g"].change([AddVoter("d")], hosts.now)
