@@ -1,4 +1,4 @@
-"""Tells removed replicas of their removal, until they acknowledge it.
+"""Tells replicas of their removal or their fence, until they acknowledge it.
 
 A quiescent replica sends nothing, so it would not find out by asking.
 """
@@ -7,12 +7,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Container
 from math import inf
-from typing import Final
+from typing import Final, TypeAlias
 
 from attrs import define, field
 
 from raft.groups.identity import host_of, rank
-from raft.groups.notices import Members
+from raft.groups.notices import FenceRequest, Members
+
+_Notice: TypeAlias = Members | FenceRequest
 
 #: The first and the longest interval between attempts, in seconds.
 _INTERVAL_MIN: Final = 1.0
@@ -23,22 +25,22 @@ _INTERVAL_MAX: Final = 32.0
 class _Host:
     due: float = inf
     interval: float = _INTERVAL_MIN
-    notices: dict[tuple[str, str], Members] = field(factory=dict)
+    notices: dict[tuple[str, str], _Notice] = field(factory=dict)
 
 
-def _recency(notice: Members) -> tuple[int, tuple[int, int]]:
-    return notice.view.index, rank(notice.to)
+def _recency(notice: _Notice) -> tuple[int, tuple[int, int]]:
+    return notice.view.index if isinstance(notice, Members) else 0, rank(notice.to)
 
 
 class Announcements:
     """The unacknowledged notices by host. Nothing is sent to the hosts in `down`."""
 
-    def __init__(self, send: Callable[[Members], None], down: Container[str]) -> None:
+    def __init__(self, send: Callable[[_Notice], None], down: Container[str]) -> None:
         self._send = send
         self._down = down
         self._hosts: dict[str, _Host] = {}
 
-    def add(self, notice: Members, now: float) -> None:
+    def add(self, notice: _Notice, now: float) -> None:
         """Send `notice` now, and until it is acknowledged or a newer one implies it."""
         name = host_of(notice.to)
         host = self._hosts.setdefault(name, _Host())

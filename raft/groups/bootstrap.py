@@ -14,7 +14,7 @@ import msgpack
 from attrs import define
 
 from raft.entries import Entries, Entry, EntryKind
-from raft.groups.identity import Replica
+from raft.groups.identity import Replica, host_of, rank
 from raft.groups.mover import INITIAL
 from raft.membership.configuration import Configuration
 from raft.raft import Raft
@@ -85,6 +85,14 @@ class Bootstrap:
     @property
     def commands(self) -> tuple[bytes, ...]:
         return () if self.backup is None else self.backup.commands
+
+    def source(self) -> tuple[str, tuple[str, ...]]:
+        """Return the cluster ID and the hosts of the backup's group, if it may be a predecessor."""
+        backup = self.backup
+        if backup is None or self.generation <= max([1, *(rank(id_)[0] for id_ in backup.members)]):
+            return "", ()
+        replicas = [server for server in backup.members if rank(server)[0]]
+        return backup.cluster_id, tuple(dict.fromkeys(map(host_of, replicas)))
 
     def replica(self, host: str) -> str:
         return Replica(host, self.generation, 1).id

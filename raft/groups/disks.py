@@ -7,6 +7,7 @@ asked for a replica that it does not run answers `Missing`.
 
 from __future__ import annotations
 
+from math import inf
 from typing import Final, Generic
 
 from attrs import evolve
@@ -22,6 +23,8 @@ from raft.groups.replicas import Replicas
 
 _LOST: Final = "its host has lost its disk"
 _DOUBTED: Final = "?"
+#: In election timeouts.
+_DOUBT_INTERVAL: Final = 10
 
 
 class DiskChecks(Generic[M]):
@@ -105,12 +108,13 @@ class DiskChecks(Generic[M]):
         if group.missing.get(server) != reason:
             group.missing[server] = reason
             self._batches.outputs.append(ReplicaMissing(group.name, server, reason))
-            if reason == _LOST and disk:
-                if group.raft.leader == group.id:  # Followers do not contact each other.
-                    group.share_disks(
-                        [each for each in members if each != server], {server: _DOUBTED}
-                    )
-                self._compare_all(host_of(server), disk)
+            group.doubted_at = -inf
+        interval = _DOUBT_INTERVAL * group.raft.config.election_timeout
+        if reason == _LOST and disk and now >= group.doubted_at + interval:
+            # Followers do not contact each other, and forget the loss when they restart.
+            group.doubted_at = now
+            group.share_disks([each for each in members if each != server], {server: _DOUBTED})
+            self._compare_all(host_of(server), disk)
 
     def _compare_all(self, host: str, disk: str) -> None:
         """Ask for the replicas that a host had on another disk: their groups may be idle."""

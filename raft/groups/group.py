@@ -77,7 +77,7 @@ class Phase(Enum):
     EXCLUDED = auto()
     """No longer a member, on an unmanaged host, until the application calls `Groups.remove`."""
     FAILED = auto()
-    """Set aside until the host restarts."""
+    """Set aside until the host restarts or, if it is fenced, for good."""
     SUSPENDED = auto()
     """Kept on disk until a later generation has formed."""
     RESUMING = auto()
@@ -118,9 +118,9 @@ class Group(Generic[M]):
         self.phase = RUNNING
         self.is_new = False  # `create` has just made it, so no peer knows it yet.
         self.missing: dict[str, str] = {}  # the members that their hosts do not run, with reasons
-        self.awaited: dict[
-            str, float
-        ] = {}  # the voters whose answer a request waits for, and since
+        self.doubted_at = -inf  # when the other members were last asked to check a lost disk
+        # The voters whose answer a request waits for, and since when.
+        self.awaited: dict[str, float] = {}
         self._stored_commit = self.raft.commit_index
         self.needs_measuring = True  # Its log has changed, or is being compacted.
         self._batches = batches
@@ -141,11 +141,16 @@ class Group(Generic[M]):
         return self.record.cluster_id or self.raft.cluster_id
 
     @property
+    def origin(self) -> int:
+        """The origin, which the record holds even before the log is applied; 0 if unknown."""
+        return self.record.origin or getattr(getattr(self.machine, "control", None), "origin", 0)
+
+    @property
     def view(self) -> View:
         """The current configuration."""
-        view = self._view
-        if view is None or view.index != self.raft.configuration_index or not view.has_formed:
-            view = self._view = View.of(self.raft, self.cluster_id)
+        view, current = self._view, (self.raft.configuration_index, self.origin)
+        if view is None or (view.index, view.origin) != current or not view.has_formed:
+            view = self._view = View.of(self.raft, self.cluster_id, self.origin)
         return view
 
     @property
@@ -191,7 +196,8 @@ class Group(Generic[M]):
         """Batch a message, preceded by an invitation if its receiver may not exist yet."""
         if message.to in self._invited:
             header = self.name, message.to, self.id, self.cluster_id
-            self._batches.notify(Invite(*header, self.record.predecessors))
+            lineage = self.record.predecessors, self.record.backup_hosts
+            self._batches.notify(Invite(*header, *lineage, self.origin))
         if (type(message) is AppendEntries and message.entries.marks) or (
             type(message) is InstallSnapshot and not message.offset
         ):
@@ -202,7 +208,9 @@ class Group(Generic[M]):
         for server in servers if disks else ():
             if server != self.id:
                 header = self.name, server, self.id, self.cluster_id
-                self._batches.notify(Disks(*header, tuple(disks), tuple(disks.values())))
+                self._batches.notify(
+                    Disks(*header, tuple(disks), tuple(disks.values()), self.origin)
+                )
 
     def store_commit(self) -> None:
         """Store the commit index, so that the replica regains its state even without a quorum."""

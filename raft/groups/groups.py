@@ -153,9 +153,9 @@ class Groups(Generic[M]):
 
     @property
     def failed(self) -> dict[str, Exception]:
-        """The groups whose replicas could not start, with the causes. They are not in `self`.
+        """The groups whose replicas could not start or are fenced, with the causes.
 
-        Each keeps its data, and is tried again when the host restarts. `remove` deletes it.
+        They are not in `self`. Each keeps its data until `remove` or `drop` deletes it.
         """
         stopped = self._replicas.stopped.items()
         return {name: each.error for name, each in stopped if each.error is not None}
@@ -194,10 +194,11 @@ class Groups(Generic[M]):
         their replicas when they are contacted. The request completes once a quorum has stored the
         group. Repeating the call is harmless, even after the group has moved to other hosts.
 
-        A higher generation replaces this host's earlier generations. It also replaces the source of
-        the backup in `state`, if the two share a host. Their replicas on `hosts` are suspended, and
-        all are deleted once the new group has restored `state` and elected a leader. If the
-        application cannot restore `state`, the request fails and nothing is replaced.
+        A higher generation replaces this host's earlier ones, and the source of the backup in
+        `state`. Their replicas on `hosts` are suspended until the new group has restored `state`
+        and elected a leader. A replaced group is then deleted if it has shared a host with the new
+        one, and is otherwise fenced. If the application cannot restore `state`, the request fails
+        and nothing is replaced.
 
         Args:
             group: The group's name.
@@ -444,6 +445,7 @@ class Groups(Generic[M]):
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
         snapshots = min(self._outgoing.due, self._incoming.due)
         due = min(self._next_group_due(), self._replicas.tombstones.due, snapshots)
+        due = min(due, self._replicas.fences.announcements.due)
         return None if due == math.inf else due
 
     def _next_group_due(self) -> float:
@@ -467,6 +469,7 @@ class Groups(Generic[M]):
         """Handle the timeouts of all groups that are due, and quiesce idle groups."""
         now = self._clock(now)
         self._replicas.tombstones.handle_timeout(now)
+        self._replicas.fences.announcements.handle_timeout(now)
         while self._next_group_due() <= now:
             group = self._groups[heappop(self._deadlines)[1]]
             group.due = math.inf

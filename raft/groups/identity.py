@@ -1,7 +1,9 @@
 """Replica IDs, and the durable records that keep a removed replica from returning.
 
 A group's identity is its cluster ID, a hash of the arguments of `create`. Names, generations and
-replica IDs can recur, so they may refuse a new replica, but never delete one.
+replica IDs can recur, so they may refuse a new replica, but never delete one. Empty hosts can
+repeat the arguments too, and begin a *second history* of the group. That has another origin; see
+`raft.statemachine.origin`.
 
 A replica's number is the log index of the configuration entry that added it, or 1 for a bootstrap
 member. Numbers therefore never repeat within a generation, and any committed configuration at that
@@ -16,7 +18,7 @@ from functools import lru_cache
 from typing import Final
 
 import msgpack
-from attrs import evolve, field, frozen
+from attrs import astuple, evolve, field, frozen
 
 from raft.entries import INDEX_MAX
 from raft.errors import StoredInvalid
@@ -98,6 +100,7 @@ class View:
         configuration: The members and the cluster ID.
         commit: The replica's commit index.
         commit_term: The term of the entry at `commit`.
+        origin: The origin of the replica's history; 0 if it is unknown.
     """
 
     generation: int
@@ -105,19 +108,20 @@ class View:
     configuration: Configuration
     commit: int = 0
     commit_term: int = 0
+    origin: int = 0
 
     @classmethod
-    def of(cls, raft: Raft, cluster_id: str) -> View:
+    def of(cls, raft: Raft, cluster_id: str, origin: int) -> View:
         current, commit = raft.configuration, raft.commit_index
         unnumbered = [server for server in current.removed if host_of(server) == server]
         members = evolve(
             current, addresses={}, metadata={}, removed=unnumbered, cluster_id=cluster_id
         )
         index, term = raft.configuration_index, raft.term_at(commit) or 0
-        return cls(_parse(raft.id).generation, index, members, commit, term)
+        return cls(_parse(raft.id).generation, index, members, commit, term, origin)
 
     @classmethod
-    def stored(cls, server: str, stored: Stored, cluster_id: str) -> View:
+    def stored(cls, server: str, stored: Stored, record: Record) -> View:
         """Return the view of a replica that does not run."""
         snapshot, entries, commit = stored.snapshot, stored.entries, stored.hard_state.commit
         index, members, term = 0, Configuration(), 0
@@ -132,8 +136,9 @@ class View:
                 index, members = at, configuration
         if entries.first_index <= commit <= entries.last_index:
             term = entries.term_at(commit)
-        members = evolve(members, cluster_id=cluster_id or members.cluster_id)
-        return cls(_parse(server).generation, index, members, commit if term else 0, term)
+        members = evolve(members, cluster_id=record.cluster_id or members.cluster_id)
+        generation = _parse(server).generation
+        return cls(generation, index, members, commit if term else 0, term, record.origin)
 
     @property
     def cluster_id(self) -> str:
@@ -148,6 +153,15 @@ class View:
         """Return whether this is a view of the group to which `server` belongs."""
         return (self.generation, self.cluster_id) == (_parse(server).generation, cluster_id)
 
+    @property
+    def history(self) -> str:
+        """The subject of a `Fence` that spares the group's other histories."""
+        return f"{self.cluster_id}/{self.origin:x}"
+
+    def is_foreign(self, origin: int) -> bool:
+        """Return whether `origin` is certainly that of another history."""
+        return bool(origin) and self.origin not in (0, origin)
+
     def excludes(self, server: str, cluster_id: str) -> bool:
         """Return whether this view proves that `server` was removed or its group was dropped."""
         replica, configuration = _parse(server), self.configuration
@@ -159,7 +173,7 @@ class View:
         return is_same and replica.number <= self.index and server not in configuration.members
 
     def encode(self) -> bytes:
-        numbers = (self.generation, self.index, self.commit, self.commit_term)
+        numbers = (self.generation, self.index, self.commit, self.commit_term, self.origin)
         return bytes(msgpack.packb((self.configuration.encode(), *numbers)))
 
     @classmethod
@@ -167,9 +181,11 @@ class View:
         """Decode untrusted bytes, or raise `ValueError` or `TypeError`."""
         configuration, *numbers = msgpack.unpackb(data, max_array_len=16, max_map_len=0)
         generation, index, commit, term = numbers[:4]
-        if not all(type(number) is int and 0 <= number <= INDEX_MAX for number in numbers[:4]):
+        if not all(type(number) is int and 0 <= number <= INDEX_MAX for number in numbers[:5]):
             raise ValueError("a view has an invalid number")
-        return cls(generation, index, Configuration.decode(configuration), commit, term)
+        return cls(
+            generation, index, Configuration.decode(configuration), commit, term, *numbers[4:5]
+        )
 
 
 @frozen
@@ -222,6 +238,31 @@ def with_tombstone(tombstones: tuple[Tombstone, ...], new: Tombstone) -> tuple[T
 
 
 @frozen
+class Fence:
+    """A group must not serve.
+
+    Attributes:
+        subject: The group's cluster ID, or the `View.history` of a second history.
+        generation: The generation of the group that replaces it.
+        successor: That group's cluster ID; "" for a second history.
+        successor_hosts: That group's hosts at some time.
+        hosts: The hosts that may have had the fenced group.
+        pending: Those that have yet to confirm the fence.
+    """
+
+    subject: str
+    generation: int
+    successor: str = ""
+    successor_hosts: tuple[str, ...] = ()
+    hosts: tuple[str, ...] = ()
+    pending: tuple[str, ...] = ()
+
+    def covers(self, view: View) -> bool:
+        is_subject = self.subject in (view.cluster_id, view.history)
+        return is_subject and 0 < view.generation <= self.generation
+
+
+@frozen
 class Record:
     """What a host stores about a group besides its log. The record outlives the log.
 
@@ -232,6 +273,9 @@ class Record:
         tombstones: The removed replicas, newest first.
         predecessors: The cluster IDs of the groups that the replica's group replaces.
         disks: The first disk ID that was received from each of the replica's peers.
+        backup_hosts: The hosts of the first predecessor, if a backup has named them.
+        origin: The origin of the replica's history, once it is known.
+        fences: The fenced groups of this name.
     """
 
     replica: str = ""
@@ -240,13 +284,17 @@ class Record:
     tombstones: tuple[Tombstone, ...] = ()
     predecessors: tuple[str, ...] = ()
     disks: Mapping[str, str] = field(factory=dict)
+    backup_hosts: tuple[str, ...] = ()
+    origin: int = 0
+    fences: tuple[Fence, ...] = ()
 
     def encode(self) -> bytes:
         """Return the record as bytes. A later release may append fields."""
         pairs = [(each.replica, each.view.encode()) for each in self.tombstones]
         drops = [(each.contacts, each.is_announced, each.was_hosted) for each in self.tombstones]
         first = (_RECORD_VERSION, self.replica, self.cluster_id, self.inviter, pairs)
-        return bytes(msgpack.packb((*first, drops, self.predecessors, self.disks)))
+        last = self.backup_hosts, self.origin, [astuple(each) for each in self.fences]
+        return bytes(msgpack.packb((*first, drops, self.predecessors, self.disks, *last)))
 
     @classmethod
     def decode(cls, data: bytes) -> Record:
@@ -256,6 +304,8 @@ class Record:
         try:
             version, *names, pairs = (fields := msgpack.unpackb(data, use_list=False))[:5]
             drops, predecessors, disks = fields[5:8] or ([()] * len(pairs), (), {})
+            hosts, origin, rows = fields[8:11] or ((), 0, ())
+            fences = tuple(Fence(*row[:6]) for row in rows)
             tombstones = tuple(
                 Tombstone(server, View.decode(view), *drop)
                 for (server, view), drop in zip(pairs, drops, strict=True)
@@ -264,4 +314,5 @@ class Record:
             version = None
         if version != _RECORD_VERSION:
             raise StoredInvalid("a group's record is damaged, or was written by a later release")
-        return cls(names[0], names[1], names[2], tombstones, predecessors, disks)
+        own = names[0], names[1], names[2]
+        return cls(*own, tombstones, predecessors, disks, hosts, origin, fences)

@@ -6,10 +6,13 @@ from typing import Generic
 
 from raft.groups.batches import Batches
 from raft.groups.disks import DiskChecks
-from raft.groups.group import FAILED, Group, M
-from raft.groups.identity import DROPPED, Replica, View, host_of, rank
+from raft.groups.fences import Fenced
+from raft.groups.group import FAILED, Group, M, Stopped
+from raft.groups.identity import DROPPED, Fence, Replica, View, host_of, rank
 from raft.groups.notices import (
     Disks,
+    FenceRequest,
+    FenceResponse,
     Gone,
     Invite,
     Members,
@@ -48,6 +51,10 @@ class Inbox(Generic[M]):
                 replicas.save(name)
         elif type(notice) is Members:
             self._on_members(notice, disk, now)
+        elif isinstance(notice, (FenceRequest, FenceResponse)):
+            self._on_fence(notice, now)
+        elif type(notice) is Disks and (view := self._second_history(notice)) is not None:
+            self._fence_history(name, view, now)
         elif group is None or (group.id, group.cluster_id) != (notice.to, notice.cluster_id):
             if isinstance(notice, (Invite, Probe, MoveRequest)):
                 self.answer_for_absent(name, notice, disk, now)
@@ -74,34 +81,95 @@ class Inbox(Generic[M]):
         source, cluster_id = message.source, message.cluster_id
         if group.view.excludes(source, cluster_id):
             self._batches.notify(Members(group.name, source, group.id, cluster_id, group.view))
+        if group.view.is_foreign(getattr(message, "origin", 0)):
+            group.share_disks(group.record.disks, group.record.disks)
+
+    # --- fences
+
+    def _on_fence(self, notice: FenceRequest | FenceResponse, now: float) -> None:
+        replicas, name, subject = self._replicas, notice.group, notice.cluster_id
+        if isinstance(notice, FenceResponse):
+            if replicas.fences.on_response(notice):
+                replicas.save(name)
+        elif replicas.is_managed and notice.to == replicas.host:
+            fence = Fence(subject, notice.generation, notice.successor, notice.successor_hosts)
+            replicas.fence(name, fence, now, source=notice.source)
+            replicas.when_saved(name, FenceResponse(name, notice.source, notice.to, subject))
+
+    def _fence_rivals(self, invite: Invite, now: float) -> None:
+        """Compare the inviter's group with the other successors of its predecessors."""
+        replicas, name, new = self._replicas, invite.group, Replica.parse(invite.to)
+        has_formed = invite.origin or new.number > 1
+        for rival in replicas.fences.rivals(name, invite.cluster_id, invite.predecessors):
+            if has_formed or rival.generation >= new.generation:
+                successor = new.generation, invite.cluster_id, (host_of(invite.source),)
+                replicas.fence(name, Fence(rival.subject, *successor), now)
+
+    def _second_history(self, notice: Disks) -> View | None:
+        """Return this host's view if another history knows its initial replica on another disk."""
+        replicas, name, own = self._replicas, notice.group, self._batches.disk
+        known = dict(zip(notice.servers, notice.disks, strict=False)).get(notice.to, own)
+        if known == own or rank(notice.to)[1] != 1 or not replicas.is_managed:
+            return None
+        views = [each.view for each in replicas.all_of(name) if each.id == notice.to]
+        views += [each.view for each in replicas.tombstones[name] if each.replica == notice.to]
+        same = [view for view in views if view.cluster_id == notice.cluster_id]
+        return next((view for view in same if view.is_foreign(notice.origin)), None)
+
+    def _fence_history(self, name: str, view: View, now: float) -> None:
+        self._replicas.fence(name, Fence(view.history, view.generation), now)
+
+    def _on_other_history(
+        self, replica: Group[M] | Stopped, source: str, disk: str, now: float
+    ) -> None:
+        """Find out which of two histories is the second one.
+
+        An initial replica that the group has never heard on another disk belongs to the first.
+        """
+        if rank(source)[1] == 1 and self.disks.is_known(replica, source, disk, now):
+            self._fence_history(replica.name, replica.view, now)
+        elif isinstance(replica, Group):
+            replica.share_disks(replica.record.disks, replica.record.disks)
 
     # --- views
 
     def _on_members(self, notice: Members, disk: str, now: float) -> None:
         replicas, tombstones = self._replicas, self._replicas.tombstones
-        name, server, view = notice.group, notice.to, notice.view
+        name, server, source, view = notice.group, notice.to, notice.source, notice.view
         is_excluded = view.excludes(server, notice.cluster_id)
         own = [each for each in replicas.all_of(name) if view.describes(each.id, each.cluster_id)]
         for replica in own:
-            # Hosts that have lost their disks may have begun a second history.
-            if view.index != DROPPED and not self.disks.is_known(replica, notice.source, disk, now):
-                continue
-            if view.excludes(replica.id, replica.cluster_id):
+            if replica.view.is_foreign(view.origin):
+                self._on_other_history(replica, source, disk, now)
+            elif view.index != DROPPED and not self.disks.is_known(replica, source, disk, now):
+                continue  # A second history may have no origin.
+            elif view.excludes(replica.id, replica.cluster_id):
                 replicas.on_excluded(replica, view, now)
             elif isinstance(replica, Group) and view.index > replica.view.index:
                 replica.probe(view)
         if not own and is_excluded and replicas.is_managed and host_of(server) == replicas.host:
-            last = tombstones.of(name, server, view.cluster_id)
-            if last is not None and last.view.index < view.index == DROPPED:
-                tombstones.add_dropped(name, last.replica, view, (), now)
-                replicas.save(name)
-            elif last is None or not last.covers(server, view.cluster_id):
-                tombstones.add(name, server, view, was_hosted=False)
-                replicas.save(name)
+            self._update_tombstone(notice, now)
         if is_excluded:
             last = tombstones.of(name, server, view.cluster_id)
             contacts = () if last is None else last.contacts
-            replicas.when_saved(name, Gone(name, notice.source, server, view.cluster_id, contacts))
+            replicas.when_saved(name, Gone(name, source, server, view.cluster_id, contacts))
+
+    def _update_tombstone(self, notice: Members, now: float) -> None:
+        replicas, tombstones = self._replicas, self._replicas.tombstones
+        name, view, cluster_id = notice.group, notice.view, notice.view.cluster_id
+        last = tombstones.of(name, notice.to, cluster_id)
+        if last is not None and last.view.is_foreign(view.origin):
+            # Only a non-member answers a member, so two tombstones do not answer each other.
+            is_from_member = notice.source in view.configuration.members
+            if is_from_member and last.replica not in last.view.configuration.members:
+                answer = Members(name, notice.source, last.replica, cluster_id, last.view)
+                self._batches.notify(answer)
+        elif last is not None and last.view.index < view.index == DROPPED:
+            tombstones.add_dropped(name, last.replica, view, (), now)
+            replicas.save(name)
+        elif last is None or not last.covers(notice.to, cluster_id):
+            tombstones.add(name, notice.to, view, was_hosted=False)
+            replicas.save(name)
 
     # --- replicas that do not run
 
@@ -110,23 +178,35 @@ class Inbox(Generic[M]):
     ) -> bool:
         """Answer for a replica that does not run here; return whether the host knows of it."""
         replicas, to, cluster_id = self._replicas, message.to, message.cluster_id
-        own = [each for each in replicas.all_of(name) if each.view.describes(to, cluster_id)]
         covering = [each.view for each in replicas.tombstones.covering(name, to, cluster_id)]
+        if type(message) is Invite:
+            self._fence_rivals(message, now)
+            covering = [view for view in covering if not self._is_void(message, view)]
+        own = [each for each in replicas.all_of(name) if each.view.describes(to, cluster_id)]
         views = [view for view in covering if view.describes(to, cluster_id)]
         views += [each.view for each in own if host_of(to) != to and rank(to) < rank(each.id)]
         if views:
             self._answer_for_removed(name, message, max(views, key=lambda view: view.index), now)
+        elif (fence := replicas.fences.get(name, cluster_id)) is not None:
+            self._batches.notify(replicas.fences.request(name, fence, host_of(message.source)))
         elif covering:
             self._say_missing(name, message, "its host has had another group of this name", now)
         elif own and own[0].id == to:
             if own[0].phase is FAILED:
-                self._say_missing(name, message, "it could not start", now)
+                is_fenced = isinstance(replicas.stopped[name].error, Fenced)
+                reason = "it is fenced" if is_fenced else "it could not start"
+                self._say_missing(name, message, reason, now)
         elif type(message) is Invite:
             self._on_invite(message, disk, now)
         else:
             self._say_missing(name, message, "", now)
             return False
         return True
+
+    def _is_void(self, invite: Invite, view: View) -> bool:
+        """Return whether a tombstone is of a second history, which must not refuse the first."""
+        is_fenced = self._replicas.fences.get(invite.group, view.history) is not None
+        return is_fenced and view.is_foreign(invite.origin)
 
     def _answer_for_removed(
         self, name: str, message: Message | Notice, view: View, now: float
@@ -164,9 +244,11 @@ class Inbox(Generic[M]):
             and current.cluster_id in invite.predecessors
         ):
             replicas.invite(invite, now)
-        elif current.view.describes(invite.to, invite.cluster_id):
-            # A leader adds a replica only if the host has none, so the old one is no member.
-            if self.disks.is_known(current, invite.source, disk, now):
-                replicas.remove(current, current.view, now)
-        else:
+        elif not current.view.describes(invite.to, invite.cluster_id):
             self._say_missing(name, invite, "its host has another group of this name", now)
+        elif current.view.is_foreign(invite.origin):
+            self._say_missing(name, invite, "its host has another history of this group", now)
+            self._on_other_history(current, invite.source, disk, now)
+        elif self.disks.is_known(current, invite.source, disk, now):
+            # A leader adds a replica only if the host has none, so the old one is no member.
+            replicas.remove(current, current.view, now)

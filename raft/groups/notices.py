@@ -38,9 +38,11 @@ class _Notice:
 
 @frozen
 class Invite(_Notice):
-    """Create the replica `to`: the configuration lists it as new."""
+    """Create the replica `to`: the configuration lists it as new. `Record` explains the fields."""
 
     predecessors: Names = ()
+    backup_hosts: Names = ()
+    origin: int = 0
 
 
 @frozen
@@ -111,9 +113,35 @@ class Disks(_Notice):
 
     servers: Names
     disks: Names
+    origin: int = 0
 
 
-Notice: TypeAlias = Invite | Probe | Members | Gone | MoveRequest | MoveRefused | Missing | Disks
+@frozen
+class FenceRequest(_Notice):
+    """Store the `Fence` whose subject is `cluster_id`. `to` and `source` are hosts."""
+
+    generation: int
+    successor: str
+    successor_hosts: Names
+
+
+@frozen
+class FenceResponse(_Notice):
+    """Acknowledges a `FenceRequest`, once the fence is durable."""
+
+
+Notice: TypeAlias = (
+    Invite
+    | Probe
+    | Members
+    | Gone
+    | MoveRequest
+    | MoveRefused
+    | Missing
+    | Disks
+    | FenceRequest
+    | FenceResponse
+)
 
 _KINDS: Final = get_args(Notice)
 _EMPTY_BATCH: Final = tuple(msgpack.unpackb(encode_batch([])))
@@ -177,6 +205,9 @@ def _decode(data: bytes) -> Notice | None:
     for name in (notice.group, notice.to, notice.source):
         check_id(name)
     check_cluster_id(notice.cluster_id)
+    if type(notice) is FenceRequest:
+        check_cluster_id(notice.successor)
+        check_id(notice.cluster_id)
     if type(notice) is MoveRequest:
         for host in filter(None, (notice.old_host, notice.new_host)):
             check_host(host)

@@ -59,7 +59,7 @@ class UnknownGroup:
 
 @frozen
 class ReplicaFailed:
-    """This host's replica of `group`, whose server ID is `replica`, could not start.
+    """This host's replica of `group`, with the server ID `replica`, could not start or is fenced.
 
     The replica is listed in `Groups.failed`, and keeps its data. If it failed to restore the
     `state` of `Groups.create`, it is deleted instead.

@@ -12,6 +12,7 @@ A managed host starts and deletes its replicas itself:
     STARTING    it has applied an entry of a leader           RUNNING
     STARTING    an exception                                  FAILED
     any         a peer knows it with another disk             FAILED
+    any         a fence covers it                             FAILED
     any         a successor is created or invited             SUSPENDED
     SUSPENDED   the successor is known to have formed         (tombstone)
     SUSPENDED   the successor is deleted before that          RESUMING, and then as (on disk)
@@ -42,6 +43,7 @@ from raft.errors import RaftError
 from raft.groups.batches import Batches
 from raft.groups.bootstrap import Bootstrap
 from raft.groups.budget import LogBudget
+from raft.groups.fences import Fenced, Fences
 from raft.groups.group import (
     EXCLUDED,
     FAILED,
@@ -55,8 +57,8 @@ from raft.groups.group import (
     M,
     Stopped,
 )
-from raft.groups.identity import DROPPED, HISTORY_MAX, Record, View, host_of, rank
-from raft.groups.notices import DISK_ID_SIZE, Gone, Invite
+from raft.groups.identity import DROPPED, HISTORY_MAX, Fence, Record, View, host_of, rank
+from raft.groups.notices import DISK_ID_SIZE, FenceResponse, Gone, Invite
 from raft.groups.outputs import GroupOutput, Output, ReplicaFailed
 from raft.groups.requests import Request
 from raft.groups.tombstones import Tombstones
@@ -93,16 +95,20 @@ class Replicas(Generic[M]):
         self.unarmed: dict[str, Group[M]] = {}
         self.down: dict[str, None] = {}
         self.tombstones = Tombstones(batches, self.down)
+        self.fences = Fences(batches, self.down, self._views)
         self._batches = batches
         self._budget = budget
         self._needs_quiescence = needs_quiescence
         self._suspended: dict[str, list[Stopped]] = {}  # oldest first
         # What waits until a group's change is durable.
-        self._waiting: dict[str, list[Output | Gone | tuple[Bootstrap, Request]]] = {}
+        self._waiting: dict[
+            str, list[Output | Gone | FenceResponse | tuple[Bootstrap, Request]]
+        ] = {}
 
     def open(self, host: str, storage: GroupStorage, make: Make[M], now: float) -> None:
         """Make the host a managed one: load the records, and start the stored replicas."""
         self.host, self.is_managed, self._make, self._storage = host, True, make, storage
+        self.fences.host = host
         records = {name: Record.decode(data) for name, data in all_records(storage).items()}
         for record in records.values():
             servers = [record.replica, *(each.replica for each in record.tombstones)]
@@ -112,6 +118,7 @@ class Replicas(Generic[M]):
         self._batches.disk = records.pop(DISK, _EMPTY).cluster_id
         for name, record in records.items():
             self.tombstones.load(name, record.tombstones, now)
+            self.fences.load(name, record.fences, now)
         for key, record in sorted(records.items(), key=lambda item: rank(item[1].replica)):
             if (name := group_of(key)) == key:
                 continue
@@ -119,11 +126,13 @@ class Replicas(Generic[M]):
             if records[name].replica == server or self.tombstones.of(name, server, cluster_id):
                 self._batches.delete(key, None)  # A crash has interrupted a write.
             else:
-                view = View.stored(server, unverified(storage, key), cluster_id)
+                view = View.stored(server, unverified(storage, key), record)
                 replica = Stopped(name, server, record, view, SUSPENDED)
                 self._suspended.setdefault(name, []).append(replica)
         for name in storage.groups:
-            self._launch(name, evolve(records.get(name, _EMPTY), tombstones=()), None, now)
+            self._launch(
+                name, evolve(records.get(name, _EMPTY), tombstones=(), fences=()), None, now
+            )
 
     def current(self, name: str) -> Group[M] | Stopped | None:
         """Return the replica that is stored under a group's name."""
@@ -134,6 +143,9 @@ class Replicas(Generic[M]):
         current = self.current(name)
         return [*self._suspended.get(name, ()), *([] if current is None else [current])]
 
+    def _views(self, name: str) -> list[View]:
+        return [each.view for each in (*self.all_of(name), *self.tombstones[name])]
+
     def touch(self, group: Group[M]) -> M:
         """Mark a group as having had an input, and return its state machine."""
         self.unpolled[group.name] = self.unarmed[group.name] = group
@@ -142,11 +154,16 @@ class Replicas(Generic[M]):
     # --- records
 
     def record(self, name: str) -> Record:
-        current = self.current(name)
-        return evolve(current.record if current else _EMPTY, tombstones=self.tombstones[name])
+        own = current.record if (current := self.current(name)) else _EMPTY
+        return evolve(own, tombstones=self.tombstones[name], fences=self.fences[name])
+
+    def _record_origin(self, group: Group[M]) -> None:
+        if group.record.replica and group.record.origin != group.origin:
+            group.record = evolve(group.record, origin=group.origin)
+            self._batches.store(group.name, self.record(group.name))
 
     def save(self, name: str) -> None:
-        """Store a group's tombstones, and delete its log if it has no replica."""
+        """Store a group's tombstones and fences, and delete its log if it has no replica."""
         write = self._batches.delete if self.current(name) is None else self._batches.change
         write(name, self.record(name))
 
@@ -156,11 +173,11 @@ class Replicas(Generic[M]):
             digest = sha256(repr((self.host, entropy)).encode())
             self._batches.set_disk(digest.hexdigest()[:DISK_ID_SIZE])
 
-    def when_saved(self, name: str, item: Output | Gone) -> None:
+    def when_saved(self, name: str, item: Output | Gone | FenceResponse) -> None:
         """Emit an output or send a notice once the group's changes are durable."""
         if name in self._batches.changing:
             self._waiting.setdefault(name, []).append(item)
-        elif isinstance(item, Gone):
+        elif isinstance(item, (Gone, FenceResponse)):
             self._batches.notify(item)
         else:
             self._batches.outputs.append(item)
@@ -224,16 +241,22 @@ class Replicas(Generic[M]):
         """Start a stored or an invited replica, or set it aside."""
         server = record.replica or self.host
         try:
+            if self.fences[name]:
+                self._check_not_fenced(name, View.stored(server, Stored(), record))
             stored = stored or self._storage.stored(name)
             machine = self._make(name, server, stored, now)
         except Exception as error:  # noqa: BLE001  # The host's other groups must run.
-            view = View.stored(server, stored or unverified(self._storage, name), record.cluster_id)
+            view = View.stored(server, stored or unverified(self._storage, name), record)
             self.stopped[name] = Stopped(name, server, record, view, FAILED, error)
             self._batches.outputs.append(ReplicaFailed(name, server, error))
         else:
             self._check_made(machine, server, stored)
             group = self._run(name, machine, record, now)
             group.phase = RESTORING if record.replica and group.raft.term == 1 else STARTING
+
+    def _check_not_fenced(self, name: str, view: View) -> None:
+        if (fence := self.fences.around(name, view)) is not None:
+            raise Fenced.by(fence)
 
     def add(self, name: str, machine: M, now: float) -> None:
         """Start a state machine that the application built, unless a tombstone covers it."""
@@ -259,7 +282,7 @@ class Replicas(Generic[M]):
         if record != _EMPTY:
             self.tombstones.load(name, record.tombstones, None)
             self._batches.store(name, record)  # tells the storage that the tombstones were checked
-        self._run(name, machine, evolve(record, tombstones=()), now)
+        self._run(name, machine, evolve(record, tombstones=(), fences=()), now)
 
     def create(self, bootstrap: Bootstrap, request: Request, now: float) -> None:
         """Start this host's initial replica, unless it exists or was removed."""
@@ -302,13 +325,18 @@ class Replicas(Generic[M]):
         files = self._storage.snapshots(name) if self._storage.is_streaming else None
         vote = HardState(invited.raft.term, invited.raft.voted_for) if invited else HardState()
         stored, cluster_id = bootstrap.stored(vote, files)
-        is_accepted = False
+        predecessors, is_accepted = self._predecessors(bootstrap), False
         try:
             if invited is not None:
                 bootstrap.check_same(cluster_id, invited.cluster_id)
             elif self.tombstones.covering(name, server, cluster_id):
                 self._refuse(bootstrap, cluster_id, request)
                 return
+            fences = [self.fences.get(name, cluster_id)]
+            for fence in (*fences, *self.fences.rivals(name, cluster_id, predecessors)):
+                if fence is not None and fence.generation >= bootstrap.generation:
+                    self._fail_request(name, request, str(Fenced.by(fence)))
+                    return
             machine = self._make(name, server, stored, now)
             self._check_made(machine, server, stored)
             bootstrap.warn_if_unversioned(machine)
@@ -320,7 +348,8 @@ class Replicas(Generic[M]):
                 files.delete_obsolete([Persist(0, vote, NO_ENTRIES, obsolete_files=(file.name,))])
         record = evolve(
             Record(server, cluster_id) if invited is None else invited.record,
-            predecessors=self._predecessors(bootstrap),
+            predecessors=predecessors,
+            backup_hosts=bootstrap.source()[1],
         )
         if invited is not None:
             self._stop(invited, "the replica was restarted with the group's initial state", now)
@@ -337,12 +366,12 @@ class Replicas(Generic[M]):
     def _predecessors(self, bootstrap: Bootstrap) -> tuple[str, ...]:
         """Return the name's earlier groups that this host or the backup knows, newest first."""
         replicas = self.all_of(bootstrap.group)[::-1]
-        views = [each.view for each in (*replicas, *self.tombstones[bootstrap.group])]
+        # A replica has inherited its predecessors, so any other tombstone is of an unrelated group.
+        hosted = [each for each in self.tombstones[bootstrap.group] if each.was_hosted]
+        views = [each.view for each in replicas] or [each.view for each in hosted]
         earlier = [view.cluster_id for view in views if 0 < view.generation < bootstrap.generation]
         inherited = [cluster_id for each in replicas for cluster_id in each.record.predecessors]
-        source = (
-            bootstrap.backup.cluster_id if bootstrap.backup and bootstrap.generation > 1 else ""
-        )
+        source = bootstrap.source()[0]
         return tuple(filter(None, dict.fromkeys([source, *earlier, *inherited])))[:HISTORY_MAX]
 
     def _store_first(self, group: Group[M], stored: Stored, *, is_replacing: bool) -> None:
@@ -357,6 +386,7 @@ class Replicas(Generic[M]):
         name, stored = invite.group, Stored(streaming=self._storage.is_streaming)
         predecessors = invite.predecessors[:HISTORY_MAX]
         record = Record(invite.to, invite.cluster_id, invite.source, (), predecessors)
+        record = evolve(record, backup_hosts=invite.backup_hosts, origin=invite.origin)
         is_replacing = self._suspend(name, now)
         self._launch(name, record, stored, now)
         if not is_replacing:
@@ -396,6 +426,7 @@ class Replicas(Generic[M]):
                     continue
             if output is None and group.has_started:
                 group.phase = RUNNING
+                self._record_origin(group)
                 self._drop_predecessors(group, now)
             return output
         return None
@@ -403,9 +434,8 @@ class Replicas(Generic[M]):
     def fail(self, group: Group[M], error: Exception, now: float) -> None:
         """Set a replica aside, or delete it if nothing depends on it."""
         name, reason = group.name, _failure(error)
-        is_void = group.phase is RESTORING and (
-            group.is_new or (name in self._suspended and group.raft.term == 1)
-        )
+        is_first = group.is_new or (name in self._suspended and group.raft.term == 1)
+        is_void = group.phase is RESTORING and is_first and not isinstance(error, Fenced)
         self._stop(group, reason, now)
         self._batches.outputs.append(ReplicaFailed(name, group.id, error))
         if is_void:
@@ -449,6 +479,20 @@ class Replicas(Generic[M]):
             if is_replaced and 0 < view.generation < generation and view.index != DROPPED:
                 self.tombstones.add_dropped(name, tombstone.replica, view, (), now)
                 self.save(name)
+        record, hosts = successor.record, successor.record.backup_hosts
+        own = tuple(map(host_of, successor.view.configuration.members)) or (self.host,)
+        for subject in record.predecessors:
+            self.fence(name, Fence(subject, generation, record.cluster_id, own, hosts), now)
+            hosts = ()
+
+    def fence(self, name: str, fence: Fence, now: float, *, source: str = "") -> None:
+        """Store a fence and pass it on, and set this host's replica aside if it is fenced."""
+        if self.fences.add(name, fence, now, source=source):
+            self.save(name)
+        group = self.groups.get(name)
+        if group is not None and (found := self.fences.around(name, group.view)) is not None:
+            self._record_origin(group)
+            self.fail(group, Fenced.by(found), now)
 
     def _vacate(self, name: str, server: str) -> None:
         """Delete the log of a replica that has been stopped, and resume its predecessor."""
@@ -543,6 +587,7 @@ class Replicas(Generic[M]):
         previous = group.configuration or Configuration()
         group.configuration = group.raft.configuration
         group.configure()
+        self._record_origin(group)
         # `Raft.unreachable` ignores a server that is not a member yet.
         self._report_down(group, now)
         if self.is_managed:
@@ -562,4 +607,6 @@ def _stored_name(replica: Stopped) -> str:
 
 
 def _failure(error: Exception | None) -> str:
+    if isinstance(error, Fenced):
+        return str(error)
     return f"this host's replica could not start: {error!r}"

@@ -6,6 +6,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
 from typing import Any, Final
+from warnings import catch_warnings, filterwarnings
 
 from attrs import define
 
@@ -20,6 +21,8 @@ from raft.testing.transfer_chaos import TransferChaos
 _HOSTS: Final = "abcde"
 #: The host of unrelated groups with the same names.
 _STRANGER: Final = "x"
+#: Hosts that run only during one step, and begin it with empty disks.
+_SPARES: Final = "yz"
 _UNREADABLE: Final = b"\xff"
 #: Each step's method, and its weight.
 _STEPS: Final = {
@@ -32,6 +35,9 @@ _STEPS: Final = {
     "create_again": 2,
     "recreate": 0.4,
     "restore": 0.7,
+    "restore_survivor": 0.3,
+    "restore_elsewhere": 0.4,
+    "second_history": 0.3,
     "restore_badly": 0.7,
     "withdraw_restore": 0.4,
     "namesake": 0.4,
@@ -77,7 +83,8 @@ class GroupChaos:
     The faults are crashes, partitions, loss, slow disks and links, a lost disk, a host that returns
     after a long time, and old frames that arrive again. Groups are created repeatedly, split,
     dropped and restored. Restores that fail or are withdrawn, and unrelated groups of the same
-    name, must lose no acknowledged write.
+    name, must lose no acknowledged write. A group that is restored elsewhere, a second restore, and
+    a group that empty hosts create again must stop serving.
 
     With the default application, every fourth seed also copies large states over slow links, and
     checks the time and the traffic against their size.
@@ -198,9 +205,11 @@ class GroupChaos:
         self._generations[group] = self._generations.get(group, 0) + 1
         return self._generations[group]
 
-    def _bootstrap(self, group: str, state: bytes | None = None, snapshot: bytes = b"") -> None:
+    def _bootstrap(
+        self, group: str, state: bytes | None = None, snapshot: bytes = b"", among: str = _HOSTS
+    ) -> None:
         """Create the next generation from `state`, which holds the application's `snapshot`."""
-        hosts = self._rng.sample(_HOSTS, self._rng.choice((1, 2, 3, 3, 3)))
+        hosts = self._rng.sample(among, min(len(among), self._rng.choice((1, 2, 3, 3, 3))))
         if state is None and self._is_ledger and self._rng.random() < 0.5:
             state = snapshot = b"first"
         generation = self._next_generation(group)
@@ -208,7 +217,9 @@ class GroupChaos:
         self._create_again(group)
 
     def _create(self, host: str, group: str, hosts: list[str], **options: Any) -> None:
-        self.cluster.request(host, "create", group, hosts, timeout=20.0, **options)
+        with catch_warnings():  # The operator gives up the writes that a snapshot lacks.
+            filterwarnings("ignore", ".* has not applied its last commands")
+            self.cluster.request(host, "create", group, hosts, timeout=20.0, **options)
 
     def _create_again(self, group: str, *, everywhere: bool = False) -> None:
         wanted = self._bootstraps[group]
@@ -241,6 +252,81 @@ class GroupChaos:
         if backup := self._backup(group):
             is_raw = self._is_ledger and self._rng.random() < 0.5
             self._bootstrap(group, backup[is_raw], backup[1])
+
+    def _calm(self, group: str) -> list[str]:
+        """End all faults, and return the hosts of a group."""
+        self._recover()
+        self._await_settled(group)
+        self.cluster.run(1.0)
+        return list(self.cluster.replicas(group))
+
+    def _restore_survivor(self, group: str) -> None:
+        """Restore from a host that has restarted alone, just after it acknowledged a write."""
+        cluster, host = self.cluster, self._rng.choice(self._calm(group))
+        self._operate(group, "submit", self._command(len(self._operations)), host)
+        cluster.wait(self._operations[-1][0])
+        snapshot = cluster.replicas(group)[host].applier.application.snapshot()
+        cluster.partition([host])
+        cluster.restart(host)
+        self._bootstrap(group, cluster.replicas(group)[host].applier.backup(), snapshot)
+
+    def _restore_elsewhere(self, group: str) -> None:
+        """Restore a backup onto other hosts, and then once more."""
+        cluster, old = self.cluster, self._calm(group)
+        others = "".join(host for host in _HOSTS if host not in old)
+        if not (others and (backup := self._backup(group))):
+            return
+        cluster.partition(self._rng.sample(old, self._rng.randint(0, len(old))))
+        self._bootstrap(group, *backup, others)
+        self._create_again(group, everywhere=True)
+        cluster.run(4.0)
+        cluster.heal()
+        if not self._current(group):  # An earlier group of this name may be in the way.
+            return
+        self._await_stopped(group, old, "the original of a restored group")
+        spare, generation = self._start_empty(_SPARES[0]), self._bootstraps[group].generation
+        if any(group in cluster.machines[host].failed for host in old):
+            self._create(spare, group, [spare], generation=generation, state=backup[0])
+            self._await_stopped(group, [spare], "a second restore")
+        cluster.crash(spare)
+
+    def _second_history(self, group: str) -> None:
+        """Let two of a new group's three hosts lose their disks, and create it again."""
+        cluster, (first, second) = self.cluster, map(self._start_empty, _SPARES)
+        host, other = self._rng.sample(_HOSTS, 2)
+        name, hosts = f"{group}/{len(cluster.calls)}", [host, first, second]
+        self._recover()
+        cluster.wait(cluster.request(host, "create", name, hosts))
+        cluster.wait(cluster.request(host, "submit", name, self._command(0)))
+        cluster.run(2.0)
+        cluster.partition([host])
+        for spare in _SPARES:
+            cluster.lose_disk(spare)
+        cluster.wait(cluster.request(first, "create", name, hosts))
+        steps = ("move", name, second, other), ("remove_replica", name, host)
+        for step in steps[: self._rng.randint(0, 2)]:
+            cluster.wait(cluster.request(first, *step))
+        cluster.heal()
+        cluster.wait(cluster.request(first, "submit", name, self._command(1)))
+        self._await_stopped(name, [first, second, other], "a second history")
+        if name not in cluster.machines[host]:
+            raise InvariantBroken("state-machine-safety", f"a second history has replaced {name}")
+        for each in (host, first):
+            cluster.wait(cluster.request(each, "drop", name, generation=1))
+        for spare in _SPARES:
+            cluster.crash(spare)
+
+    def _start_empty(self, host: str) -> str:
+        self.cluster.restart(host)
+        self.cluster.lose_disk(host)
+        return host
+
+    def _await_stopped(self, group: str, hosts: list[str], what: str) -> None:
+        machines = self.cluster.machines
+        if not self.cluster.run_until(
+            lambda: not any(group in machines[host] for host in hosts), 40.0, every=0.5
+        ):
+            raise InvariantBroken("split-brain", f"{what} still runs: {group} on {hosts}")
 
     def _split(self, group: str) -> None:
         if len(self._bootstraps) < self._groups_max and (backup := self._backup(group)):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from random import Random
@@ -70,6 +71,7 @@ class Call:
 class _History:
     """What the replicas of one group have reported."""
 
+    origin: int = 0
     leaders: dict[int, str] = field(factory=dict)
     # The term and payload of each committed index, and the term in which it was first reported.
     entries: dict[int, tuple[int, bytes, int]] = field(factory=dict)
@@ -132,6 +134,7 @@ class GroupCluster(Network):
         self._unwritten: dict[str, list[PersistGroups]] = {}
         self._histories: dict[tuple[str, int], dict[str, _History]] = {}
         self._removed: set[tuple[str, str]] = set()
+        self._losses: Counter[str] = Counter()  # by group, the lost disks that had it
         for host in hosts:
             self.restart(host)
         if detector:
@@ -187,6 +190,7 @@ class GroupCluster(Network):
         if host in self.machines:
             self.crash(host)
         del self._disks[host]
+        self._losses.update({*self._storages[host].groups, *self._storages[host].records})
         self._removed = {each for each in self._removed if Replica.parse(each[1]).host != host}
         self.restart(host)
 
@@ -295,7 +299,13 @@ class GroupCluster(Network):
         histories = self._histories.setdefault(key, {})
         if machine.raft.term == 1:  # Every initial member commits the first entry by itself.
             return _History()
-        return histories.setdefault(machine.raft.cluster_id, _History())
+        history = histories.setdefault(machine.raft.cluster_id, _History())
+        origin = machine.control.origin
+        history.origin = history.origin or origin
+        if self._losses[group] < 2 or origin == history.origin:
+            return history
+        # Two empty hosts can form a second history, which only its origin tells from the first.
+        return histories.setdefault(str(origin), _History()) if origin else _History()
 
     def _check_leader(self, group: str, machine: Any, term: int) -> None:
         raft, history = machine.raft, self._history(group, machine)

@@ -6,7 +6,8 @@ import pytest
 from attrs import evolve
 
 from raft.groups.disks import DiskChecks
-from raft.groups.identity import Tombstone
+from raft.groups.fences import Fences
+from raft.groups.identity import Tombstone, View
 from raft.groups.inbox import Inbox
 from raft.groups.replicas import Replicas
 from raft.testing import GroupChaos, GroupCluster, InvariantBroken
@@ -44,8 +45,41 @@ def trust_every_disk(monkeypatch):
     monkeypatch.setattr(DiskChecks, "on_disks", lambda *_: None)
 
 
-@pytest.mark.parametrize("mistake", [replace_by_generation, replace_at_once, trust_every_disk])
-def test_a_lost_write_is_found_without_a_safeguard(mistake, monkeypatch):
+def back_up_only_applied_commands(monkeypatch):
+    monkeypatch.setattr("raft.statemachine.applier.without_sessions", lambda *_: ())
+
+
+def ignore_the_hosts_in_a_backup(monkeypatch):
+    monkeypatch.setattr("raft.statemachine.backups._MEMBERS_MAX", 0)
+
+
+def ignore_rivals(monkeypatch):
+    original = Fences.add
+
+    def add(self, name, fence, *arguments, **options):
+        is_new = self.get(name, fence.subject) is None
+        return is_new and original(self, name, fence, *arguments, **options)
+
+    monkeypatch.setattr(Fences, "add", add)
+
+
+def trust_every_origin(monkeypatch):
+    monkeypatch.setattr(View, "is_foreign", lambda *_: False)
+
+
+@pytest.mark.parametrize(
+    "mistake",
+    [
+        replace_by_generation,
+        replace_at_once,
+        trust_every_disk,
+        back_up_only_applied_commands,
+        ignore_the_hosts_in_a_backup,
+        ignore_rivals,
+        trust_every_origin,
+    ],
+)
+def test_a_fault_is_found_without_a_safeguard(mistake, monkeypatch):
     mistake(monkeypatch)
 
     def play():

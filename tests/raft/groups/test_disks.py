@@ -35,6 +35,19 @@ def test_an_empty_host_is_reported_and_can_be_added_again():
     assert hosts.do("c", "query", b"") == [b"first"]
 
 
+@pytest.mark.parametrize(("restarted", "idle_timeout"), [("ab", 1.0), ("b", None)])
+def test_an_empty_host_does_not_count_after_its_peers_restart(restarted, idle_timeout):
+    hosts = led_by_a(idle_timeout=idle_timeout)
+    hosts.lose_disk("c")
+    hosts.do("a", "submit", b"second")
+
+    for host in restarted:
+        hosts.restart(host)
+    hosts.run(12.0)
+
+    assert [hosts.machines[host].hosts("g") for host in "ab"] == [["a", "b"]] * 2
+
+
 def test_an_empty_host_that_creates_the_group_again_cannot_elect_a_stale_follower():
     hosts = led_by_a()
     hosts.partition(["b"])
@@ -57,7 +70,6 @@ def test_an_empty_host_that_creates_the_group_again_cannot_elect_a_stale_followe
 def test_two_empty_hosts_cannot_overwrite_or_remove_the_last_replica(adds_again):
     hosts = led_by_a()
     hosts.partition(["a"])
-    hosts._histories.clear()
     for host in "bc":
         hosts.lose_disk(host)
     hosts.do("b", "create", ABC)

@@ -12,6 +12,8 @@ from raft.groups import FrameRejected, Replica
 from raft.groups.identity import View
 from raft.groups.notices import (
     Disks,
+    FenceRequest,
+    FenceResponse,
     Gone,
     Invite,
     Members,
@@ -36,6 +38,8 @@ NOTICES = [
     Disks(*HEADER, ("c#g1r1",), ("disk",)),
     MoveRequest(*HEADER, 3, b"nonce", "a", "", 500),
     MoveRefused(*HEADER, 3, b"nonce", "no"),
+    FenceRequest("g", "a", "b", "cluster", 2, "successor", ("c",)),
+    FenceResponse("g", "a", "b", "cluster"),
 ]
 
 
@@ -71,6 +75,7 @@ def test_unknown_kinds_and_extra_fields_are_ignored():
         (2, *HEADER, msgpack.packb((VIEW.configuration.encode(), 1, 2, 3, -4))),
         (4, *HEADER, 3, b"", "a", "a", 1),
         (4, *HEADER, 3, b"", "a", "b#g1r1", 1),
+        (8, *HEADER[:3], "", 2, "successor", b"\x90"),
     ],
 )
 def test_a_malformed_notice_is_reported(fields):
