@@ -26,11 +26,10 @@ promotes and removes servers. See `raft/README.md` for the manual.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
 from raft.outputs import DigestMismatch, Halted, VersionActivated
-from raft.statemachine.applier import Application, Applier, ChunkedApplication
 from raft.statemachine.control import Control
-from raft.statemachine.driver import pump
-from raft.statemachine.inline import InlineStateMachine
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,
@@ -43,6 +42,11 @@ from raft.statemachine.outputs import (
     Task,
 )
 from raft.statemachine.settings import Settings
+
+if TYPE_CHECKING:
+    from raft.statemachine.applier import Application, Applier, ChunkedApplication
+    from raft.statemachine.driver import pump
+    from raft.statemachine.inline import InlineStateMachine
 
 __all__ = [
     "Application",
@@ -65,3 +69,20 @@ __all__ = [
     "VersionActivated",
     "pump",
 ]
+
+
+def _load(name: str) -> object:
+    """Load on first use what a program with its own replica and driver does not need."""
+    if name not in __all__:
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from raft.statemachine import applier, driver, inline  # noqa: PLC0415
+
+    return (vars(applier) | vars(driver) | vars(inline))[name]
+
+
+def __dir__() -> list[str]:
+    return sorted({*globals(), *__all__})
+
+
+if not TYPE_CHECKING:  # a type checker would otherwise accept any name
+    __getattr__ = _load

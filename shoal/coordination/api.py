@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from shoal.coordination.acquisition import Resource
 from shoal.coordination.arguments import (
@@ -16,16 +16,18 @@ from shoal.coordination.arguments import (
 from shoal.coordination.barrier import Barrier
 from shoal.coordination.claim import Claim
 from shoal.coordination.counter import increment
-from shoal.coordination.election import Election
 from shoal.coordination.key_lock import ExclusiveKeyLock, SharedKeyLock
 from shoal.coordination.kv import KeyValueAPI
 from shoal.coordination.lease import Lease
 from shoal.coordination.lock import Lock, Semaphore, make_lock
-from shoal.coordination.queue import Queue
-from shoal.coordination.registration import Registration
-from shoal.coordination.retry import RetryPolicy
-from shoal.coordination.view import View
 from shoal.parsing.arguments import check_count
+
+if TYPE_CHECKING:  # these recipes load on first use
+    from shoal.coordination.election import Election
+    from shoal.coordination.queue import Queue
+    from shoal.coordination.registration import Registration
+    from shoal.coordination.retry import RetryPolicy
+    from shoal.coordination.view import View
 
 #: Maximum number of permits of a semaphore, or of parties of a barrier. Each holder or party writes
 #: one key, and the limit ensures that all of those keys fit in one response.
@@ -154,6 +156,8 @@ class CoordinationAPI(KeyValueAPI):
             ttl: Seconds after which a disconnected leader steps down; at least 1. Its successor is
                 elected a quarter of `ttl` later.
         """
+        from shoal.coordination.election import Election  # noqa: PLC0415
+
         return Election(self._backend, check_name("election", name), check_ttl(ttl))
 
     def barrier(self, name: str, parties: int, *, ttl: float = 5.0) -> Barrier:
@@ -202,6 +206,8 @@ class CoordinationAPI(KeyValueAPI):
             deduplication_window: Seconds for which `put` remembers a `deduplication_key`.
         """
         name, ttl = check_name("queue", name), check_ttl(ttl)
+        from shoal.coordination.queue import Queue  # noqa: PLC0415
+
         return Queue(self._backend, name, ttl, retry, deduplication_window)
 
     def register(self, key: str, value: bytes, *, ttl: float = 5.0) -> Registration:
@@ -228,6 +234,8 @@ class CoordinationAPI(KeyValueAPI):
                 a semaphore. On etcd, a prefix counts while a Shoal client contends under it.
         """
         key = check_name("registration", key)
+        from shoal.coordination.registration import Registration  # noqa: PLC0415
+
         return Registration(self._backend, key, check_value(value), check_ttl(ttl))
 
     @overload
@@ -255,6 +263,8 @@ class CoordinationAPI(KeyValueAPI):
         """
         if decode is not None and not callable(decode):
             raise TypeError(f"decode must be a function of bytes, not {decode!r}")
+        from shoal.coordination.view import View  # noqa: PLC0415
+
         return View(self._backend, check_text("prefix", prefix), decode or bytes)
 
     async def increment(self, key: str, by: int = 1) -> int:

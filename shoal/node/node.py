@@ -7,7 +7,7 @@ import ssl
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
 from os import PathLike
-from typing import Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
 import memberlist
 import raft
@@ -31,7 +31,6 @@ from shoal.node.client.pending import plain
 from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.core import NodeCore
-from shoal.node.objects.handle import Caller, Replicated
 from shoal.node.objects.messages import PREFIX as OBJECT_PREFIX
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.platform import NodePlatform
@@ -43,6 +42,9 @@ from shoal.node.wire.certificates import Files
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.status import ClusterStatus
 from shoal.parsing.arguments import Keys
+
+if TYPE_CHECKING:
+    from shoal.node.objects.handle import Replicated
 
 __all__ = ["Node"]
 
@@ -215,6 +217,8 @@ class Node(Member, Coordinator):
             TypeError: `cls` has no methods decorated with `writes` or `reads`, or such a method has
                 an unsupported signature.
         """
+        from shoal.node.objects.handle import Caller, Replicated  # noqa: PLC0415 - slow to load
+
         return Replicated(Caller(self._backend, name, cls))
 
     async def start(self) -> None:

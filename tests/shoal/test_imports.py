@@ -1,4 +1,4 @@
-"""A program imports only the slow libraries that it uses."""
+"""A program imports only what it uses, and a running server imports nothing."""
 
 import os
 import subprocess
@@ -10,22 +10,85 @@ from tests.manual import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.smoke]
 
-UNUSED = {"cryptography", "email", "tempfile", "time_machine", "shoal.remote", "shoal.testing"}
+#: Modules and packages that the README's first example must not load.
+UNUSED = (
+    *("cryptography", "email", "tempfile", "time_machine"),
+    *(f"shoal.{name}" for name in ("command", "consul", "frontend", "remote", "sync", "testing")),
+    *(f"shoal.coordination.{name}" for name in ("election", "jobs", "queue", "retry", "view")),
+    *("shoal.coordination.registration", "shoal.node.objects.handle", "shoal.node.recovery"),
+    *(f"raft.statemachine.{name}" for name in ("applier", "checkpoints", "driver", "inline")),
+    *("raft.groups", "raft.testing", "kvstore.dialects", "kvstore.testing", "memberlist.testing"),
+)
+
+# A late import would block the event loop, and fail without a free file descriptor.
+SERVER = """
+import asyncio, sys, shoal
+
+async def main():
+    async with shoal.Node("n1", directory="data", bind="127.0.0.1:0") as node:
+        started = set(sys.modules)
+        print("{}:{}".format(*node.address), flush=True)
+        await asyncio.get_running_loop().connect_read_pipe(Input, sys.stdin)
+        await over.wait()
+    print(*set(sys.modules) - started)
+
+class Input(asyncio.Protocol):
+    def eof_received(self):
+        over.set()
+
+over = asyncio.Event()
+asyncio.run(main())
+"""
+
+CLIENT = """
+import asyncio, sys, shoal
+
+async def main():
+    async with shoal.Node("n2", directory="other", bind="127.0.0.1:0", join=[sys.argv[1]]) as node:
+        await node.queue("jobs").put(b"job")
+        async with node.lock("lock"), node.queue("jobs").take(), node.watch("a", after=1) as watch:
+            await node.put("a", b"1", ttl=60)
+            await anext(watch)
+        await node.take_snapshot("n1")
+        await node.status()
+        async for _ in node.query("ping", nodes=["n1"], tags={"a": "b*"}, timeout=0.1):
+            pass
+
+asyncio.run(main())
+"""
 
 
-def test_the_first_example_imports_no_library_that_it_does_not_use(tmp_path):
+def start(program, folder, *arguments):
+    return subprocess.Popen(
+        [sys.executable, "-c", program, *arguments],
+        cwd=folder,
+        env=os.environ | {"PYTHONPATH": str(ROOT)},
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        text=True,
+    )
+
+
+def finish(process):
+    output = process.communicate(timeout=120)[0]
+    assert process.returncode == 0
+    return output
+
+
+def test_the_first_example_imports_only_what_it_uses(tmp_path):
     example = (ROOT / "README.md").read_text().split("```")[1].removeprefix("python")
     example = example.replace('"data"', '"data", bind="127.0.0.1:0"')
     program = f"import sys; start = set(sys.modules){example}print(*set(sys.modules) - start)"
-    done = subprocess.run(
-        [sys.executable, "-c", program],
-        cwd=tmp_path,
-        env=os.environ | {"PYTHONPATH": str(ROOT)},
-        capture_output=True,
-        text=True,
-        check=True,
-    )
 
-    loaded = set(done.stdout.splitlines()[-1].split())
+    loaded = set(finish(start(program, tmp_path)).splitlines()[-1].split())
+
     assert "shoal.node.node" in loaded
-    assert not loaded & UNUSED
+    assert not loaded.intersection(UNUSED)
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="the server reads a pipe with asyncio")
+def test_a_server_imports_nothing_for_its_peers(tmp_path):
+    with start(SERVER, tmp_path) as server:
+        finish(start(CLIENT, tmp_path, server.stdout.readline().strip()))
+
+        assert finish(server).split() == []
