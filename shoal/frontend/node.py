@@ -17,8 +17,7 @@ from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.roster import keeps_quorum
 from shoal.node.embedded import EmbeddedNode
-from shoal.node.platform import NodePlatform
-from shoal.node.server.log_writer import InlineLogWriter
+from shoal.node.platform import InlinePlatform
 from shoal.node.server.metrics import Timings
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.batches import Batching
@@ -32,10 +31,6 @@ BOOTSTRAP_DELAY: Final = 5.0
 PROBES: Final = 3
 
 T = TypeVar("T")
-
-
-class _Platform(NodePlatform):
-    log_writer = InlineLogWriter
 
 
 class FrontendNode(EmbeddedNode):
@@ -57,7 +52,7 @@ class FrontendNode(EmbeddedNode):
     _store: ReplicatedStore  # kept for requests that arrive during shutdown
 
     def __init__(self, name: str, **arguments: Any) -> None:
-        super().__init__(name, platform=_Platform(), **arguments)
+        super().__init__(name, platform=InlinePlatform(), **arguments)
 
     def on_created(self, machine: NodeMachine) -> None:
         """Start observing the replica."""

@@ -24,7 +24,7 @@ from shoal.node.client.client import StoreClient
 from shoal.node.cluster.machine import ServerOptions
 from shoal.node.objects.service import ObjectService
 from shoal.node.server.bootstrap_file import BootstrapFile
-from shoal.node.server.log_writer import LogWriter
+from shoal.node.server.log_writer import InlineLogWriter, LogWriter
 from shoal.node.server.server import StoreServer
 from shoal.node.server.store_directory import open_store
 from shoal.node.state.replica import CannotRestore, Replica
@@ -108,3 +108,9 @@ class NodePlatform(Platform):
 def _close_log(opening: Future[tuple[LogDirectory, BootstrapFile]]) -> None:
     if not opening.cancelled() and opening.exception() is None:
         opening.result()[0].close()
+
+
+class InlinePlatform(NodePlatform):
+    """The platform of a server that has its process to itself, and so may block on a fast disk."""
+
+    log_writer = InlineLogWriter

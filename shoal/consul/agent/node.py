@@ -28,6 +28,7 @@ from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.server_tag import TAG, parse_server
 from shoal.node.core import NodeCore
 from shoal.node.embedded import EmbeddedNode
+from shoal.node.platform import InlinePlatform
 from shoal.node.wire.certificates import Certificates
 from shoal.node.wire.responses import Answer
 
@@ -66,7 +67,7 @@ class ConsulNode(GossipKeys, EmbeddedNode):
         **options: Any,
     ) -> None:
         GossipKeys.__init__(self, keyring, allowed)
-        EmbeddedNode.__init__(self, name, **options)
+        EmbeddedNode.__init__(self, name, platform=InlinePlatform(), **options)
         self._gate = gate or AclGate()
         self._certify_by = certify
         self._certificates: AgentCertificates | None = None
