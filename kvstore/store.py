@@ -205,10 +205,11 @@ class Store:
         history = state.tree.history
         sequence = history.sequence
         result = handler(state, command)
-        if own is not None and type(result) in SUSPECT:
-            self._check_own(command, *own)
-        if self._first_time is not None and own is not None:
-            self._first_time.check(state)
+        if own is not None:
+            if type(result) in SUSPECT:
+                self._check_own(command, *own)
+            if self._first_time is not None:
+                self._first_time.check(state)
         if answer_max is not None:
             result = within(result, answer_max)
         if state.backlog is not None:

@@ -12,7 +12,7 @@ still in the state, so an operation must first `expose` the range that it uses.
 from __future__ import annotations
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from typing import TypeAlias
 
 from kvstore.change import NO_LINK
@@ -151,14 +151,6 @@ class Draft:
         sequences = self.state.sequences
         self._numbers.setdefault(directory, sequences.table.get(directory, 0))
         sequences.put(directory, number)
-
-    def over_limit(self, _moves: Sequence[Move], /) -> Refusal | None:
-        """Always return None; a draft does not check limits after each operation.
-
-        Instead, `commit` checks the quotas and the limit on keys per session once for the whole
-        transaction.
-        """
-        return None
 
     def past(self, key: str, revision: int) -> Record | None:
         """Return a key's record at `revision`, or None if the key did not exist at that revision.

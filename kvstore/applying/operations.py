@@ -71,13 +71,30 @@ _RANGE: Final = int(Cause.RANGE)
 _SWITCHES: Final = ("keep_value", "force", "want_previous")
 
 
-def put(writer: Writer, command: Put) -> PutOk | Refusal:
+def put(writer: Writer, command: Put) -> PutOk | Refusal:  # noqa: C901, PLR0911, PLR0912 (refusals)
     """Write a key."""
     state = writer.state
     key, value, flags = command.key, command.value, command.flags
     old = state.tree.records.get(key) if type(key) is str else None
-    if (refusal := _put_refused(writer, state, command, old)) is not None:
+    if old is None and (refusal := new_key_fault(key, state.config)) is not None:
         return refusal
+    if state.guarded and (refusal := state.denied("put", key)) is not None:
+        return refusal
+    if type(value) is not bytes or len(value) > state.config.value_size_max:
+        return cast("Refusal", value_fault(value, state.config))
+    if flags is KEEP:
+        flags = 0 if old is None else old[FLAGS]
+    elif type(flags) is not int or not 0 <= flags <= UNSIGNED_MAX:
+        return cast("Refusal", flags_fault(flags))
+    if not type(command.keep_value) is type(command.force) is type(command.want_previous) is bool:
+        return _switches_fault(command)
+    if command.keep_value:
+        if old is None:
+            return NotFound(key)
+        value = old[VALUE]
+    if command.cas is not None or command.if_version is not None:  # noqa: SIM102
+        if (refusal := _mismatch(writer, command, old)) is not None:
+            return refusal
     lock_and_ttl = None if old is None else old[LOCK_AND_TTL]
     owner, ttl = command.owner, command.ttl
     if lock_and_ttl or not ((owner is KEEP or owner is None) and (ttl is KEEP or ttl is None)):
@@ -88,12 +105,8 @@ def put(writer: Writer, command: Put) -> PutOk | Refusal:
             rebound = make_lock_and_ttl(0, *rebound[1:])
         if rebound != lock_and_ttl:
             lock_and_ttl = rebound
-    if flags is KEEP:
-        flags = 0 if old is None else old[FLAGS]
-    if command.keep_value and old is not None:
-        value = old[VALUE]
-    done = _write(writer, key, old, value, flags, lock_and_ttl, _COMMAND, command.force)
-    if isinstance(done, Refusal):
+    done = _write(writer, state, key, old, value, flags, lock_and_ttl, _COMMAND, command.force)
+    if not isinstance(done, tuple):
         return done
     return PutOk(done[0], old if command.want_previous else None, old is None, done[1])
 
@@ -125,7 +138,7 @@ def create(writer: Writer, command: Create) -> PutOk | Refusal:
         return lock_and_ttl
     if (old := state.tree.records.get(key)) is not None:
         return Exists(make_entry(old, writer.expires(old)))
-    done = _write(writer, key, None, command.value, command.flags, lock_and_ttl, _COMMAND)
+    done = _write(writer, state, key, None, command.value, command.flags, lock_and_ttl, _COMMAND)
     if command.sequence == "counter" and not isinstance(done, Refusal):
         writer.put_sequence(directory_of(key, config.separator), number + 1)
     return done if isinstance(done, Refusal) else PutOk(done[0], None, True, done[1])
@@ -230,7 +243,7 @@ def lock(writer: Writer, command: Lock) -> LockOk | Refusal:  # noqa: PLR0911 (r
     lock_and_ttl = before
     if fresh:
         lock_and_ttl = make_lock_and_ttl(count + 1, session, state.index, owner, ttl)
-    done = _write(writer, key, old, *content, lock_and_ttl, _LOCK)
+    done = _write(writer, state, key, old, *content, lock_and_ttl, _LOCK)
     return done if isinstance(done, Refusal) else LockOk(done[0], fresh, done[1])
 
 
@@ -255,35 +268,21 @@ def unlock(writer: Writer, command: Unlock) -> UnlockOk | Refusal:
     if command.delete:
         writer.delete(old, _UNLOCK)
         return UnlockOk(old, True)
-    done = _write(writer, key, old, *content, unlocked(lock_and_ttl), _UNLOCK)
+    done = _write(writer, state, key, old, *content, unlocked(lock_and_ttl), _UNLOCK)
     return done if isinstance(done, Refusal) else UnlockOk(done[0], False, done[1])
 
 
 # --- shared helpers
 
 
-def _put_refused(  # noqa: PLR0911 (refusals)
-    writer: Writer, state: State, command: Put, old: Record | None
-) -> Refusal | None:
-    """Check everything but `owner`, `ttl` and the limits."""
-    value, flags = command.value, command.flags
-    if old is None and (refusal := new_key_fault(command.key, state.config)) is not None:
-        return refusal
-    if state.guarded and (refusal := state.denied("put", command.key)) is not None:
-        return refusal
-    if type(value) is not bytes or len(value) > state.config.value_size_max:
-        return value_fault(value, state.config)
-    if flags is not KEEP and (type(flags) is not int or not 0 <= flags <= UNSIGNED_MAX):
-        return flags_fault(flags)
-    if not type(command.keep_value) is type(command.force) is type(command.want_previous) is bool:
-        return first_refusal(*(switch_fault(name, getattr(command, name)) for name in _SWITCHES))
-    if old is None and command.keep_value:
-        return NotFound(command.key)
-    return None if command.cas is command.if_version is None else _mismatch(writer, command, old)
+def _switches_fault(command: Put) -> Refusal:
+    faults = [switch_fault(name, getattr(command, name)) for name in _SWITCHES]
+    return cast("Refusal", first_refusal(*faults))
 
 
 def _write(
     writer: Writer,
+    state: State,
     key: str,
     old: Record | None,
     value: bytes,
@@ -297,11 +296,12 @@ def _write(
     if force:
         writer.force(key)
     if old is None or force or value != old[VALUE] or flags != old[FLAGS] or lock_and_ttl != before:
-        state = writer.state
-        # A character has at most four bytes.
-        may_exceed = state.limited and 4 * len(key) + len(value) > state.quotas.headroom
-        if may_exceed or lock_and_ttl is not before:
-            refusal = writer.over_limit([(key, old, len(value), lock_and_ttl)])
+        # A draft checks the limits when it commits. A character has at most four bytes.
+        if writer is state and (
+            lock_and_ttl is not before
+            or (state.limited and 4 * len(key) + len(value) > state.quotas.headroom)
+        ):
+            refusal = state.over_limit([(key, old, len(value), lock_and_ttl)])
             if refusal is not None:
                 return refusal
         if old is None:

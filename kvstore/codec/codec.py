@@ -137,8 +137,8 @@ def encode_result(result: Result) -> bytes:
     """Encode a result or a refusal.
 
     Raises:
-        TypeError: `result` is not a result. A field of the wrong type also raises this error, but a
-            field that equals its default may not be checked.
+        TypeError: `result` is not a result, or a field has the wrong type. Fields that equal their
+            defaults, and the elements of records, may not be checked.
         ValueError: A number exceeds 64 bits, a string has surrogates, or nesting is too deep.
     """
     found = RESULTS.get(type(result))

@@ -41,15 +41,10 @@ def is_record(fields: object) -> bool:
 
 
 def write_record(record: Record, _: int = 0) -> tuple[object, ...]:
-    """Return the fields of a key's record, except for the internal ID of the key's directory.
-
-    The directory is the key's parent prefix. Its ID may differ between replicas.
-    """
-    fields: tuple[object, ...] = record[:DIRECTORY]
-    if not is_record(fields):
-        types = ", ".join(type(field).__name__ for field in fields)
-        raise TypeError(f"cannot encode an invalid key record; its field types are ({types})")
-    return fields
+    """Return the fields to encode. Only a store or `read_record` builds a record's fields."""
+    if len(record) != DIRECTORY + 1:
+        raise TypeError(f"cannot encode an invalid key record of {len(record)} fields")
+    return record[:DIRECTORY]
 
 
 def read_record(fields: tuple[Any, ...], _: int = 0) -> Record:

@@ -755,12 +755,12 @@ class ReplicatedStateMachine:
 
     def _follow_leader(self) -> None:
         """React to a new leader, term or configuration. `poll` must not, because it only pops."""
-        raft = self.raft
         if self._origin is not None and self._origin.is_open:
             self._origin.step(self.now)
         if self._commands.pending or self._membership.pending:
             self._outbox.follow_leader(self.now)
-        leadership = (raft.leader, raft.term, raft.configuration_index)
+        core = self.raft._core  # noqa: SLF001 - this runs after every input, and properties are slow
+        leadership = (core.leader, core.term, core.configuration_index)
         if leadership != self._leadership:
             self._leadership = leadership
             self._monitor.step(self._applied, self.now)

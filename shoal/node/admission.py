@@ -157,6 +157,8 @@ class Admission(Generic[W]):
         self._sample, self._reserve = None, RESERVE
         if load - size < WINDOW_MIN or latency < self._base:
             self._base = latency
+            if not self._queues:
+                return
         limit = 1.25 * self._base + DELAY  # the factor allows for the jitter of a slow disk
         fitting = load * limit / max(latency, limit / _GROWTH_MAX)
         if latency > limit:

@@ -128,7 +128,7 @@ class EmbeddedNode(NodeApplication):
 
         Return False, and schedule nothing, unless a server is running.
         """
-        if (server := self.core.server) is None:
+        if (server := self.core.server) is None or server.service.is_over:
             return False
         server.service.defer(callback)
         return True

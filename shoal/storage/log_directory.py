@@ -234,12 +234,11 @@ class _Open:
         space at the end of the file as needed. Later syncs are then faster, because they need not
         persist a new file size.
         """
-        left = memoryview(data)
-        end = self._end + left.nbytes
+        end = self._end + len(data)
         if end > self._room_end and self._syncs >= SYNCS_BEFORE_ROOM:
-            self._write(memoryview(bytes(ROOM_BYTES)), end)
+            self._write(bytes(ROOM_BYTES), end)
             self._room_end = end + ROOM_BYTES
-        self._write(left, self._end)
+        self._write(data, self._end)
         self._end = end
 
     def sync(self) -> None:
@@ -254,7 +253,6 @@ class _Open:
                 os.ftruncate(self._file, self._end)
         os.close(self._file)
 
-    def _write(self, left: memoryview, position: int) -> None:
-        while left:
-            written = write_at(self._file, left, position)
-            left, position = left[written:], position + written
+    def _write(self, data: SnapshotData, position: int) -> None:
+        while (written := write_at(self._file, data, position)) < len(data):
+            data, position = memoryview(data)[written:], position + written

@@ -337,7 +337,8 @@ class Zookeeper:
         if isinstance(applied.result, Refusal):
             raise _refused(applied.result)
         self._notice(applied)
-        self.watches.fire((WatchedEvent(_DATA_CHANGED, path),))
+        if self.watches.may_cover(path):
+            self.watches.fire((WatchedEvent(_DATA_CHANGED, path),))
         return stat
 
 

@@ -68,11 +68,9 @@ class Usage:
         self._noticed = end
         for change in changes:
             key, new, old = change[CHANGED_KEY], change[NEW], change[OLD]
-            if not is_path(key):
-                continue
             nodes = (new is not None) - (old is not None)
             size = (len(new[VALUE]) if new else 0) - (len(old[VALUE]) if old else 0)
-            if nodes or size:
+            if (nodes or size) and is_path(key):
                 for path in lineage(key):
                     if (found := self._found.get(path)) is not None:
                         self._found[path] = found[0] + nodes, found[1] + size

@@ -60,6 +60,9 @@ class _Table:
         """The watched paths of each session."""
         return self._paths
 
+    def may_cover(self, path: str) -> bool:
+        return path in self._modes or bool(self._recursive)
+
     def trigger(self, event: WatchedEvent) -> dict[int, None]:
         """Return the sessions whose watches match `event`; remove fired one-time watches."""
         sessions: dict[int, None] = {}
@@ -102,6 +105,8 @@ class Watches:
         self.audience: Callable[[WatchedEvent], Callable[[int], bool] | None] | None = None
         self._data = _Table()
         self._children = _Table()
+        #: Returns False if no watch reports a change to the data of a path.
+        self.may_cover = self._data.may_cover
         self._waiting: dict[int, deque[WatchedEvent]] = {}
 
     def watch_data(self, session: int, path: str) -> None:

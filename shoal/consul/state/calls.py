@@ -9,10 +9,9 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from types import ModuleType
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 import msgpack
-from attrs import frozen
 
 from shoal.consul.state import (
     auth_methods,
@@ -60,8 +59,7 @@ MODULES: Final[tuple[ModuleType, ...]] = (
 )
 
 
-@frozen
-class Call:
+class Call(NamedTuple):
     """A request to run a read or write function on the replicated state.
 
     Attributes:

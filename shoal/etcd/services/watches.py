@@ -34,7 +34,7 @@ class Watching:
 
     def changed(self) -> None:
         """Wake the watch streams that have events to send; call after the replica has changed."""
-        for stream in self._backend.etcd.watched():
+        for stream in self._backend.etcd.watched() if self._wakeups else ():
             if (wake := self._wakeups.get(stream)) is not None:
                 wake()
 

@@ -201,9 +201,11 @@ class InlineLogWriter(LogWriter):
         self._times = deque([0.0], WINDOW)
 
     def _write(self, persists: list[Persist]) -> int | None:
-        is_large = any(persist.snapshot is not None for persist in persists)
-        if is_large or min(self._times) > FAST or max(self._times) > STALLED:
+        if min(self._times) > FAST or max(self._times) > STALLED:
             return super()._write(persists)
+        for persist in persists:
+            if persist.snapshot is not None:
+                return super()._write(persists)
         seq = self._write_now(persists)
         self._is_writing = seq is None  # nothing more is written after a failure
         return seq

@@ -210,7 +210,7 @@ class PeerConnections:
         self._on_lost = on_lost
         self._links: dict[str, PeerConnection] = {}
         self._heartbeat_links: dict[str, PeerConnection] = {}
-        self._outgoing: dict[PeerConnection, list[bytes]] = {}
+        self.outgoing: dict[PeerConnection, list[bytes]] = {}  # until `flush`
         self._alive: set[str] = set()  # the servers that gossip considers alive
         self._unreached: set[Address] = set()  # the addresses already logged
 
@@ -225,23 +225,22 @@ class PeerConnections:
         link = self._links.get(server)
         if link is None:
             link = self._links[server] = self._make(server)
-        second = self._heartbeat_links.get(server)
-        if second is None:
-            if len(data) >= LARGE:
-                second = self._heartbeat_links[server] = self._make(server)
-                second.connect()
-        elif type(message) is Heartbeat or type(message) is HeartbeatResponse:
-            if second.is_ready:
-                link = second
-            else:
-                second.connect()
-        self._outgoing.setdefault(link, []).append(data)
+        if server in self._heartbeat_links:
+            if type(message) is Heartbeat or type(message) is HeartbeatResponse:
+                if (second := self._heartbeat_links[server]).is_ready:
+                    link = second
+                else:
+                    second.connect()
+        elif len(data) >= LARGE:
+            self._heartbeat_links[server] = second = self._make(server)
+            second.connect()
+        self.outgoing.setdefault(link, []).append(data)
 
     def flush(self) -> None:
         """Send the queued messages; connect first if needed."""
-        for link, frames in self._outgoing.items():
+        for link, frames in self.outgoing.items():
             link.send(frames)
-        self._outgoing.clear()
+        self.outgoing.clear()
 
     def end(self) -> None:
         """Close all connections permanently."""

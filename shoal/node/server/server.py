@@ -254,12 +254,13 @@ class StoreServer:
     def _answer_waiting(self) -> None:
         if self._store.is_deleting:
             return
-        delayed, self._delayed = self._delayed, {}
-        for kind, data, reply in delayed.values():
-            try:
-                self.submit(kind, data, reply)
-            except WireError as error:
-                reply(Refused(str(error)))
+        if self._delayed:
+            delayed, self._delayed = self._delayed, {}
+            for kind, data, reply in delayed.values():
+                try:
+                    self.submit(kind, data, reply)
+                except WireError as error:
+                    reply(Refused(str(error)))
         self._store.has_advanced = False
         self._watches.answer()
 
@@ -444,7 +445,8 @@ class StoreServer:
             self.schedule_flush()
         if self._answered:
             self._write_answers()
-        self._peers.flush()
+        if self._peers.outgoing:
+            self._peers.flush()
 
     def _write_answers(self) -> None:
         answered, self._answered = self._answered, []
@@ -456,19 +458,21 @@ class StoreServer:
 
         Raft messages and log writes are queued, so a flush must be in progress or scheduled.
         """
-        if type(output) is Answered:  # faster than `match`, whose class patterns are slow
+        if type(output) is SendMessage:  # faster than `match`, whose class patterns are slow
+            data = frame(encode(message := output.message))
+            self.timings.sent[message.to] += len(data)
+            self._peers.queue(message, data)
+        elif type(output) is Persist:
+            self._log_writer.append(output)
+        elif type(output) is EntriesCommitted:
+            pass  # the store has applied the entries
+        elif type(output) is Answered:
             if output.request == self.timings.request:
                 self.timings.answered(output.answer, self._loop.time())
             self._waiting.pop(output.request)(output.answer)
-        elif type(output) is SendMessage:
-            data = frame(encode(output.message))
-            self.timings.sent[output.message.to] += len(data)
-            self._peers.queue(output.message, data)
-        elif type(output) is Persist:
-            self._log_writer.append(output)
         elif type(output) is SaveBootstrapState:
             self._log_writer.save(output)
-        elif type(output) is not EntriesCommitted:  # the store has applied the entries
+        else:
             if isinstance(output, LeaderChanged):
                 self._watches.is_idle = False
                 self._writes.leader_changed()

@@ -452,9 +452,13 @@ class ReplicatedStore:
             self._outputs.append(output)
 
     def _run(self, task: Iterator[None]) -> None:
-        self._tasks.append(task)
-        if len(self._tasks) == 1:
-            self._step()
+        if self._tasks:
+            self._tasks.append(task)
+            return
+        for _ in task:  # most tasks end in their first step
+            self._tasks.append(task)
+            self._step_at = self.machine.now + STEP_TIME_MIN
+            return
 
     def _step(self) -> None:
         tasks = self._tasks

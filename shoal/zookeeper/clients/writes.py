@@ -108,7 +108,7 @@ class Writes:
         self._admission.submit(write, write.size + OVERHEAD * (len(write.packets) - 1), write)
 
     def _queue(self, write: Write) -> None:
-        if not self._queued:
+        if not self._queued and not self._node.defer(self._propose_queued):
             self._loop.call_soon(self._propose_queued)
         self._queued[write] = None
 

@@ -92,10 +92,15 @@ def test_a_lost_connection_does_not_affect_the_other_writes_of_an_entry(tmp_path
             for client, path in (early, "/early"), (late, "/late"), (last, "/last"):
                 client.send(create(path))
             early.connection.connection_lost(None)
-            await asyncio.sleep(0)
-            assert proposed == [kinds.BATCH]
-            late.connection.connection_lost(None)
+
+            def lose_late():
+                before.extend(proposed)
+                late.connection.connection_lost(None)
+
+            before = []
+            server.node.defer(lose_late)  # after the proposal, before the sync
             assert await last.receive() == [(1, 0, pack_text("/last"))]
+            assert before == [kinds.BATCH]
             assert (early.sent, late.sent, server.node.copy.store.get("/early")) == ([], [], None)
 
     asyncio.run(main())
@@ -142,7 +147,7 @@ def test_a_write_completes_only_when_the_local_replica_has_applied_it():
     async def main():
         node, on_done, proposal = Mock(), Mock(), asyncio.Future()
         node.tree.format, node.copy.store.applied_index = 3, 6
-        node.begin_write.return_value = proposal
+        node.begin_write.return_value, node.defer.return_value = proposal, False
         pending = writes.Writes(node, Mock())
         write = writes.Write(writes.Grant(1, 1, 1), (), [set_data("/")], 10, on_done)
         pending.submit(write)
