@@ -53,6 +53,8 @@ class Progress:
             the follower has lost entries; see `regressed`.
         round_due: The round number of the next heartbeat to this follower; 0 if no heartbeat is
             waiting to be sent.
+        round_sent: The round of the last heartbeat that was sent.
+        round_before_data: `round_sent` when the last `AppendEntries` or snapshot chunk was sent.
         is_witness: Whether the follower is a witness, which receives no commands.
         ends: The index of the last entry in each unacknowledged `AppendEntries`, in the order sent.
             Used only in the REPLICATE state. Messages without entries are not listed.
@@ -96,7 +98,9 @@ class Progress:
         "queued",
         "rejected_size",
         "round",
+        "round_before_data",
         "round_due",
+        "round_sent",
         "sending",
         "sent_commit",
         "snapshot_after",
@@ -118,7 +122,7 @@ class Progress:
         self.snapshot_backoff = 0.0
         self.window = Window()
         self.round = 0
-        self.round_due = 0
+        self.round_due = self.round_sent = self.round_before_data = 0
         self.is_witness = False
         self.queued = False
         self.gone = False

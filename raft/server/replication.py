@@ -211,12 +211,12 @@ class Replication:
         core = self._core
         has_entries = peer.next <= core.log.last_index
         if peer.round_due:
-            round_due, peer.round_due = peer.round_due, 0
+            peer.round_sent, peer.round_due = peer.round_due, 0
             if has_entries or peer.probe_due or peer.state is not REPLICATE:
                 core.outputs.appendleft(peer.intent)
             else:
                 peer.queued = False  # There is nothing to send but the heartbeat.
-            return SendMessage(self.heartbeat(peer, round_due))
+            return SendMessage(self.heartbeat(peer, peer.round_sent))
         message: AppendEntries | InstallSnapshot | None
         if peer.state is REPLICATE:
             message = self._next_entries(peer) if has_entries or peer.probe_due else None
@@ -229,6 +229,7 @@ class Replication:
             if peer.sent_commit < core.commit and peer.sent_commit < peer.match:
                 return SendMessage(self.heartbeat(peer, 0))
             return None
+        peer.round_before_data = peer.round_sent
         if peer.next <= core.log.last_index or peer.state is SNAPSHOT:
             core.outputs.appendleft(peer.intent)
         else:
@@ -613,11 +614,17 @@ class Replication:
         peer.is_regressed = is_regressed
 
     def on_heartbeat_response(self, peer: Progress, round_heard: int) -> None:
-        """Record the acknowledged heartbeat round, and retry replication if the follower lags."""
+        """Record the acknowledged heartbeat round, and retry replication if the follower lags.
+
+        Deviation: etcd retries after every response, which multiplies the traffic on a slow link.
+        A heartbeat that was sent before the data is no sign of a loss.
+        """
         if round_heard > peer.round:  # noqa: PLR1730  # hot path
             peer.round = round_heard
         if peer.window.position:
             peer.window.heartbeat_answered(round_heard, self._core.now)
+        if 0 < round_heard <= peer.round_before_data:
+            return
         if peer.state is SNAPSHOT:
             if peer.sending.retry(self._core.now):
                 self.nudge(peer)

@@ -234,6 +234,26 @@ def test_an_empty_append_detects_lost_entries() -> None:
     assert batches(to("b", server)) == [(3, 3)]
 
 
+@pytest.mark.parametrize("follower", ["b", "c"], ids=["replicate", "probe"])
+def test_only_a_heartbeat_that_followed_the_data_causes_a_retry(follower: str) -> None:
+    server = leader()
+    server.propose(b"x", 0.0)
+    for now in (0.15, 0.3):
+        server.handle_timeout(now)
+        first = of(Heartbeat, to(follower, server))[0].round - 1
+    retries = []
+
+    for number in (first, first + 1):
+        server.receive(HeartbeatResponse("a", follower, 2, number), 0.3)
+        retries.append(len(batches(to(follower, server))))
+    server.handle_timeout(0.45)
+    drain(server)
+    server.receive(HeartbeatResponse("a", follower, 2, first + 2), 0.5)
+
+    assert sum(retries) == 1
+    assert len(batches(to(follower, server))) == 1
+
+
 def test_an_unreachable_follower_is_probed_from_its_match_index() -> None:
     server = leader()
     server.propose(b"x", 0.0)
