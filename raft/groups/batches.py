@@ -10,8 +10,9 @@ from raft.errors import UnknownSequence
 from raft.groups.identity import Record, host_of
 from raft.groups.notices import DISK_ID_SIZE, Notice, encode_notices, with_disk_id
 from raft.groups.outputs import Output, SendFrame
-from raft.messages import Message
+from raft.messages import AppendEntries, InstallSnapshot, Message
 from raft.outputs import Persist, PersistGroups
+from raft.server.window import WINDOW_MIN
 from raft.wal.groups import DISK
 
 
@@ -28,7 +29,8 @@ class Batches:
         self.changing: dict[str, int] = {}
         self.disk = ""
         self._frame_size_max = frame_size_max
-        self._messages: dict[str, list[tuple[str, Message]]] = {}
+        self._messages: dict[tuple[str, int], list[tuple[str, Message]]] = {}  # by host and frame
+        self._frames: dict[tuple[str, str], int] = {}  # the next frame, by host and group
         self._notices: dict[str, dict[Notice, None]] = {}
         self._persists: dict[str, list[tuple[Any, Persist]]] = {}
         self._removed: dict[str, None] = {}
@@ -39,8 +41,18 @@ class Batches:
         self._writes: deque[tuple[int, dict[Any, int]]] = deque()
 
     def send(self, group: str, message: Message) -> None:
-        """Add a Raft message to the next frame for its host."""
-        self._messages.setdefault(host_of(message.to), []).append((group, message))
+        """Add a Raft message to the next frames for its host.
+
+        A frame has at most one large message of each group. A window that arrived as one frame
+        would be acknowledged at once, and the link would be idle for the rest of the round trip.
+        """
+        host = host_of(message.to)
+        frame = self._frames.get((host, group), 0) if self._frames else 0
+        self._messages.setdefault((host, frame), []).append((group, message))
+        if type(message) is InstallSnapshot or (
+            type(message) is AppendEntries and 2 * message.entries.size >= WINDOW_MIN
+        ):
+            self._frames[host, group] = frame + 1
 
     def notify(self, notice: Notice) -> None:
         """Add a notice to the next frame for its host, unless it is already there."""
@@ -85,12 +97,14 @@ class Batches:
             disk = self.disk
             size_max = self._frame_size_max - (DISK_ID_SIZE + 1 if disk else 0)
             frames = [(to, encode_notices(each, size_max)) for to, each in self._notices.items()]
-            frames += [(to, encode_batches(each, size_max)) for to, each in self._messages.items()]
+            for (to, _), messages in self._messages.items():
+                frames.append((to, encode_batches(messages, size_max)))
             for to, each in frames:
                 for frame in each:
                     self.outputs.append(SendFrame(to, with_disk_id(frame, disk) if disk else frame))
             self._notices.clear()
             self._messages.clear()
+            self._frames.clear()
         if self._persists or self._records or self._removed:
             self._flush_write()
 

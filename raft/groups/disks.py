@@ -44,7 +44,7 @@ class DiskChecks(Generic[M]):
             if is_peer and self._learn(group, {source: disk}):
                 group.share_disks(group.raft.configuration.members, {source: disk})
                 self._compare_all(host_of(source), disk)
-        if group.missing or group.awaited:
+        if group.missing or group.awaited or group.invited:
             group.on_heard(source, now)
         return True
 

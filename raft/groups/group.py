@@ -29,6 +29,8 @@ from raft.stored import HardState
 #: The first and the longest interval between probes, in election timeouts.
 _PROBE_INTERVAL_MIN: Final = 2
 _PROBE_INTERVAL_MAX: Final = 32
+#: A leader invites a replica again after this many messages without a response.
+_UNANSWERED_MAX: Final = 10
 #: The timeout that the leader is given for a move without one, in seconds.
 _NO_TIMEOUT: Final = 1e9
 
@@ -124,7 +126,8 @@ class Group(Generic[M]):
         self._stored_commit = self.raft.commit_index
         self.needs_measuring = True  # Its log has changed, or is being compacted.
         self._batches = batches
-        self._invited: list[str] = []
+        # The members that may not exist yet, and how many more messages need no invitation.
+        self.invited: dict[str, int] = {}
         self._is_moving = self._needs_probes = False
         self._view: View | None = None
         self._mover: Mover | None = None
@@ -182,7 +185,7 @@ class Group(Generic[M]):
     def configure(self) -> None:
         """Update what is derived from the configuration."""
         configuration = self.raft.configuration
-        self._invited = marked(configuration, INITIAL, JOINING)
+        self.invited = dict.fromkeys(marked(configuration, INITIAL, JOINING), 0)
         self._is_moving = bool(marked(configuration, JOINING, LEAVING))
         has_contacts = bool(configuration.members or self.record.inviter)
         self.missing = {
@@ -194,7 +197,9 @@ class Group(Generic[M]):
 
     def send(self, message: Message) -> None:
         """Batch a message, preceded by an invitation if its receiver may not exist yet."""
-        if message.to in self._invited:
+        if (credit := self.invited.get(message.to)) and self.raft.role is Role.LEADER:
+            self.invited[message.to] -= 1
+        elif credit is not None:
             header = self.name, message.to, self.id, self.cluster_id
             lineage = self.record.predecessors, self.record.backup_hosts
             self._batches.notify(Invite(*header, *lineage, self.origin))
@@ -243,7 +248,7 @@ class Group(Generic[M]):
         if self._campaign_due <= now:
             self._campaign(now)
         if self.raft.role is Role.LEADER:
-            if self._invited or self._is_moving:
+            if self.invited or self._is_moving:
                 self.machine.handle_timeout(now)  # `Raft.status` needs the current time.
                 self._lead(now).advance(now)
             if self._is_idle(now, idle_timeout) and self.machine.quiesce(now):
@@ -402,7 +407,9 @@ class Group(Generic[M]):
         return None
 
     def on_heard(self, server: str, now: float) -> None:
-        """Record a message from a peer that may be missing or awaited."""
+        """Record a message from a peer that may be missing, awaited or invited."""
+        if server in self.invited:
+            self.invited[server] = _UNANSWERED_MAX
         self.missing.pop(server, None)
         if server in self.awaited:
             self.awaited[server] = min(

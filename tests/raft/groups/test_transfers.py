@@ -8,6 +8,7 @@ import pytest
 from raft import Config
 from raft.codec import decode_batch
 from raft.groups import transfers
+from raft.groups.notices import Invite, decode_notices
 from raft.groups.transfers import SnapshotQueue
 from raft.messages import InstallSnapshot
 from raft.promotion import CatchUp, Readiness
@@ -108,6 +109,40 @@ def test_concurrent_moves_fill_the_link_a_few_at_a_time(sources):
                 (running.discard if is_last else running.add)(group)
                 most = max(most, len(running))
     assert most == (2 if sources == "a" else 4)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("count", "size", "rate", "round_trip"), [(6, 40_000, 16_000, 0.05), (1, 2_000_000, RATE, 0.3)]
+)
+def test_moves_fill_a_very_slow_or_long_link(count, size, rate, round_trip):
+    cluster, groups = created(count, size)
+    cluster.throttle("e", rate)
+    cluster.conditions(latency=(round_trip / 2, round_trip / 2))
+    began = cluster.now
+
+    assert all(cluster.wait(call).succeeded for call in move_all(cluster, groups))
+
+    assert cluster.now - began < 1.5 * count * size / rate
+    assert cluster.links["e"][1].bytes < 1.45 * count * size
+
+
+def test_a_learner_is_invited_only_while_it_is_silent():
+    cluster, groups = created(1, 300_000)
+    [call] = move_all(cluster, groups)
+
+    def invitations(seconds):
+        first = len(cluster.frames)
+        cluster.run(seconds)
+        frames = [data for *_, data in cluster.frames[first:] if not decode_batch(data)]
+        return sum(type(each) is Invite for data in frames for each in decode_notices(data))
+
+    assert invitations(0.5) > 0
+    assert invitations(0.5) == 0
+    cluster.pause("e")
+    assert invitations(2.0) > 0
+    cluster.resume("e")
+    assert cluster.wait(call).succeeded
 
 
 @pytest.mark.parametrize(("limit", "value"), [("MOVES_MIN", 2), ("MOVE_BYTES_MAX", 30_000)])
