@@ -258,7 +258,8 @@ class StateGossip:
         if lacking and not is_rumour:
             self._offered_at = self._core.now
         if has_pieces:
-            self._downloads.offer(peer, lacking, is_rumour=is_rumour)
+            is_stream = sender == self._stream_peer
+            self._downloads.offer(peer, lacking, is_rumour=is_rumour, is_stream=is_stream)
         else:
             self._request(sender, lacking, is_rumour=is_rumour)
 

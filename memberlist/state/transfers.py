@@ -128,6 +128,7 @@ class _Source:
     node: Node
     piece: int = 0
     base_delay: float = inf
+    may_lack_udp: bool = False
     is_congested: bool = True
     inflight: int = 0
     queued: dict[str, None] = field(factory=dict)
@@ -161,16 +162,19 @@ class Downloads:
         self._interrupted: dict[str, _Download] = {}  # by owner, oldest first
         # For each peer whose last transfer failed: until when to ignore it, and that pause.
         self._backoff: dict[str, tuple[float, float]] = {}
-        # The round trip to the last source that was alone, and so saw no other source's queue.
+        # The shortest round trip since a source was alone, and so saw no other source's queue.
         self._base_delay = 0.0
         # A message transport drops a piece that overflows its queue, before any delay shows.
         self._piece_max = PIECE_MAX
 
-    def offer(self, peer: Node, stamps: Iterable[Stamp], *, is_rumour: bool) -> None:
+    def offer(
+        self, peer: Node, stamps: Iterable[Stamp], *, is_rumour: bool, is_stream: bool = False
+    ) -> None:
         """Queue states. Anti-entropy moves a queued state to `peer`, in case its source is slow."""
         if self._core.now < self._backoff.get(peer.name, (-inf, 0.0))[0]:
             return
         source = self._active.get(peer.name) or self._waiting.get(peer.name) or _Source(peer)
+        source.may_lack_udp = is_stream
         for stamp in stamps:
             owner = stamp.owner
             old = self.offers.get(owner)
@@ -289,8 +293,11 @@ class Downloads:
             source.base_delay = min(source.base_delay, sample)
             if len(self._active) == 1:
                 self._base_delay = min(source.base_delay, timeout)
+            elif fetched.handshake:
+                self._base_delay = min(sample, self._base_delay or timeout)
         base = min(source.base_delay, self._base_delay)
-        target = max(0.6 * timeout - base, 0.3 * timeout)
+        # A TCP ping waits in the queue twice: for the handshake, and for the ack.
+        target = max((0.4 if source.may_lack_udp else 0.6) * timeout - base, 0.3 * timeout)
         fitting = int(size * target / max(delay - base, target / 3))
         piece = max(source.piece, fitting) if fitting >= size else min(source.piece, fitting)
         self._piece_max = min(self._piece_max + PIECE_MIN // 4, PIECE_MAX)

@@ -69,8 +69,9 @@ def test_state_crosses_a_slow_link_and_delays_no_probe(sizes, rate, latency, by_
     assert seen(pool, MemberSuspected, PacketRejected, StreamRejected, MessageReceived) == []
 
 
-def test_a_long_path_is_not_taken_for_a_queue():
-    pool = filled(10**6, 0)
+@pytest.mark.parametrize("sizes", [[10**6, 0], [250_000] * 4])
+def test_a_long_path_is_not_taken_for_a_queue(sizes):
+    pool = filled(*sizes)
     pool.cluster.conditions(latency=(0.2, 0.2))
 
     join(pool, 10 * RATE)
@@ -227,9 +228,8 @@ def test_a_stranger_gets_no_piece_and_unknown_owners_get_no_delta():
 # --- without UDP
 
 
-def test_state_travels_to_and_from_a_member_without_udp():
-    pool = filled(0, 0, 0)
-    cluster, route = pool.cluster, pool.cluster.route
+def join_without_udp(cluster):
+    route = cluster.route
     cluster.add("new")
 
     def firewall(name, output):
@@ -239,6 +239,22 @@ def test_state_travels_to_and_from_a_member_without_udp():
 
     cluster.route = firewall
     cluster.join("new", "n1")
+
+
+def test_tcp_pings_pass_a_transfer():
+    pool = filled(*[400_000] * 3)
+    pool.cluster.conditions(latency=(0.025, 0.025))
+
+    join_without_udp(pool.cluster)
+    pool.cluster.throttle("new", RATE)
+    settle(pool, 20.0)
+
+    assert seen(pool, MemberSuspected) == []
+
+
+def test_state_travels_to_and_from_a_member_without_udp():
+    pool = filled(0, 0, 0)
+    join_without_udp(pool.cluster)
     pool.write("n1", "large", bytes(100_000))
     settle(pool, 10.0)
     pool.write("new", "k", b"first")
