@@ -241,13 +241,14 @@ def join_without_udp(cluster):
     cluster.join("new", "n1")
 
 
+@pytest.mark.slow
 def test_tcp_pings_pass_a_transfer():
-    pool = filled(*[400_000] * 3)
+    pool = filled(*[750_000] * 5)
     pool.cluster.conditions(latency=(0.025, 0.025))
 
     join_without_udp(pool.cluster)
     pool.cluster.throttle("new", RATE)
-    settle(pool, 20.0)
+    settle(pool, 45.0)
 
     assert seen(pool, MemberSuspected) == []
 
