@@ -180,6 +180,41 @@ async def locks_exclude_and_fence(rig, p):
 
 
 @scenario
+async def many_readers_and_writers_take_turns(rig, p):
+    inside, overlaps = [], []
+
+    async def work(store, caller):
+        for number in range(2):
+            is_shared = (caller + number) % 12 > 0
+            async with store.lock(f"{p}lock", ttl=20, shared=is_shared) as hold:
+                inside.append(is_shared)
+                assert await store.transact(txn.put(f"{p}x", b""), when=[txn.holding(hold)])
+                assert all(inside) or inside == [False]
+                overlaps.append(len(inside))
+                inside.remove(is_shared)
+
+    async with rig.connect() as one, rig.connect() as two:
+        await asyncio.gather(*(work((one, two)[caller % 2], caller) for caller in range(24)))
+        assert await one.lock(f"{p}lock").acquire(timeout=0)
+    assert max(overlaps) > 1
+
+
+@scenario
+async def many_parties_pass_a_barrier_together_and_count(rig, p):
+    arrivals = []
+
+    async def work(store):
+        for number in (1, 2):
+            arrivals.append(await store.increment(f"{p}n"))
+            await store.barrier(f"{p}barrier", 12, ttl=20).wait()
+            assert len(arrivals) >= 12 * number
+
+    async with rig.connect() as one, rig.connect() as two:
+        await asyncio.gather(*(work(store) for store in (one, two) * 6))
+    assert sorted(arrivals) == [*range(1, 25)]
+
+
+@scenario
 async def a_lost_lock_cancels_its_block(rig, p):
     async def hold(store):
         async with store.lock(f"{p}lock"):
