@@ -13,8 +13,9 @@ from kvstore.results import GetOk, PutOk, TxnOk
 from shoal.coordination.backend import Backend, expect
 
 #: The longest random delays after successive conflicts, in round trips, because about one attempt
-#: per round trip can succeed. They repeat, so that new callers have no advantage over old ones.
-_BACKOFF: Final = (2, 8, 32, 128)
+#: per round trip can succeed. A caller that has waited long retries often, so that it does not
+#: starve. The sequence repeats, which limits the load of many such callers.
+_BACKOFF: Final = (4, 16, 64, 128, 128, 32, *[8] * 16)
 
 #: The seconds to which a round trip is limited, in case it included an outage.
 _ROUND_TRIP_MAX: Final = 0.1

@@ -2,7 +2,7 @@
 
 import asyncio
 from contextlib import AsyncExitStack
-from functools import cache
+from itertools import count
 from typing import NamedTuple
 
 import pytest
@@ -59,11 +59,10 @@ RECIPES = {
 class Figures(NamedTuple):
     rate: float
     requests: float  # for each operation
-    size: float  # the mean bytes of a request and its response
+    size: float  # the bytes of those requests and their responses
     rounds: float  # the mean operations of a caller, over those of the slowest
 
 
-@cache
 def measure(recipe, callers):
     sizes, done, figures = [], [0] * callers, []
 
@@ -79,25 +78,27 @@ def measure(recipe, callers):
         cluster._world.network.conditions(latency=(0.025, 0.025))
 
         async def repeat(store, caller):
-            while True:
-                await RECIPES[recipe](Call(store, caller, callers, done[caller]))
+            for number in count():
+                await RECIPES[recipe](Call(store, caller, callers, number))
                 done[caller] += 1
 
         async with AsyncExitStack() as stack:
             clients = [shoal.connect(URL) for _ in range(min(callers, CLIENTS_MAX))]
             stores = await asyncio.gather(*map(stack.enter_async_context, clients))
             await asyncio.gather(*(store.put("warm", b"") for store in stores))
-            sizes.clear()
-            began, least = cluster.now, max(1, 20 // callers)
             work = (repeat(stores[n % CLIENTS_MAX], n) for n in range(callers))
             tasks = [*map(asyncio.create_task, work)]
+            await asyncio.sleep(1)  # Otherwise more operations would begin than end.
+            sizes.clear()
+            done[:] = [0] * callers
+            began, least = cluster.now, max(1, 20 // callers)
             while min(done) < least or cluster.now < began + 2:
                 assert cluster.now < began + 90, f"a caller starves: {done}"
                 assert not any(task.done() and task.result() for task in tasks)
                 await asyncio.sleep(0.05)
             total = sum(done)
             rate, rounds = total / (cluster.now - began), total / callers / min(done)
-            figures.append(Figures(rate, len(sizes) / total, sum(sizes) / len(sizes), rounds))
+            figures.append(Figures(rate, len(sizes) / total, sum(sizes) / total, rounds))
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
@@ -110,16 +111,21 @@ def measure(recipe, callers):
 
 
 @pytest.mark.simulation
-@pytest.mark.parametrize("callers", [10, 100])
 @pytest.mark.parametrize("recipe", RECIPES)
-def test_many_callers_get_as_much_done_as_one(recipe, callers):
-    one, many = measure(recipe, 1), measure(recipe, callers)
+def test_many_callers_get_as_much_done_as_one(recipe):
+    one, ten, hundred = (measure(recipe, callers) for callers in (1, 10, 100))
 
-    print(f"{recipe}: {one} alone, {many} with {callers} callers")
-    assert many.rate >= 0.8 * one.rate
-    assert many.requests < 20
-    assert many.size < 1500
-    assert many.rounds < 8
+    print(recipe, one, ten, hundred, sep="\n")
+    for many in (ten, hundred):
+        assert many.rate >= 0.8 * one.rate
+        assert many.requests < 20
+        assert many.rounds < 8
+    assert ten.size < 8000
+    # A reader lists the readers between itself and the nearest writer.
+    assert hundred.size < (16_000 if recipe == "readers and writers" else 8000)
+    # Work that is proportional to the number of callers would grow tenfold.
+    assert hundred.requests < 4 * ten.requests
+    assert hundred.size < 4 * ten.size
 
 
 def test_readers_do_not_race_for_the_group_session():
