@@ -80,8 +80,8 @@ BUGS = (
         (
             Edit(
                 _LEADER + "__init__",
-                "self._backlog: deque[tuple[int, int]] = deque()",
-                "self._backlog = deque()\n    self._backlog_size = core.stats.proposed",
+                "self._backlog_size = 0",
+                "self._backlog_size = core.stats.proposed",
             ),
         ),
         (
