@@ -213,6 +213,8 @@ class ReplicatedStateMachine:
         if stored.snapshot is not None and stored.applied <= stored.snapshot.index:
             self._applied = 0
             self._restore(stored.snapshot)
+            if self._origin is not None and stored.snapshot.term > 1:
+                self._origin.is_hidden = stored.snapshot.file is not None
         if initial.members and not (raft.term or raft.last_index):
             self._bootstrap(initial, state, status)
         self._leadership = (raft.leader, raft.term, raft.configuration_index)
@@ -334,7 +336,10 @@ class ReplicatedStateMachine:
                 self.raft.stats.reject(error.reason)
                 self._outputs.append(MessageRejected("", "bytes", error.reason))
                 return
-        if self._origin is not None and self._origin.is_foreign(message):
+        origin = self._origin
+        if origin is not None and origin.is_hidden and getattr(message, "origin", 0):
+            return  # It may come from another cluster. The sender retransmits.
+        if origin is not None and origin.is_foreign(message):
             self.raft.stats.reject("another cluster")
             kind = type(message).__name__
             self._outputs.append(MessageRejected(message.source, kind, "another cluster"))
@@ -933,6 +938,8 @@ class ReplicatedStateMachine:
             self._applied, self._snapshots.size = index, 0
             self._commands.on_restored()
         self.raft.snapshot_restored(index, now)
+        if self._origin is not None:
+            self._origin.is_hidden = False
         if isinstance(result, Results):
             self.update(result.status, now)
             self._commands.send(now)

@@ -64,6 +64,7 @@ class Origin:
     Attributes:
         value: The committed origin, or 0.
         is_open: Whether `value` can still change.
+        is_hidden: Whether the origin, if any, is in a snapshot file that is being restored.
     """
 
     def __init__(self, raft: Raft, rng: Random, status: ReplicaStatus) -> None:
@@ -71,6 +72,7 @@ class Origin:
         self._rng = rng
         self.value = self._logged = self._index = 0
         self.is_open = status.records_origin
+        self.is_hidden = False
         self._preloaded: Preloaded | None = None
         self._state_term = 0  # in which this server proposed its preloaded state
         self._term = 0  # in which this server proposed the origin without its preloaded state

@@ -334,7 +334,7 @@ def test_the_codec_carries_the_origin(message):
     assert decode(encode(message)).origin == 1 << 52
 
 
-def test_sessions_wait_until_a_streamed_snapshot_has_revealed_the_origin():
+def test_sessions_and_messages_wait_until_a_streamed_snapshot_has_revealed_the_origin():
     log, files = SimulatedDisk(Random(1)), SimulatedDisk(Random(1))
     storage = StreamingStorage(WalStorage(log, log_id=bytes(16)), files)
     options = {"rng": Random(1), "now": 0.0, "initial": ["a"]}
@@ -353,6 +353,8 @@ def test_sessions_wait_until_a_streamed_snapshot_has_revealed_the_origin():
 
     with pytest.raises(ProposalDropped, match="still being restored"):
         server.execute(session.command(b"x")[1], 2.0)
+    server.receive(Heartbeat("a", "b", 9, 1, origin=8), 2.0)
+    assert server.raft.leader == "a"
 
     applier = Applier(Ledger(), storage.snapshots)
 
