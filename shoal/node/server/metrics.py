@@ -19,6 +19,9 @@ BASE_BYTES: Final = 250_000_000
 KEY_BYTES: Final = 1000
 COPIES: Final = 5
 
+#: An object's peak memory over its encoded size. Many small items measure 13 to 15.
+OBJECT_FACTOR: Final = 20
+
 
 class Timings:
     """The latency and traffic measurements of one server; times are in seconds.
@@ -137,7 +140,7 @@ def store_metrics(store: ReplicatedStore, timings: Timings) -> Iterator[Family]:
 
 
 def estimate_memory(keys: int, data: int) -> int:
-    """Return the peak memory for so many keys, and bytes of keys, values and objects."""
+    """Return the peak memory for so many keys, and bytes of keys and values."""
     return BASE_BYTES + KEY_BYTES * keys + COPIES * data
 
 
@@ -145,7 +148,8 @@ def memory_metrics(store: ReplicatedStore) -> Iterator[Family]:
     """Yield the memory that a server is estimated to need, and what it may use."""
     replica, sizes = store.replica, store.sizes
     objects = replica.objects_size if isinstance(replica, ObjectReplica) else 0
-    needed = estimate_memory(store.key_count, sizes.data + objects) + 2 * sizes.history
+    needed = estimate_memory(store.key_count, sizes.data) + 2 * sizes.history
+    needed += OBJECT_FACTOR * objects
     yield gauge("shoal_store_memory_estimate_bytes", "Estimated peak memory.", needed)
     if (limit := memory_limit()) is not None:
         yield gauge("shoal_store_memory_limit_bytes", "Memory that the process may use.", limit)

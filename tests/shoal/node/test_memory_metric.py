@@ -36,7 +36,7 @@ def test_small_keys_and_objects_raise_the_estimate(tmp_path):
             await n.replicated("blob", Blob).call(Blob.set, bytes(100_000))
 
             assert 100_000 < filled - empty < 200_000
-            assert metric() - filled > 500_000
+            assert metric() - filled > 1_500_000
             assert metric("limit") > 100 << 20
 
     play(story)
