@@ -164,7 +164,7 @@ class Lease:
         """Renew the session once; return whether it still exists."""
         sent = self._loop.time(), boot_time()
         if not await self._store.renew_session(self.id):
-            self.lose("the session has expired or was closed")
+            self.lose("the session has expired or was closed, or the store was restored")
             return False
         if self._store.cluster_id != self._cluster_id:  # it may own keys that were released since
             self.lose("the store was restored")

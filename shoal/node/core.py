@@ -62,7 +62,7 @@ ROOM_INTERVAL = 2.0
 
 #: What to do about a server of another cluster.
 _ADVICE: Final = {
-    Relation.PREDECESSOR: "stop it, and restart it with an empty directory",
+    Relation.PREDECESSOR: "if this cluster replaces that one, empty that server's directory",
     Relation.SUCCESSOR: "if that cluster replaces this one, stop this server",
     Relation.UNRELATED: "the two cannot be merged",
 }

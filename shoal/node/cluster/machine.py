@@ -71,7 +71,7 @@ RECONCILE_INTERVAL: Final = 0.2
 #: Seconds between two reconciliations while the initial Raft configuration is being persisted. This
 #: value temporarily replaces `RECONCILE_INTERVAL`.
 HURRY_INTERVAL: Final = 0.01
-#: Seconds for which a server of a related cluster that has this server's name is reported.
+#: Seconds for which a server of a related cluster that has a member's name is reported.
 NAMESAKE_TIMEOUT: Final = 120.0
 
 
@@ -173,7 +173,7 @@ class NodeMachine(SerfAgent):
     ) -> None:
         self.affinity = affinity or Affinity()
         self._seeds: frozenset[Address] = frozenset()
-        self._namesake: tuple[ServerInfo, float] | None = None  # and when it was last seen
+        self._namesakes: dict[str, tuple[ServerInfo, float]] = {}  # and when each was last seen
         self._tags = check_tags(tags or {})
         # Without `stored`, so that the snapshot and the entries are freed once they are replaced.
         self._server_options = keeping and evolve(keeping, stored=Stored())
@@ -231,9 +231,10 @@ class NodeMachine(SerfAgent):
 
     @property
     def absent_servers(self) -> list[str]:
-        """The names of the servers that are down or belong to another cluster."""
+        """The servers that are down or in another cluster: by name, or by ID if a member has it."""
         down = [each for each in self.servers.values() if not each.is_alive]
-        return sorted({each.name for each in down + self.foreign_servers} - {self.name})
+        absent = down + self.foreign_servers
+        return sorted({it.server.id if it.name in self._namesakes else it.name for it in absent})
 
     @property
     def silent_seeds(self) -> set[Address]:
@@ -447,14 +448,14 @@ class NodeMachine(SerfAgent):
         super()._from_membership(output)
 
     def _report_member(self, output: memberlist.Output) -> None:
-        """Ignore a name conflict with a server of a predecessor or successor cluster.
+        """Report a name conflict with a predecessor's or successor's server, but hold no vote.
 
         A restore often reuses the names, and its servers could outvote the original.
         """
-        if isinstance(output, NameConflict) and output.other.name == self.name and self._cluster:
+        if isinstance(output, NameConflict) and self._cluster:
             for known in list_servers([decode_member(output.other)]):
                 if self._may_be_related(known):
-                    self._namesake = known, self._now
+                    self._namesakes[known.name] = known, self._now
                     self._members_changed()
                     return
         super()._report_member(output)
@@ -545,9 +546,10 @@ class NodeMachine(SerfAgent):
         if (is_led, has_regressed) != (self._is_led, self._has_regressed):
             self._is_led, self._has_regressed = is_led, has_regressed
             self._announce()
-        if self._namesake is not None and self._now > self._namesake[1] + NAMESAKE_TIMEOUT:
-            self._namesake = None
-            self._members_changed()
+        for name, (_, seen_at) in list(self._namesakes.items()):
+            if self._now > seen_at + NAMESAKE_TIMEOUT:
+                del self._namesakes[name]
+                self._members_changed()
         assert self._reconciler is not None
         self._outputs.extend(self._reconciler.care(self.servers, self.foreign_servers, self._now))
 
@@ -617,8 +619,12 @@ class NodeMachine(SerfAgent):
             for each in pool
             if each.is_alive and each.has_formed and each.server.cluster != cluster
         ]
-        if self._namesake is not None:
-            self.foreign_servers.append(self._namesake[0])
+        listed = {(each.name, each.server.id) for each in self.foreign_servers}
+        self.foreign_servers += (
+            each
+            for each, _ in self._namesakes.values()
+            if (each.name, each.server.id) not in listed
+        )
         if (memory := self._memory) is not None:
             self._clone_detector.members_changed(
                 find_clone(pool, memory.id, self.name, self._cluster)

@@ -179,6 +179,22 @@ def test_a_restore_with_the_same_names_cannot_outvote_the_original(tmp_path, cap
     play(story)
 
 
+def test_every_server_reports_a_restore_that_has_another_servers_name(tmp_path, capsys):
+    async def story():
+        async with AsyncExitStack() as stack:
+            servers = await cluster(stack, tmp_path, 2)
+            (tmp_path / "test").mkdir()
+            await restore(servers[0], tmp_path / "test", "n1")
+            await stack.enter_async_context(node("n1", tmp_path / "test", join=map(where, servers)))
+
+            await until(lambda: all("foreign_servers 1" in it.metrics() for it in servers))
+            capsys.readouterr()
+            assert await store(servers[1], "status") == 0
+            assert "a later recovery" in capsys.readouterr().out
+
+    play(story)
+
+
 def test_client_nodes_find_a_restore_under_another_name(tmp_path, monkeypatch):
     monkeypatch.setattr("shoal.node.client.seed_monitor.INTERVAL", 0.2)
 
