@@ -33,7 +33,7 @@ from kvstore.applying.mistakes import (
     time_error,
 )
 from kvstore.applying.transactions import MAY_CHANGE, OPERATIONS, transact
-from kvstore.change import CHANGED_KEY, Event, make_event
+from kvstore.change import CHANGED_KEY, Change, Event, make_event
 from kvstore.codec.levels import GATE
 from kvstore.commands import Command, Count, Keys, Range
 from kvstore.config import FEATURE_LEVEL, INTEGER_MAX, TIME_MAX, Config
@@ -45,10 +45,12 @@ from kvstore.results import Applied, KeysOk, RangeOk, Result
 from kvstore.snapshots.export import Scalar, View
 from kvstore.snapshots.importing import Continuation, Importer
 from kvstore.state.digest import EntriesDigest, header_hash, rows_hash, total
+from kvstore.state.history import FREED_MAX
 from kvstore.state.invariants import check_invariants
 from kvstore.state.revoking import revoke_sessions
 from kvstore.state.sessions import Session
 from kvstore.state.state import State
+from kvstore.steps import Steps, complete
 
 CommandT = TypeVar("CommandT", bound=Command)
 ResultT = TypeVar("ResultT")
@@ -56,6 +58,9 @@ _Handler: TypeAlias = Callable[[State, Any], Result]
 
 # The default values of the arguments of `range` that most calls omit.
 _NOTHING: Final = (None,) * 5
+
+# With more compacted changes in memory than this, a sliced store leaves them to `free`.
+_UNFREED_MAX: Final = 4 * FREED_MAX
 
 
 def _check(_state: State, _command: commands.Check) -> Refusal:
@@ -118,7 +123,7 @@ class Store:
     (1, True, b'80')
     """
 
-    __slots__ = ("_digest", "_first_time", "_records", "_state")
+    __slots__ = ("_digest", "_first_time", "_pending", "_records", "_state")
 
     def __init__(self, config: Config | None = None) -> None:
         config = Config() if config is None else config
@@ -129,6 +134,7 @@ class Store:
         self._digest = EntriesDigest()
         # This is set to None after the first command that has a `now`.
         self._first_time: FirstTime | None = FirstTime()
+        self._pending: list[Change] | None = None
 
     # --- the one input
 
@@ -214,7 +220,7 @@ class Store:
             result = within(result, answer_max)
         if state.backlog is not None:
             if state.sliced:
-                state.backlog = self._completing(state.backlog)
+                state.backlog, self._pending = self._completing(state.backlog, sequence), []
                 return Applied(index, True, result, ())
             state.finish()
         changes: tuple[Any, ...] = ()
@@ -222,7 +228,7 @@ class Store:
             # The history has not freed any of this command's changes yet.
             made: list[Any] = history.changes
             changes = (made[-1],) if changed == 1 else tuple(made[-changed:])
-        self._limit_history(changed > 0)
+        self._limit_history(changed)
         return Applied(index, changed > 0, result, changes)
 
     @property
@@ -244,6 +250,11 @@ class Store:
         """Whether the last command is incomplete; see `resume`."""
         return self._state.backlog is not None
 
+    @property
+    def pending_changes(self) -> list[Change] | None:
+        """While `busy`, a list that receives the command's changes when its work is complete."""
+        return self._pending
+
     def delays(self, read: Command) -> bool:
         """Return whether `read` would first have to complete the last command."""
         state = self._state
@@ -262,6 +273,18 @@ class Store:
         state = self._state
         if state.backlog is not None and next(state.backlog, True):
             state.finish()
+
+    @property
+    def unfreed(self) -> bool:
+        """Whether many compacted changes are in memory. A `sliced` store leaves them to `free`."""
+        history = self._state.tree.history
+        return history.trim_at == 0 and history.free_to - history.freed > _UNFREED_MAX
+
+    def free(self) -> None:
+        """Free a few milliseconds' worth of compacted changes. This changes no result."""
+        tree = self.state.tree
+        first = tree.history.freed
+        self._digest.add_freed(tree, tree.free_changes(), first)
 
     def upgrade(self, config: Config) -> None:
         """Replace the configuration without a command, so without ACLs and without a log index.
@@ -746,22 +769,27 @@ class Store:
 
     # --- internals
 
-    def _limit_history(self, has_grown: bool) -> None:
+    def _limit_history(self, changed: int) -> None:
         state = self._state
         history, limit = state.tree.history, state.config.history_bytes
-        if has_grown and limit is not None and history.size > limit:
+        if changed and limit is not None and history.size > limit:
             history.shrink_to(limit - limit // 8)  # The margin makes trimming rare.
         if history.sequence >= history.trim_at:
+            # One log entry may hold hundreds of commands.
+            count = min(changed, FREED_MAX) if state.sliced and self.unfreed else None
             first = history.freed
-            self._digest.add_freed(state.tree, state.trim_history(), first)
+            self._digest.add_freed(state.tree, state.trim_history(count), first)
 
-    def _completing(self, steps: Iterator[None]) -> Iterator[None]:
-        state = self._state
+    def _completing(self, steps: Iterator[None], first: int) -> Iterator[None]:
+        history = self._state.tree.history
         for _ in steps:
-            if state.config.history_bytes is not None:
-                _ = state.tree.history.size  # Measure the new changes in slices too.
+            if self._state.config.history_bytes is not None:
+                _ = history.size  # Measure the new changes in slices too.
             yield
-        self._limit_history(True)
+        changes, self._pending = self._pending, None
+        assert changes is not None
+        changes += history.since(first)
+        self._limit_history(len(changes))
 
     def _check_own(self, command: Command, applied: int, clock: int) -> None:
         """Raise TypeError if a command has a field of the wrong type.
@@ -854,6 +882,16 @@ class StoreImporter:
         """
         self._source.add(section, rows)
 
+    def finishing(self, digest: int | None = None) -> Steps[Store]:
+        """Like `finish`, but yield between the short steps of a full import."""
+        # A continuation verifies the digest before it modifies its store.
+        if isinstance(self._source, Continuation):
+            return self._make(self._source.finish(digest))
+        store = self._make((yield from self._source.finishing()))
+        if digest is not None and store.digest() != digest:
+            raise ImportRefused("the restored store's digest differs from the snapshot's digest")
+        return store
+
     def finish(self, digest: int | None = None) -> Store:
         """Complete the import, and return the resulting store.
 
@@ -864,13 +902,7 @@ class StoreImporter:
             ImportRefused: The import cannot be completed; for example, rows contradict each other
                 or the digest does not match. Without `digest`, missing rows may go undetected.
         """
-        # A continuation verifies the digest before it modifies its store.
-        if isinstance(self._source, Continuation):
-            return self._make(self._source.finish(digest))
-        store = self._make(self._source.finish())
-        if digest is not None and store.digest() != digest:
-            raise ImportRefused("the restored store's digest differs from the snapshot's digest")
-        return store
+        return complete(self.finishing(digest))
 
 
 @attrs.frozen

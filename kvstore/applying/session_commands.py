@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from functools import partial
 from heapq import merge
-from itertools import islice
+from itertools import chain, pairwise
 from typing import Final
 
 from kvstore.applying.draft import Draft
@@ -37,6 +37,7 @@ from kvstore.refusals import BadTtl, Malformed, Refusal, SessionExists, TooLarge
 from kvstore.results import CloseOk, RenewOk, SessionOk, TickOk
 from kvstore.state.sessions import Session
 from kvstore.state.state import State
+from kvstore.steps import slices
 
 _SESSION: Final = int(Cause.SESSION)
 _TTL: Final = int(Cause.TTL)
@@ -150,13 +151,14 @@ def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
     All changes are made in a single revision.
     """
     sessions = state.sessions
-    if len(ids) == 1 and not keys and (count := sessions.key_count(ids[0])) > state.slice_size:
-        session = sessions.table[ids[0]]
-        deleted = count if session.on_end == "delete" else sessions.owned_count(session.id)
-        sessions.deadlines.disarm(session.id)
-        steps = _ending(state, session, deletes_all=deleted == count)
-        state.defer(steps, partial(sessions.has_key, session.id))
-        return CloseOk((session.id,), count - deleted, deleted)
+    count = sum(map(sessions.key_count, ids))
+    if count > state.slice_size and not keys and sessions.are_disjoint(ids):
+        ending = [sessions.table[id_] for id_ in ids]
+        released = sum(_released_count(state, session) for session in ending)
+        for id_ in ids:
+            sessions.deadlines.disarm(id_)
+        state.defer(_ending(state, ending), partial(sessions.has_key, ids))
+        return CloseOk(tuple(ids), released, count - released)
     for _ in state.deleting(list(keys), _TTL):
         pass
     draft = Draft(state)
@@ -175,27 +177,50 @@ def _end(state: State, ids: Sequence[str], keys: Sequence[str] = ()) -> CloseOk:
     return CloseOk(tuple(ids), released, deleted)
 
 
-def _ending(state: State, session: Session, *, deletes_all: bool) -> Iterator[None]:
-    """End a session as `_end` does, one slice of its keys in each step."""
+def _released_count(state: State, session: Session) -> int:
+    if session.on_end == "delete":
+        return 0
+    return state.sessions.key_count(session.id) - state.sessions.owned_count(session.id)
+
+
+def _ending(state: State, ending: Sequence[Session]) -> Iterator[None]:
+    """End sessions as `_end` does, about one slice of their keys in each step."""
+    done = 0
+    for session in ending:
+        for count in _freeing_keys(state, session):
+            if (done := done + count) >= state.slice_size:
+                done = 0
+                yield
+        state.sessions.remove(session)
+
+
+def _freeing_keys(state: State, session: Session) -> Iterator[int]:
+    """Yield the cost of each step, in keys."""
     size, keys = state.slice_size, state.sessions.unsorted_keys(session.id)
+    deletes_all = not (session.lock_delay or _released_count(state, session))
+    for part in _sorted_slices(keys, size):
+        if deletes_all:
+            next(state.deleting(part, _SESSION), None)
+        else:
+            draft = Draft(state)
+            delays: dict[str, int] = {}
+            for key in part:
+                _free_key(draft, session, key, delays)
+            refusal = draft.commit()
+            assert refusal is None, refusal
+            _start_delays(state, delays)
+        yield len(part) or size
+
+
+def _sorted_slices(keys: list[str], size: int) -> Iterator[list[str]]:
+    """Yield `keys` in order, in slices of at most `size`. An empty slice marks a step of work."""
     runs = []
     for start in range(0, len(keys), 16 * size):
         runs.append(sorted(keys[start : start + 16 * size]))
-        yield
-    ordered = merge(*runs)
-    while part := list(islice(ordered, size)):
-        if deletes_all and not session.lock_delay:
-            yield from state.deleting(part, _SESSION)
-            continue
-        draft = Draft(state)
-        delays: dict[str, int] = {}
-        for key in part:
-            _free_key(draft, session, key, delays)
-        refusal = draft.commit()
-        assert refusal is None, refusal
-        _start_delays(state, delays)
-        yield
-    state.sessions.remove(session)
+        if len(keys) > size:
+            yield []
+    is_ordered = all(run[-1] < following[0] for run, following in pairwise(runs))
+    yield from slices(chain(*runs) if is_ordered else merge(*runs), size)
 
 
 def _start_delays(state: State, delays: dict[str, int]) -> None:

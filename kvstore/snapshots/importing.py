@@ -8,8 +8,9 @@ and `imported_entries` contain the checks of single rows.
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
+from array import array
 from bisect import bisect_left
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from itertools import accumulate, chain, pairwise
 from math import inf
 from operator import ge
@@ -57,6 +58,10 @@ from kvstore.state.sequences import Sequences
 from kvstore.state.sessions import Session
 from kvstore.state.state import State
 from kvstore.state.tree import Tree
+from kvstore.steps import Steps, complete, slices
+
+# The number of keys that one step of `Importer.finishing` checks.
+_SLICE: Final = 16_384
 
 # How `_Small` validates rows. `_READERS` has the validation function of a section whose rows are
 # tuples; the default is `read_pair`. `_VALUES` has the row class of a section whose rows are
@@ -86,7 +91,8 @@ class _Small:
         self.roles: list[Role] = []
         self.tokens: list[Token] = []
         self.marks: list[tuple[int, int]] = []
-        self._queue = Deadlines()  # filled as the rows arrive, which shortens `install`
+        # These are filled as the rows arrive, which shortens `installing`.
+        self._queue, self._delays = Deadlines(), Deadlines()
 
     def add(self, section: str, rows: list[Any]) -> None:
         """Validate and collect `rows` for the snapshot section `section`, such as "sessions"."""
@@ -95,11 +101,12 @@ class _Small:
         elif any(type(row) is not _VALUES[section] for row in rows):
             raise ImportRefused(f"one of the {section} is not valid")
         getattr(self, section).extend(rows)
-        if section == "deadlines":
+        if section in ("deadlines", "delays"):
+            queue = self._queue if section == "deadlines" else self._delays
             for key, deadline in rows:
-                self._queue.put(key, deadline)
+                queue.put(key, deadline)
 
-    def check(self, sequence: int, with_ttl: set[str], parties: set[str]) -> None:
+    def checking(self, sequence: int, with_ttl: set[str], parties: set[str]) -> Steps[None]:
         """Raise `ImportRefused` if these snapshot rows contradict each other or the stored keys.
 
         Args:
@@ -114,6 +121,7 @@ class _Small:
         for section in ("policies", "roles"):
             _check_order(section, [value.name for value in getattr(self, section)])
         _check_order("tokens", [token.accessor for token in self.tokens])
+        yield
         if len(self.deadlines) != len(with_ttl) or not with_ttl.issuperset(self._queue.table):
             raise ImportRefused("the deadlines do not match the keys with a ttl")
         if not parties <= set(ids):
@@ -130,26 +138,27 @@ class _Small:
         ):
             raise ImportRefused("the marks are not in order")
 
-    def install(self, state: State) -> None:
+    def installing(self, state: State) -> Steps[None]:
         """Load the snapshot's ACLs, sessions, deadlines, quotas and other metadata into `state`.
 
         The keys and values must already have been imported into `state`.
         """
+        usages = yield from _weighing(state.tree, [prefix for prefix, _ in self.quotas])
         state.acl.load(self.policies, self.roles, self.tokens)
         state.deadlines = self._queue
         state.sessions.replace(self.sessions)
-        state.sessions.delays = Deadlines(self.delays)
+        state.sessions.delays = self._delays
         state.sequences = Sequences()
         for directory, number in self.sequences:
             state.sequences.put(directory, number)
         state.quotas = Quotas()
-        state.quotas.load(self.quotas, _usages(state.tree, [prefix for prefix, _ in self.quotas]))
+        state.quotas.load(self.quotas, usages)
         state.limited = bool(self.quotas)
         state.tree.history.marks.clear()
         state.tree.history.marks.extend(self.marks)
 
 
-def _usages(tree: Tree, prefixes: list[str]) -> list[tuple[int, int]]:
+def _weighing(tree: Tree, prefixes: list[str]) -> Steps[list[tuple[int, int]]]:
     """Return the key count and the size in bytes for each prefix, like `Tree.weigh`.
 
     Complexity: O(k + p * log(k)) for k keys and p prefixes, regardless of how many prefixes match a
@@ -157,9 +166,11 @@ def _usages(tree: Tree, prefixes: list[str]) -> list[tuple[int, int]]:
     """
     if not prefixes:
         return []
-    keys, records = list(tree.keys), tree.records
-    sizes = (key_size(key) + len(records[key][VALUE]) for key in keys)
-    sums = list(accumulate(sizes, initial=0))
+    keys, records, sums = list(tree.keys), tree.records, array("q", [0])
+    for part in slices(keys, _SLICE):
+        sizes = (key_size(key) + len(records[key][VALUE]) for key in part)
+        sums.extend(accumulate(sizes, initial=sums.pop()))
+        yield
     found = []
     for prefix in prefixes:
         end = prefix_end(prefix)
@@ -208,10 +219,6 @@ class _Import(ABC):
     def _check_unfinished(self) -> None:
         if self._is_finished:
             raise ImportRefused("the import is already finished: start a new one")
-
-    def _last(self, key: str) -> Change:
-        """Return the last imported change of `key`; at least one such change must exist."""
-        return self._changes[self._tips[key] - self._first]
 
     def _add_changes(self, rows: list[Any]) -> None:
         records, revision_max, end = self._tree.records, self._revision_max, self._end
@@ -301,6 +308,10 @@ class Importer(_Import):
             ImportRefused: Rows are missing or contradict each other, or `finish` was already
                 called.
         """
+        return complete(self.finishing())
+
+    def finishing(self) -> Steps[State]:
+        """Like `finish`, but yield between short steps."""
         self._check_unfinished()
         self._is_finished = True
         state, tree, history = self._state, self._tree, self._tree.history
@@ -309,16 +320,20 @@ class Importer(_Import):
             self._revision_max > history.floor if newest is None else self._revision_max != newest
         ):
             raise ImportRefused("changes are missing")
-        self._check_tips()
+        deleted: dict[int, int] = {}
+        yield from self._checking_tips(deleted)
         history.changes += self._changes
-        tree.tombstones |= {key: at for key, at in self._tips.items() if key not in tree.records}
         tree.keys = OrderedKeys(self._entries.keys)
-        tree.deleted_keys = OrderedKeys(sorted(tree.tombstones))
+        yield
+        tree.deleted_keys = OrderedKeys(tree.tombstones)
         tree.revision = self._revision_max
-        self._small.check(self._end, self._with_ttl, set(state.sessions.parties()))
-        self._small.install(state)
-        self._check_directories()
+        yield
+        yield from self._small.checking(self._end, self._with_ttl, set(state.sessions.parties()))
+        yield from self._small.installing(state)
+        if not tree.directories.fits(chain(self._entries.newest.items(), deleted.items())):
+            raise ImportRefused("the directories do not match the keys")
         set_numbers(state, self._numbers)
+        self._adders.clear()  # This reference cycle would keep the state until a full collection.
         return state
 
     def _add_entries(self, rows: list[Any]) -> None:
@@ -348,23 +363,26 @@ class Importer(_Import):
             raise ImportRefused("a change replaces an entry that was changed later")
         return before
 
-    def _check_tips(self) -> None:
-        """Check that the imported key-value entries match the imported change history.
+    def _checking_tips(self, deleted: dict[int, int]) -> Iterator[None]:
+        """Check the entries against the history, and create the tombstones.
 
-        Raises:
-            ImportRefused: A key's entry differs from the result of the key's last change, or the
-                history lacks a change that it must contain.
+        `deleted` receives the revision of the last deletion in each directory, by its number.
         """
-        if any(self._tree.records.get(key) is not self._last(key)[NEW] for key in self._tips):
-            raise ImportRefused("an entry does not match its last change")
-        if any(key not in self._tips for key in self._entries.fresh):
-            raise ImportRefused("the change of an entry is missing")
-
-    def _check_directories(self) -> None:
-        live = self._entries.newest.items()
-        dead = ((self._number(key), self._last(key)[REVISION]) for key in self._tree.tombstones)
-        if not self._tree.directories.fits(chain(live, dead)):
-            raise ImportRefused("the directories do not match the keys")
+        tree = self._tree
+        for tips in slices(self._tips.items(), _SLICE):
+            for key, sequence in tips:
+                change = self._changes[sequence - self._first]
+                if tree.records.get(key) is not change[NEW]:
+                    raise ImportRefused("an entry does not match its last change")
+                if change[NEW] is None:
+                    tree.tombstones[key] = sequence
+                    number = self._number(key)
+                    deleted[number] = max(deleted.get(number, 0), change[REVISION])
+            yield
+        for keys in slices(self._entries.fresh, _SLICE):
+            if not all(map(self._tips.__contains__, keys)):
+                raise ImportRefused("the change of an entry is missing")
+            yield
 
 
 class Continuation(_Import):
@@ -442,7 +460,7 @@ class Continuation(_Import):
         newest = self._changes[-1][REVISION] if self._changes else base.tree.revision
         if self._first + len(self._changes) != self._end or newest != self._revision_max:
             raise ImportRefused("changes are missing")
-        self._small.check(self._end, *self._dependencies())
+        complete(self._small.checking(self._end, *self._dependencies()))
         if digest is not None and digest != total(
             self._hash, self._entries.value(base.tree), *map(change_hash, self._changes)
         ):
@@ -457,7 +475,7 @@ class Continuation(_Import):
         base.reconfigure(self._config)
         if self._numbers["floor"] > history.floor:
             history.raise_floor(self._numbers["floor"])
-        self._small.install(base)
+        complete(self._small.installing(base))
         set_numbers(base, self._numbers)
         return base
 

@@ -57,7 +57,7 @@ version has a different magic number. Minor version 1 added the digest.
 from __future__ import annotations
 
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from typing import Any, Final, Generic, Protocol, Self, TypeVar, runtime_checkable
+from typing import Any, Final, Generic, Protocol, Self, TypeVar, cast, runtime_checkable
 
 from kvstore.codec.packing import pack_list, unpack_list
 from kvstore.errors import DecodeError, ImportRefused
@@ -65,6 +65,7 @@ from kvstore.snapshots.export import SECTIONS, Batch, Scalar, View
 from kvstore.snapshots.frames import FOOTER, OPTIONAL, FrameReader, FrameWriter
 from kvstore.snapshots.row_forms import decode_rows, encode_rows
 from kvstore.state.digest import LEFT_OUT, header_hash, rows_hash, total
+from kvstore.steps import Steps, complete
 
 Restored = TypeVar("Restored")
 Restored_co = TypeVar("Restored_co", covariant=True)
@@ -350,6 +351,10 @@ class SnapshotReader(Generic[Restored]):
             DecodeError: The snapshot is incomplete or malformed, or cannot be imported.
             ValueError: An earlier call to `finish` has already returned the store.
         """
+        return complete(self.finishing())
+
+    def finishing(self) -> Steps[Restored]:
+        """Like `finish`, but yield between short steps if the importer has `finishing`."""
         if self._failed is not None:
             raise self._failed
         if self._is_finished:
@@ -359,7 +364,10 @@ class SnapshotReader(Generic[Restored]):
         try:
             self._frames.finish()
             assert self._sink is not None  # a footer without a header is rejected
-            return self._sink.finish(self._digest if verify else None)
+            digest = self._digest if verify else None
+            if (finishing := getattr(self._sink, "finishing", None)) is None:
+                return self._sink.finish(digest)
+            return cast("Restored", (yield from finishing(digest)))
         except (DecodeError, ImportRefused) as error:
             raise self._fail(error) from None
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Final, TypeAlias
 
+from kvstore.entry import VALUE, Record
 from kvstore.keys import HIDDEN, VISIBLE
 from kvstore.refusals import QuotaExceeded
 from kvstore.state.tables import Table
@@ -129,6 +130,15 @@ class Quotas:
         for prefix in self.above(key):
             has_keys, has_size = self._usage[prefix]
             self._usage[prefix] = (has_keys + keys, has_size + size)
+
+    def discount(self, keys: list[str], records: list[Record]) -> None:
+        """Update the usage after the deletion of the sorted `keys`, which had `records`."""
+        if self._is_simple and keys[0] >= VISIBLE:
+            size = key_size("".join(keys)) + sum([len(record[VALUE]) for record in records])
+            self.count(keys[0], -len(keys), -size)
+            return
+        for key, record in zip(keys, records, strict=True):
+            self.count(key, -1, -key_size(key) - len(record[VALUE]))
 
     def _measure(self) -> None:
         self._lengths = sorted({len(prefix) for prefix in self.table})

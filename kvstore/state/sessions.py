@@ -11,7 +11,7 @@ Source: Consul agent/consul/state/session.go, with deadlines and delays made par
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Literal
 
 import attrs
@@ -127,13 +127,19 @@ class Sessions:
         return sorted(self._keys.get(session, ()))
 
     def unsorted_keys(self, session: str) -> list[str]:
-        return list(self._keys[session])
+        return list(self._keys.get(session, ()))
 
-    def has_key(self, session: str, key: str) -> bool:
-        return key in self._keys.get(session, ())
+    def has_key(self, sessions: Iterable[str], key: str) -> bool:
+        return any(key in self._keys.get(session, ()) for session in sessions)
+
+    def are_disjoint(self, sessions: Sequence[str]) -> bool:
+        """Return whether no key is locked by one of `sessions` and owned by another."""
+        *others, largest = sorted((self._keys.get(session, {}) for session in sessions), key=len)
+        keys = set[str]().union(*others)
+        return len(keys) == sum(map(len, others)) and not any(map(largest.__contains__, keys))
 
     def owned_count(self, session: str) -> int:
-        return sum(self._keys[session].values())
+        return sum(self._keys.get(session, {}).values())
 
     def key_count(self, session: str) -> int:
         """Return the number of keys that a session has locked or that it owns as ephemeral keys."""
@@ -173,6 +179,15 @@ class Sessions:
         if new is not None:
             for session in _parties(new):
                 self._keys.setdefault(session, {})[key] = session == new[OWNER]
+
+    def unbind(self, keys: list[str], old: LockAndTtl) -> None:
+        """Remove deleted keys, which all had the lock and owner in `old`, from their sessions."""
+        for session in _parties(old):
+            own = self._keys[session]
+            for key in keys:
+                del own[key]
+            if not own:
+                del self._keys[session]
 
     def delay(self, key: str, now: int) -> int | None:
         """Return the time at which a key's lock delay ends, or None if no delay is in effect."""

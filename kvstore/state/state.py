@@ -9,7 +9,8 @@ transaction's uncommitted changes.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from itertools import starmap
+from itertools import groupby, starmap
+from operator import itemgetter
 from typing import TypeAlias
 
 from kvstore.acl.access import OPERATIONS, Acl, AclMode
@@ -155,15 +156,18 @@ class State:
             self.delete(self.tree.records[key], cause)
 
     def deleting(self, keys: list[str], cause: int) -> Iterator[None]:
-        """Remove existing keys in order, one slice in each step."""
+        """Remove existing sorted keys, one slice in each step."""
         for start in range(0, len(keys), self.slice_size):
-            for old in self.tree.delete_all(
-                self.index, keys[start : start + self.slice_size], cause
-            ):
-                if old[LOCK_AND_TTL] is not None:
-                    self.follow(old[KEY], old, None)
-                elif self.limited:
-                    self.quotas.count(old[KEY], -1, -key_size(old[KEY]) - len(old[VALUE]))
+            part = keys[start : start + self.slice_size]
+            olds = self.tree.delete_all(self.index, part, cause)
+            if self.limited:
+                self.quotas.discount(part, olds)
+            for lock_and_ttl, group in groupby(olds, itemgetter(LOCK_AND_TTL)):
+                if lock_and_ttl is not None:
+                    bound = list(map(itemgetter(KEY), group))
+                    self.sessions.unbind(bound, lock_and_ttl)
+                    for key in () if lock_and_ttl[TTL] is None else bound:
+                        self.deadlines.disarm(key)
             yield
 
     def defer(self, steps: Iterator[None], affects: Callable[[str], bool]) -> None:
@@ -393,18 +397,18 @@ class State:
         key, session = self.deadlines.next, self.sessions.deadlines.next
         return session if key is None or (session is not None and session < key) else key
 
-    def trim_history(self) -> list[Change]:
+    def trim_history(self, limit: int | None = None) -> list[Change]:
         """Enforce the size limit of the change history, and free memory incrementally.
 
         Once the history exceeds its limit by a margin, the oldest changes are compacted. Compacted
-        changes stay in memory until they are freed, and each call frees at most `FREED_MAX`
-        changes.
+        changes stay in memory until they are freed, and each call frees at most `limit`; see
+        `Tree.free_changes`.
 
         Returns:
             The changes that were freed.
         """
         self.tree.history.forget_excess()
-        return self.tree.free_changes()
+        return self.tree.free_changes(limit)
 
     # --- aliases kept for compatibility
 

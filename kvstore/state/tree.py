@@ -143,12 +143,11 @@ class Tree:
         self.revision = index
 
     def delete_all(self, index: int, keys: list[str], cause: int) -> list[Record]:
-        """Remove existing keys in order, faster than `delete` would; return their records."""
-        history, remove, add = self.history, self.keys.remove, self.deleted_keys.add
+        """Remove existing sorted keys, faster than `delete` would; return their records."""
+        history = self.history
         olds = list(map(self.records.pop, keys))
-        for key in keys:
-            remove(key)
-            add(key)
+        self.keys.remove_all(keys)
+        self.deleted_keys.add_all(keys)
         self.tombstones.update(zip(keys, count(history.sequence)))
         history.changes += zip(
             repeat(index), keys, repeat(None), olds, repeat(cause), repeat(NO_LINK)
@@ -214,16 +213,16 @@ class Tree:
             change = self.history.at(sequence)
             directories.touch(directories.number(change[CHANGED_KEY]), change[REVISION])
 
-    def free_changes(self) -> list[Change]:
-        """Remove at most `FREED_MAX` compacted changes from memory, and return them.
+    def free_changes(self, limit: int | None = None) -> list[Change]:
+        """Remove at most `limit` (by default `FREED_MAX`) compacted changes, and return them.
 
         A change is kept while an open `View`, such as an export in progress, still needs the
         change.
 
-        Complexity: O(FREED_MAX log n).
+        Complexity: O(limit log n).
         """
         history = self.history
-        to = min(history.free_to, history.freed + FREED_MAX)
+        to = min(history.free_to, history.freed + (FREED_MAX if limit is None else limit))
         first = history.freed
         freed = history.free(to)
         tombstones = self.tombstones

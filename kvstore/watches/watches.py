@@ -58,6 +58,9 @@ Watcher: TypeAlias = WatchCursor | Wait
 #: Published changes are dispatched to watches once this many have accumulated.
 GATHER: Final = 256
 
+# With more ready watches than this, `distributing` takes smaller slices.
+_FANOUT: Final = 8
+
 
 class Watches:
     """Manages the watches and the blocking queries of one store.
@@ -86,6 +89,8 @@ class Watches:
         self._watches_max = watches_max
         self._index: WatchIndex[Watcher] = WatchIndex(store.config.separator)
         self._all: dict[int, Watcher] = {}
+        # The watchers that `distributing` has taken out of the index, as they ignore new changes.
+        self._suspended: dict[int, Watcher] = {}
         # Invariant: this is greater than every ID that has been used.
         self._next_id = 1
         # IDs of watches with something to poll, in the order in which they became ready.
@@ -401,16 +406,30 @@ class Watches:
         """
         while True:
             state = self._store.state
-            history, end = state.tree.history, self._end + state.slice_size
+            fanout = max(_FANOUT, len(self._ready) - len(self._suspended))
+            end = self._end + max(1, state.slice_size * _FANOUT // fanout)
+            history = state.tree.history
             if self._end < history.freed or end >= history.sequence:
                 return
             self._dispatch(history.between(self._end, end), self._end)
             self._end, self._gathered = end, []
+            for id_ in self._ready.keys() - self._suspended.keys():
+                watcher = self._all[id_]
+                if watcher.is_ready if isinstance(watcher, Wait) else watcher.place is not None:
+                    self._index.remove(id_, watcher.spec)
+                    self._suspended[id_] = watcher
             yield
+
+    def _restore_suspended(self) -> None:
+        for id_, watcher in sorted(self._suspended.items()):
+            self._index.add(id_, watcher, watcher.spec)
+        self._suspended.clear()
 
     def _distribute(self) -> None:
         """Pass the store's new changes to the watches and blocking queries on the changed keys."""
         history = self._store.state.tree.history
+        if self._suspended:
+            self._restore_suspended()
         changes, self._gathered = self._gathered, []
         first, self._end = self._end, history.sequence
         self._newest = self._store.state.newest
@@ -432,6 +451,7 @@ class Watches:
             # The separator may have changed.
             self._directories = directories
             self._index = WatchIndex(directories.separator)
+            self._suspended.clear()
             for id_, watcher in self._all.items():
                 self._index.add(id_, watcher, watcher.spec)
         if is_replaced or self._reused != directories.reused:
@@ -582,7 +602,9 @@ class Watches:
         self._index.add(watcher.id, watcher, watcher.spec)
 
     def _remove(self, id_: int) -> None:
-        self._index.remove(id_, self._all.pop(id_).spec)
+        spec = self._all.pop(id_).spec
+        if self._suspended.pop(id_, None) is None:
+            self._index.remove(id_, spec)
         self._ready.pop(id_, None)
         self._armed.pop(id_, None)
         self._drop_stale()

@@ -4,14 +4,16 @@ from random import Random
 
 import pytest
 
-from kvstore import Config, SnapshotWriter, Store, Watches, WatchSpec
+from kvstore import Config, SnapshotReader, SnapshotWriter, Store, Watches, WatchSpec
 from kvstore.commands import (
     Check,
+    Compact,
     Count,
     Create,
     Delete,
     DeleteRange,
     Get,
+    Invalidate,
     Keys,
     Lock,
     Put,
@@ -24,9 +26,15 @@ from kvstore.commands import (
     Txn,
 )
 from kvstore.dialects.etcd import Etcd
+from kvstore.dialects.etcd import watches as etcd_watches
 from kvstore.dialects.etcd.messages import DeleteRangeRequest, PutRequest, WatchCreateRequest
+from kvstore.dialects.zookeeper import Zookeeper
+from kvstore.dialects.zookeeper.values import AddWatchMode, CreateMode, CreateRequest
 from kvstore.snapshots.export import BATCH
 from kvstore.state import history
+from kvstore.state.ordered import OrderedKeys
+from kvstore.steps import complete
+from kvstore.watches.wait import Wait
 
 KEYS = [f"{directory}/{n}" for directory in ("a", "a/b", "c") for n in range(4)]
 PREFIXES = ["", "a/", "a/b/", "c/"]
@@ -60,14 +68,15 @@ def commands(rng):
     for _ in range(12):
         for session in "st":
             on_end, delay = rng.choice(["release", "delete"]), rng.choice([0, 500])
-            yield SessionOpen(session, 1000, on_end, lock_delay=delay)
+            yield SessionOpen(session, 1000, on_end, lock_delay=delay, bindings=("node",))
         yield SetQuota("", max_bytes=rng.choice([70, 1000]))
         for key in KEYS:
             choices = [Put(key, b""), Put(key, b"", owner="s"), Lock(key, "s"), Lock(key, "t")]
             yield rng.choice([*choices, Put(key, b"", ttl=900)])
         txn = Txn(then=tuple(operation(rng) for _ in range(rng.randint(0, 3))))
         deleting = Txn(then=(operation(rng), DeleteRange(rng.choice(PREFIXES)), txn))
-        yield rng.choice([deleting] * 3 + [operation(rng), SessionClose("s"), Tick(1), Tick()])
+        ends = [SessionClose("s"), Invalidate(("node",)), Tick(1), Tick()]
+        yield rng.choice([deleting] * 3 + [operation(rng), *ends])
 
 
 def saved(store):
@@ -82,7 +91,9 @@ def test_slices_change_no_result_and_no_state(case):
     cut.state.slice_size, cut.sliced = 2, case % 4 < 3
     for step, command in enumerate(commands(rng)):
         now = step * 70
-        assert cut.apply(command, now=now).result == whole.apply(command, now=now).result
+        applied, expected = cut.apply(command, now=now), whole.apply(command, now=now)
+        assert applied.result == expected.result
+        changes = cut.pending_changes if cut.busy else applied.changes
         assert cut.revision == whole.revision
         if type(command) not in (Put, Lock, SessionOpen):
             while cut.busy and rng.random() < 0.8:
@@ -90,6 +101,7 @@ def test_slices_change_no_result_and_no_state(case):
                 key = rng.choice(KEYS)
                 assert cut.get(key) == whole.get(key)
             assert saved(cut) == saved(whole)
+            assert tuple(changes) == expected.changes
             cut.check_invariants()
 
 
@@ -252,3 +264,161 @@ def test_a_transaction_that_deletes_only_its_own_writes_changes_nothing():
 
     assert (applied.ok, applied.changed, store.busy) == (True, False, False)
     assert (store.revision, store.count("new/")) == (before, 0)
+
+
+@pytest.mark.parametrize("case", range(10))
+def test_keys_are_added_and_removed_in_bulk(case):
+    rng, ordered, expected = Random(case), OrderedKeys(), set()
+    ordered._keys._reset(20)
+    for _ in range(40):
+        low, density = rng.randrange(400), rng.choice([0.05, 0.7, 1])
+        keys = {f"{n:03}" for n in range(low, low + 150) if rng.random() < density}
+        if rng.random() < 0.6:
+            ordered.add_all(sorted(keys - expected))
+            expected |= keys
+        else:
+            ordered.remove_all(sorted(keys & expected))
+            expected -= keys
+        assert list(ordered) == sorted(expected)
+        assert ordered.count("100", "300") == sum("100" <= key < "300" for key in expected)
+        assert max(map(len, ordered._keys._lists), default=0) <= 40
+
+
+def test_several_sessions_end_in_slices():
+    store = filled(30)
+    for session in "abc":
+        store.apply(SessionOpen(session, bindings=("node",)))
+    for number in range(30):
+        store.apply(Put(f"old/{number}", owner="ab"[number % 2]))
+
+    assert store.apply(Invalidate(("node",))).result.deleted == 30
+    store.resume()
+
+    assert store.delays(Get("old/9"))
+    assert [session.id for session in store.sessions()] == ["s"]
+
+
+def test_a_sliced_store_leaves_a_large_compaction_to_free():
+    store = filled(6 * history.FREED_MAX)
+    store.apply(DeleteRange("old/"))
+    kept = store.state.tree.history
+    store.apply(Compact(store.revision))
+    freed = kept.freed
+
+    for _ in range(10):
+        store.apply(Put("new", b"1", force=True))
+    assert kept.freed - freed == 10
+
+    while store.unfreed:
+        freed = kept.freed
+        store.free()
+        assert kept.freed - freed == history.FREED_MAX
+    store.check_invariants()
+
+
+def test_a_large_deletion_skips_the_watchers_that_know_of_it(monkeypatch):
+    store, notified, notify = filled(200), [], Wait.notify
+    monkeypatch.setattr(Wait, "notify", lambda *it: notified.append(1) or notify(*it))
+    watches = Watches(store)
+    cancelled, wait = (watches.wait(Count("old/"), store.revision, 0.0) for _ in range(2))
+    watch = watches.watch(WatchSpec(prefix="old/", pending_max=15), 0.0)
+    store.apply(DeleteRange("old/"))
+
+    list(watches.distributing())
+    watches.cancel(cancelled)
+
+    assert len(notified) == 2 * 10
+    assert watches.poll(wait).result.count == 0
+    assert sum(len(batch.events) for batch in iter(lambda: watches.poll(watch), None)) == 200
+    store.apply(Put("old/again"))
+    assert watches.ready() == (watch,)
+
+
+def test_an_import_finishes_in_steps(monkeypatch):
+    monkeypatch.setattr("kvstore.snapshots.importing._SLICE", 10)
+    store, reader = filled(200), SnapshotReader(Store.importer)
+    store.apply(SetQuota("old/", max_keys=500))
+    reader.feed(saved(store))
+    steps = reader.finishing()
+
+    assert len([next(steps) for _ in range(50)]) == 50
+    assert complete(steps).usage("old/") == store.usage("old/")
+
+
+def watched_deletion(monkeypatch):
+    monkeypatch.setattr(etcd_watches, "BATCH_REVISIONS", 10)
+    monkeypatch.setattr(etcd_watches, "PENDING_MAX", 20)
+    etcd = Etcd()
+    for number in range(100):
+        etcd.put(PutRequest(b"old/%d" % number, b""))
+    stream = etcd.watch()
+    stream.create(WatchCreateRequest(b"old/", b"old0"))
+    assert not stream.prepare()
+    assert stream.poll().created
+    etcd.delete_range(DeleteRangeRequest(b"old/", b"old0"))
+    return etcd, stream
+
+
+def test_an_etcd_stream_prepares_one_response_in_steps(monkeypatch):
+    etcd, stream = watched_deletion(monkeypatch)
+
+    assert 5 <= len(list(iter(stream.prepare, False))) <= 12
+    etcd.put(PutRequest(b"old/new", b""))
+    assert not stream.prepare(for_all=True)
+
+    assert [len(response.events) for response in iter(stream.poll, None)] == [100, 1]
+
+
+def test_an_etcd_stream_keeps_its_preparation_when_the_store_is_replaced(monkeypatch):
+    etcd, stream = watched_deletion(monkeypatch)
+    assert stream.prepare()
+
+    etcd.replace_store(etcd.store)
+
+    assert [len(response.events) for response in iter(stream.poll, None)] == [100]
+
+
+def test_an_etcd_stream_reports_no_part_of_a_compacted_revision(monkeypatch):
+    etcd, stream = watched_deletion(monkeypatch)
+    assert stream.prepare()
+
+    etcd.compact(etcd.put(PutRequest(b"new", b"")).revision)
+
+    assert [(it.events, it.canceled) for it in iter(stream.poll, None)] == [((), True)]
+
+
+@pytest.mark.parametrize("sessions", [1, 20])
+def test_zookeeper_expires_sessions_and_nodes_in_steps_with_the_same_effects(sessions):
+    def run(size):
+        zookeeper = Zookeeper(extended_types=True)
+        store = zookeeper.store
+        store.state.slice_size, store.sliced = size, True
+        watcher = zookeeper.open_session(40_000, now=0)
+        watcher.create("/old", mode=CreateMode.CONTAINER)
+        for number in range(30):
+            watcher.create(f"/ttl{number}", mode=CreateMode.PERSISTENT_WITH_TTL, ttl=10)
+        for owner in [zookeeper.open_session() for _ in range(sessions)]:
+            for _ in range(40 // sessions):
+                owner.create("/old/", mode=CreateMode.EPHEMERAL_SEQUENTIAL)
+        watcher.add_watch("/", AddWatchMode.PERSISTENT_RECURSIVE)
+        zookeeper.usage.of("/")
+        steps = len(list(zookeeper.ticking(20_000, limit=25)))
+        assert zookeeper.usage._noticed == store.state.tree.history.sequence
+        assert zookeeper.usage.of("/") == (7, 0)
+        return steps, list(iter(watcher.poll, None)), saved(store)
+
+    (steps, *effects), (none, *expected) = run(4), run(1024)
+
+    assert effects == expected
+    assert len(effects[0]) == 40 + 25
+    assert (steps > 30, none) == (True, 0)
+
+
+def test_zookeeper_runs_a_large_transaction_in_steps():
+    zookeeper = Zookeeper()
+    steps = zookeeper.writing(0, [CreateRequest(f"/{number}") for number in range(300)], None)
+
+    next(steps)
+
+    assert zookeeper.node("/0") is None
+    assert len(complete(steps)) == zookeeper.node("/").stat.numChildren == 300

@@ -12,18 +12,20 @@ Source: etcd server/etcdserver/api/v3rpc/watch.go, mvcc/watchable_store.go.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import groupby
+from collections.abc import Iterable, Mapping
+from itertools import chain
 from typing import Final
 from weakref import WeakValueDictionary
 
 import attrs
 
-from kvstore.change import Event, Kind
+from kvstore.change import Kind
 from kvstore.dialects.etcd.answers import event_of
 from kvstore.dialects.etcd.keys import NO_END, bounds
-from kvstore.dialects.etcd.messages import FilterType, WatchCreateRequest, WatchResponse
+from kvstore.dialects.etcd.messages import FilterType, WatchCreateRequest, WatchEvent, WatchResponse
+from kvstore.steps import Steps, complete
 from kvstore.store import Store
+from kvstore.watches.cursor import SCAN
 from kvstore.watches.values import TIME_MAX, WatchBatch, WatchSpec
 from kvstore.watches.watches import Watches
 
@@ -155,6 +157,8 @@ class WatchHub:
 
         The new store must contain every change that the current store contains.
         """
+        for stream in dict.fromkeys(self._streams.values()):
+            stream.finish()
         streams = dict.fromkeys(self._streams.values())
         reached = {
             number: self.watches.progress(number) for stream in streams for number in stream.numbers
@@ -201,6 +205,9 @@ class WatchStream:
         self._watches: dict[int, _Watch] = {}
         self._numbers: dict[int, int] = {}
         self._waiting: deque[WatchResponse] = deque()
+        # The work that `prepare` has begun, and the events that its current step has read.
+        self._steps: Steps[None] | None = None
+        self._work = 0
         self._next_id = 0
         self._is_closed = False
 
@@ -217,7 +224,7 @@ class WatchStream:
 
         Responses that were already queued can still be polled.
         """
-        self._is_closed = True
+        self._is_closed, self._steps = True, None
         self._hub.end(self._watches)
         self._watches.clear()
         self._numbers.clear()
@@ -278,7 +285,9 @@ class WatchStream:
                 If true, the watch's unreported changes are dropped, except those that are already
                 in queued responses.
         """
-        if not is_denied:
+        if is_denied:
+            self.finish()
+        else:
             self.take_all()
         if (number := self._numbers.pop(watch, None)) is not None:
             self._hub.end([number])
@@ -308,6 +317,25 @@ class WatchStream:
         return self._waiting.popleft() if self._waiting else None
 
     # --- for the server
+
+    def prepare(self, *, for_all: bool = False) -> bool:
+        """Do a few milliseconds of the work of the next `poll`; return whether more is needed.
+
+        This is optional: the other methods do the remaining work when they need it. `for_all`
+        prepares `take_all` instead, which `cancel` and `progress` call.
+        """
+        if self._steps is None and ((self._waiting and not for_all) or not self._begin_taking()):
+            return False
+        assert self._steps is not None
+        if next(self._steps, True):
+            self._steps = None
+        return self._steps is not None or bool(self.ready and (for_all or not self._waiting))
+
+    def finish(self) -> None:
+        """Complete the responses that `prepare` has begun."""
+        steps, self._steps = self._steps, None
+        if steps is not None:
+            complete(steps)
 
     def note_changes(self) -> None:
         """Copy new changes into the watches' queues, so that the changes survive a compaction.
@@ -397,63 +425,79 @@ class WatchStream:
 
         Return whether there was such a watch.
         """
+        if self._steps is None and not self._begin_taking():
+            return False
+        self.finish()
+        return True
+
+    def _begin_taking(self) -> bool:
         self._hub.distribute()
-        ready = tuple(self.ready)
+        if self.ready:
+            self._steps = self._taking(tuple(self.ready))
+        return bool(self.ready)
+
+    def _taking(self, ready: tuple[int, ...]) -> Steps[None]:
         found: list[tuple[int, WatchResponse]] = []
+        self._work = 0
         for number in ready:
-            found += self._responses(number, self._watches[number])
+            found += yield from self._responses(number, self._watches[number])
         # Sort by revision, so that all watches report a revision before any reports the next.
         found.sort(key=lambda pair: pair[0])
         self._waiting += [response for _, response in found]
-        return bool(ready)
 
-    def _responses(self, number: int, watch: _Watch) -> Iterator[tuple[int, WatchResponse]]:
-        """Yield a watch's next responses as `(revision, response)` pairs.
-
-        `revision` is the last revision that the response covers.
-        """
-        events, end = self._next_events(number)
+    def _responses(self, number: int, watch: _Watch) -> Steps[list[tuple[int, WatchResponse]]]:
+        """Return a watch's next responses, each with the last revision that it covers."""
+        revisions, end = yield from self._next_revisions(number, watch)
         if len(set(watch.request.filters)) == len(_FILTERS):
-            events = []
-        current, compacted = self._revision, self._compacted
-        past = [event for event in events if event.revision <= watch.created]
-        if past:
-            # etcd reads an event's previous entry at the preceding revision, which may be
-            # compacted.
-            first = tuple(event_of(event, previous=event.revision > compacted) for event in past)
-            yield past[-1].revision, WatchResponse(current, watch.id, events=first)
-        for revision, together in groupby(events[len(past) :], key=lambda event: event.revision):
-            yield revision, WatchResponse(revision, watch.id, events=tuple(map(event_of, together)))
+            revisions = {}
+        current, found = self._revision, []
+        if past := [revision for revision in revisions if revision <= watch.created]:
+            events = tuple(chain.from_iterable(map(revisions.pop, past)))
+            found.append((past[-1], WatchResponse(current, watch.id, events=events)))
+        for revision, together in revisions.items():
+            found.append((revision, WatchResponse(revision, watch.id, events=tuple(together))))
         if end == "lost":
             self._hub.forget(number)
             self._forget(number)
             del self._numbers[watch.id]
-            yield current, _lost(watch.id, compacted)
+            found.append((current, _lost(watch.id, self._compacted)))
         elif end == "progress" and self._has_started(watch):
-            yield current, WatchResponse(current, watch.id)
+            found.append((current, WatchResponse(current, watch.id)))
+        return found
 
-    def _next_events(self, number: int) -> tuple[list[Event], str]:
+    def _next_revisions(
+        self, number: int, watch: _Watch
+    ) -> Steps[tuple[dict[int, list[WatchEvent]], str]]:
         """Poll a watch for the events of up to `BATCH_REVISIONS` complete revisions.
 
-        Return the events and a status, such as "events" or "lost". The status is the
-        `WatchBatch.kind` of the last batch that was polled. If more batches remain, or if no batch
-        was ready, the status is "events".
+        Also return the `WatchBatch.kind` of the last batch, or "events" if more batches remain or
+        none was ready.
         """
-        events: list[Event] = []
-        room, is_cut = BATCH_REVISIONS, False
-        while room or is_cut:
+        revisions: dict[int, list[WatchEvent]] = {}
+        is_cut = False
+        while (room := BATCH_REVISIONS - len(revisions)) or is_cut:
+            if self._work >= BATCH_REVISIONS:
+                self._work = 0
+                yield
             batch = self._hub.watches.poll(number, events_max=room or 1)
             if batch is None:
                 self.ready.pop(number, None)
                 break
             assert isinstance(batch, WatchBatch)
-            events += batch.events
-            room = BATCH_REVISIONS - len({event.revision for event in events})
-            is_cut = batch.fragment
+            compacted = self._compacted
+            for event in batch.events:
+                # etcd reads a past event's previous entry at the preceding revision.
+                previous = event.revision > compacted or event.revision > watch.created
+                revisions.setdefault(event.revision, []).append(event_of(event, previous=previous))
+            if is_cut and batch.kind == "lost":
+                revisions.popitem()  # A revision is reported completely or not at all.
+            self._work += len(batch.events) or (SCAN // 16 if batch.more else 1)
+            if batch.events or not revisions or batch.revision >= next(reversed(revisions)):
+                is_cut = batch.fragment
             if not batch.more:
                 self.ready.pop(number, None)
-                return events, batch.kind
-        return events, "events"
+                return revisions, batch.kind
+        return revisions, "events"
 
 
 def _lost(watch: int, compacted: int) -> WatchResponse:

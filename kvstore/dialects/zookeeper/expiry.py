@@ -25,6 +25,7 @@ from kvstore.dialects.zookeeper.nodes import (
 )
 from kvstore.entry import VALUE
 from kvstore.results import Applied
+from kvstore.steps import Steps, complete
 from kvstore.store import Store
 
 
@@ -41,15 +42,16 @@ class Expiry:
         # A heap of (time, path): each TTL node expires after that time unless its data is set.
         self._deadlines: list[tuple[int, str]] = []
 
-    def notice(self, applied: Applied) -> None:
+    def notice(self, applied: Applied, later: int = 0) -> None:
         """Scan an applied command's changes for container and TTL znodes that may need to expire.
 
-        Call this method once for each command, in order.
+        Call this method once for each command, in order. If `applied` has only a slice of the
+        command's changes, `later` is the number of those that follow.
         """
         changes = applied.changes
         if self._noticed is None or not changes:
             return
-        end = self._store.state.tree.history.sequence
+        end = self._store.state.tree.history.sequence - later
         self._noticed = end if self._noticed == end - len(changes) else None
         for change in changes:
             key = change[CHANGED_KEY]
@@ -87,18 +89,29 @@ class Expiry:
             limit: The maximum number of paths, or None for no limit. The remaining paths are
                 returned by a later call.
         """
-        end = self._store.state.tree.history.sequence
-        if self._noticed != end:
-            self._noticed = end
+        return complete(self.finding(time, limit))
+
+    def finding(self, time: int, limit: int | None = None) -> Steps[list[str]]:
+        """Like `due`, but yield between short steps. The store must not change meanwhile."""
+        state = self._store.state
+        if self._noticed != state.tree.history.sequence:
+            self._noticed = state.tree.history.sequence
             self._suspects = set(expiring(self._store))
             self._deadlines = []
         while self._deadlines and self._deadlines[0][0] < time:
             self._suspects.add(heappop(self._deadlines)[1])
-        suspects, self._suspects = sorted(self._suspects), set()
-        found = [path for path in suspects if self._is_over(path, time)]
-        due = found[:limit]
-        self._suspects.update(found[len(due) :])
-        return due
+            if not len(self._deadlines) % state.slice_size and self._deadlines:
+                yield
+        found: list[str] = []
+        for count, path in enumerate(sorted(self._suspects), 1):
+            if self._is_over(path, time):
+                if len(found) == limit:
+                    break
+                found.append(path)
+            self._suspects.remove(path)
+            if not count % state.slice_size:
+                yield
+        return found
 
     def _is_over(self, path: str, time: int) -> bool:
         """Return whether the container or TTL znode at `path` has expired at `time`.

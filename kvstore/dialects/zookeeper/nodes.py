@@ -303,7 +303,8 @@ def ephemerals(store: Store, session: int) -> tuple[str, ...]:
 
 def expiring(store: Store) -> tuple[str, ...]:
     """Return the paths of all container znodes and TTL znodes, in sorted order."""
-    return tuple(key[len(EXPIRING) :] for key in store.range(f"{EXPIRING}/").keys)
+    keys = store.state.tree.keys.between(f"{EXPIRING}/", prefix_end(f"{EXPIRING}/"))
+    return tuple([key[len(EXPIRING) :] for key in keys])
 
 
 def changes(path: str, before: Node | None, after: Node | None, zxid: int) -> Iterator[Operation]:

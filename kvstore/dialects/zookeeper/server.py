@@ -64,6 +64,7 @@ from kvstore.dialects.zookeeper.values import (
 from kvstore.dialects.zookeeper.watches import Watches, events_of
 from kvstore.refusals import QuotaExceeded, Refusal, SessionExists, TxnFailed
 from kvstore.results import Applied, SessionOk, TickOk
+from kvstore.steps import Steps, complete, slices
 from kvstore.store import Store
 
 #: The tick length in milliseconds, from ZooKeeper's sample configuration. A session timeout is 2 to
@@ -85,6 +86,9 @@ CONFIG: Final = Config(
 The configuration has ZooKeeper's size limits, and retains as little change history as the store
 allows.
 """
+
+#: The requests of a transaction that `writing` runs in one step.
+REQUESTS_PER_STEP: Final = 256
 
 _DATA_CHANGED: Final = EventType.DATA_CHANGED
 
@@ -195,19 +199,51 @@ class Zookeeper:
         Returns:
             The IDs of the sessions that expired.
         """
-        time = self.time(now)
+        return complete(self.ticking(now, wall, limit=limit))
+
+    def ticking(
+        self, now: int, wall: int | None = None, *, limit: int | None = None
+    ) -> Steps[tuple[int, ...]]:
+        """Like `tick`, but yield between short steps. Make no other call meanwhile."""
+        store, time = self.store, self.time(now)
+        history, size = store.state.tree.history, store.state.slice_size
+        pause_at = history.sequence + size
         ended: list[int] = []
-        while (deadline := self.store.next_deadline) is not None and deadline <= time:
-            applied = self.store.apply(Tick(limit=1), now=now)
+        while (deadline := store.next_deadline) is not None and deadline <= time:
+            applied = store.apply(Tick(limit=1), now=now)
             assert isinstance(applied.result, TickOk), applied
-            self.publish(applied)
+            yield from self.publishing(applied)
             ended += filter(None, map(session_number, applied.result.sessions))
+            if history.sequence >= pause_at or not (len(ended) + 1) % size:
+                pause_at = history.sequence + size
+                yield
         for session in ended:
             self.watches.forget(session)
-        due = () if limit == 0 else self.expiry.due(time if wall is None else wall, limit)
-        for path in due:
-            self.write(0, (DeleteRequest(path),), now)
+        if limit != 0:
+            due = yield from self.expiry.finding(time if wall is None else wall, limit)
+            for count, path in enumerate(due, 1):
+                self.write(0, (DeleteRequest(path),), now)
+                if not count % min(size, REQUESTS_PER_STEP):
+                    yield
         return tuple(ended)
+
+    def publishing(self, applied: Applied) -> Steps[None]:
+        """Like `publish`, but yield between short steps if the command has left the store busy."""
+        store = self.store
+        if (changes := store.pending_changes) is None:
+            self.publish(applied)
+            return
+        while store.busy:
+            yield
+            store.resume()
+        later = len(changes)
+        for part in slices(changes, store.state.slice_size):
+            later -= len(part)
+            applied = Applied(applied.index, True, applied.result, tuple(part))
+            self.expiry.notice(applied, later)
+            self.usage.notice(applied, later)
+            self.watches.fire(events_of(applied.events))
+            yield
 
     def publish(self, applied: Applied) -> None:
         """Notify this server of a command that other code has applied directly to the store.
@@ -280,13 +316,41 @@ class Zookeeper:
             TypeError: A request's data is neither bytes nor None. This mistake is not always
                 detected.
         """
+        return complete(
+            self.writing(
+                session,
+                requests,
+                now,
+                permit,
+                time,
+                enforces_quotas=enforces_quotas,
+                size_max=size_max,
+                on_result=on_result,
+            )
+        )
+
+    def writing(
+        self,
+        session: int,
+        requests: Sequence[Request],
+        now: int | None,
+        permit: Callable[[Request], None] | None = None,
+        time: int | None = None,
+        *,
+        enforces_quotas: bool = False,
+        size_max: int = PACKET_SIZE_MAX,
+        on_result: Callable[[Result], None] | None = None,
+    ) -> Steps[list[Result]]:
+        """Like `write`, but yield between the steps of a large transaction; see `ticking`."""
         if packet_size(requests) > size_max:
             raise ZookeeperError(Code.CONNECTION_LOSS)
         stamp = self.time(now) if time is None else time
         draft = Draft(self.store, session, stamp, extended_types=self.extended_types)
         allowance = Allowance(self.store, self.usage) if enforces_quotas else None
         results: list[Result] = []
-        for request in requests:
+        for count, request in enumerate(requests, 1):
+            if not count % REQUESTS_PER_STEP:
+                yield
             try:
                 if permit is not None:
                     permit(request)
@@ -305,9 +369,13 @@ class Zookeeper:
                     ErrorResult(refused.code),
                     *[ErrorResult(Code.RUNTIME_INCONSISTENCY)] * behind,
                 ]
-        applied = self.store.apply(Txn(then=draft.operations()), now=now)
+        pause = [None] * (len(requests) // REQUESTS_PER_STEP)  # The next steps are longer.
+        operations = draft.operations()
+        yield from pause
+        applied = self.store.apply(Txn(then=operations), now=now)
         if isinstance(applied.result, Refusal):
             raise _refused(applied.result)
+        yield from pause
         self._notice(applied)
         self.watches.fire(draft.events)
         return results
@@ -532,7 +600,7 @@ class ZookeeperSession:
         self.check()
         applied = self._zookeeper.store.apply(SessionClose(session_id(self.id)), now=now)
         self._zookeeper.watches.forget(self.id)
-        self._zookeeper.publish(applied)
+        complete(self._zookeeper.publishing(applied))
 
     # --- internals
 

@@ -54,15 +54,15 @@ class Usage:
             self._found[path] = self._count(path)
         return self._found[path]
 
-    def notice(self, applied: Applied) -> None:
+    def notice(self, applied: Applied, later: int = 0) -> None:
         """Update the subtrees' znode counts and data sizes after the store has applied a command.
 
-        Call this method once for each command, in order.
+        Call this method once for each command, in order; see `Expiry.notice` for `later`.
         """
         changes = applied.changes
         if not changes or not self._found:
             return
-        end = self._store.state.tree.history.sequence
+        end = self._store.state.tree.history.sequence - later
         if self._noticed != end - len(changes):
             return  # other code has changed nodes: `of` will recount
         self._noticed = end
