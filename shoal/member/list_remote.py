@@ -9,7 +9,8 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
+from random import SystemRandom
 from typing import Final
 
 from memberlist.errors import DecodeError
@@ -36,8 +37,11 @@ LIMITS: Final = StreamLimits(
     user_message_size=20 << 20,
 )
 
+#: The longest pause, in seconds, before each retry of a request that a busy member has dropped.
+PAUSES: Final = (0.05, 0.1, 0.2, 0.4, 0.8, 1.6)
+
 #: How an exchange can fail with a member that lacks the request's key.
-_WRONG_KEY: Final = (Unreachable, DecodeError, ConnectionResetError)
+_WRONG_KEY: Final = (Unreachable, DecodeError)
 
 
 class StateRequest:
@@ -84,7 +88,7 @@ class StateRequest:
         return self._decoder.feed(data)
 
 
-def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Node, ...]:
+def members_in(answer: object, address: Address) -> tuple[Node, ...]:
     """Return the members listed in a push/pull response.
 
     `answer` is None if the peer closed the connection without responding.
@@ -99,7 +103,8 @@ def members_in(answer: object, address: Address, key: bytes | None) -> tuple[Nod
             raise Unreachable(f"{format_address(address)} rejected the request: {answer.text}")
         case _:
             raise Unreachable(
-                f"{format_address(address)} closed the connection without a response: {_guess(key)}"
+                f"{format_address(address)} closed the connection without a response: the peer is "
+                "overloaded, or is not a member"
             )
 
 
@@ -147,12 +152,30 @@ async def list_remote_members(
         async with asyncio.timeout(timeout):
             for each in keys or (None,):
                 is_last = not keys or each == keys[-1]
-                with suppress(*(() if is_last else _WRONG_KEY)):
-                    members = members_in(await _exchange(address, each, keys), address, each)
+                answer: object = False
+                try:
+                    members = members_in(answer := await _ask(address, each, keys), address)
                     break
+                except _WRONG_KEY:
+                    if is_last or _is_dropped(answer):
+                        raise
     if each is not None:
         ring.use(each)
     return members
+
+
+def _is_dropped(answer: object) -> bool:
+    return answer is None or (isinstance(answer, ErrorReply) and answer.text.startswith("too many"))
+
+
+async def _ask(address: Address, key: bytes | None, others: Sequence[bytes]) -> object:
+    """Like `_exchange`, but retry if the peer drops the request, as a member does under load."""
+    for pause in PAUSES:
+        answer = await _exchange(address, key, others)
+        if not _is_dropped(answer):
+            return answer
+        await asyncio.sleep(pause * SystemRandom().uniform(0.5, 1))
+    return await _exchange(address, key, others)
 
 
 async def _exchange(address: Address, key: bytes | None, others: Sequence[bytes]) -> object:
@@ -167,6 +190,8 @@ async def _exchange(address: Address, key: bytes | None, others: Sequence[bytes]
         while data := await reader.read(CHUNK):
             if (answer := question.feed(data)) is not None:
                 return answer
-        return None
+    except (ConnectionResetError, BrokenPipeError):
+        pass
     finally:
         writer.transport.abort()
+    return None
