@@ -12,6 +12,7 @@ from raft import Raft, Role
 from raft.statemachine import ReplicatedStateMachine
 from shoal.errors import NotRunning, Refused
 from shoal.frontend.replica import FrontendReplica
+from shoal.net.turns import loop_turns
 from shoal.node.client.local import Pending
 from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
@@ -205,6 +206,15 @@ class FrontendNode(EmbeddedNode):
     async def until_readable(self) -> None:
         """Wait while `is_deleting`."""
         await self.until(lambda: not self.is_deleting)
+
+    async def in_turn(self, source: Hashable, read: Callable[[], T]) -> T:
+        """Call `read` when it is the turn of `source`, and no large deletion is in progress."""
+        turns = loop_turns()
+        while not (
+            found := await turns.call(source, lambda: () if self.is_deleting else (read(),))
+        ):
+            await self.until_readable()
+        return found[0]
 
     async def until(self, holds: Callable[[], bool]) -> None:
         """Wait until the predicate `holds` is true, rechecking when the local replica changes."""

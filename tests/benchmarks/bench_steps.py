@@ -13,6 +13,7 @@ from attrs import evolve
 
 from kvstore import Configure, DeleteRange, Put, SessionClose, SessionOpen, Txn
 from shoal.node.state.replica import Replica
+from shoal.node.state.steps import contents, releasing
 from tests.support.single_server import Alone
 
 
@@ -48,8 +49,10 @@ def writing(server, keys, **options):
 
 
 def restoring(replica, data):
+    garbage = contents(replica.store)
     yield from replica.prepare_restore(data)
     replica.restore(data)
+    yield from releasing(garbage)
     yield
 
 

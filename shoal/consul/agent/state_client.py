@@ -121,6 +121,7 @@ class StateClient:
                 await self._hold(partial(replica.admits, call))
             if replica is not None and acl_precheck.is_needed(replica, token):
                 await self._by_quorum.join()
+                await until_readable(replica)
                 if (refused := acl_precheck.refusal(replica, call)) is not None:
                     return cast("T", refused)
             # An HTTP/1.1 connection has one request at a time, so each write is its own source.
@@ -291,7 +292,7 @@ class StateClient:
 
 async def until_readable(replica: ConsulReplica) -> None:
     """Wait while a read would complete a large deletion in one long step."""
-    while replica.store.busy:  # noqa: ASYNC110 - rare and short
+    while replica.is_deleting:  # noqa: ASYNC110 - rare and short
         await asyncio.sleep(_HOLD_INTERVAL)
 
 

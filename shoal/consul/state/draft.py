@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from kvstore.commands import KEEP, Command, Delete, Invalidate, Operation, Put, Txn
 from kvstore.refusals import TxnFailed
 from kvstore.results import AnswerTooLarge, Result, TxnOk
+from kvstore.steps import Steps
 from kvstore.store import Store
 from shoal.consul.errors import ConsulError
 from shoal.consul.state.access import Access
@@ -50,8 +51,8 @@ class Draft(Reader):
         self.version = version
         self._next_index = next_index
         self.apply = apply
-        #: A store that replaces the current one after the write, or None.
-        self.replacement: Store | None = None
+        #: Reads a store that replaces the current one after the write, or None.
+        self.replacement: Steps[Store] | None = None
         self._written: dict[str, bytes | None] = {}
         # The written keys by directory. A key stays here even if `touch` replaces its write.
         self._below: dict[str, dict[str, None]] = {}

@@ -9,21 +9,24 @@ use only the state and its arguments, and no clock or randomness.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from typing import Any, Final
 
 import attrs
 import msgpack
 
+from kvstore.change import CHANGED_KEY, Change
 from kvstore.codec.codec import encode_result, read_command
-from kvstore.commands import Command, DeleteRange, Noop, Put, Txn
+from kvstore.commands import Command, Invalidate, Noop, Put, Txn
 from kvstore.config import TIME_MAX
 from kvstore.dialects.consul import CONFIG as CONSUL_CONFIG
 from kvstore.dialects.consul import VALUE_SIZE_MAX
-from kvstore.keys import HIDDEN
+from kvstore.keys import VISIBLE
 from kvstore.refusals import TooLarge, TxnError, TxnFailed
-from kvstore.results import AnswerTooLarge, Result
+from kvstore.results import AnswerTooLarge, Ok, Result
 from kvstore.snapshots.snapshot import SnapshotWriter
+from kvstore.steps import Steps
 from kvstore.store import Store
 from shoal.consul import cache
 from shoal.consul.errors import ConsulError, denied
@@ -94,13 +97,16 @@ class ConsulReplica(Replica):
     """
 
     tells_waiting = False
-    is_bounded = is_sliced = revokes_sessions = False
+    is_bounded = revokes_sessions = False
 
     __slots__ = (
+        "_invalidation",
         "_keys_index",
+        "_pending",
         "_records_version",
         "_recovered_at",
         "_responses",
+        "_restoring",
         "_rights",
         "consensus",
         "gate",
@@ -122,6 +128,31 @@ class ConsulReplica(Replica):
         # Counts the changes of Consul's own records, which include all ACL records.
         self._records_version = 0
         self._responses: cache.VersionedCache[bytes] = cache.VersionedCache()
+        # The changes of a large deletion that `_follow` has not seen, and the end of sessions that
+        # the same write has caused.
+        self._pending: list[Change] | None = None
+        self._invalidation: Callable[[], object] | None = None
+        self._restoring: Steps[bytes] | None = None
+
+    @property
+    def is_deleting(self) -> bool:
+        """Whether a read would complete a large deletion in one long step."""
+        return self._pending is not None
+
+    def follow_deletion(self) -> Iterator[None]:
+        changes, invalidate = self._pending, self._invalidation
+        self._pending = self._invalidation = None
+        if changes is not None:
+            while self.store.busy:
+                self.store.resume()
+            self._follow(changes)
+        if invalidate is not None:
+            invalidate()
+        return iter(())
+
+    def _complete_deletion(self) -> None:
+        while self._pending is not None:
+            self.follow_deletion()
 
     @property
     def keys_index(self) -> int:
@@ -238,6 +269,7 @@ class ConsulReplica(Replica):
         """
         if not self.admits(call):
             raise ConsulError(500, NOT_IN_EFFECT)
+        self._complete_deletion()
         access = Asked(self._access(call))
         reader = Reader(self.store, access, call.at, self._keys_index, self.lookups)
         reader.consensus = self.consensus
@@ -260,6 +292,7 @@ class ConsulReplica(Replica):
         assert call.name.startswith(_CACHEABLE), f"{call.name} cannot be cached"
         if not self.admits(call):
             raise ConsulError(500, NOT_IN_EFFECT)
+        self._complete_deletion()
         self._access(call)  # a token can expire without a state change
         is_of_records = call.name.startswith(_OF_RECORDS)
         return self._records_version, 0 if is_of_records else self.store.applied_index
@@ -327,8 +360,12 @@ class ConsulReplica(Replica):
         """Apply the payload of the Raft log entry at `index`; return the encoded response."""
         now = milliseconds if milliseconds is None or milliseconds <= TIME_MAX else None
         largest = max(ANSWER_BYTES_MAX, 2 * len(data))  # responses are stored for retries
+        if self._pending is not None:
+            self._complete_deletion()
         if data.startswith(CALL):
-            return answered(lambda: self._write(index, decode_call(data[1:]), now, largest))
+            response = answered(lambda: self._write(index, decode_call(data[1:]), now, largest))
+            steps, self._restoring = self._restoring, None
+            return response if steps is None else self._in_steps(steps)
         command, own_time, actor = read_command(data)
         result = self._apply(index, command, own_time if now is None else now, largest, actor)
         return b"" if isinstance(result, AnswerTooLarge) else encode_result(result)
@@ -344,6 +381,9 @@ class ConsulReplica(Replica):
                 # Take the same steps as older servers, whose store rejects the value.
                 self._apply(index, Noop(), now, largest)
                 return refusal
+            if self._pending is not None and type(command) is Invalidate:
+                self._invalidation = partial(self._apply, index, command, now, largest)
+                return Ok()  # `Draft.commit` ignores the result
             return self._apply(index, command, now, largest)
 
         draft = Draft(
@@ -361,7 +401,8 @@ class ConsulReplica(Replica):
         if isinstance(done, TxnFailed):
             raise ConsulError(500, f"raft apply failed: {done.errors[0].refusal}")
         if draft.replacement is not None:
-            self._replace(draft.replacement, index, now, keeps_settings=covers_records)
+            replace = partial(self._replace, index=index, now=now, keeps_settings=covers_records)
+            self._restoring = _restoring(draft.replacement, replace)
         return value
 
     def _replace(self, store: Store, index: int, now: int | None, *, keeps_settings: bool) -> None:
@@ -402,7 +443,8 @@ class ConsulReplica(Replica):
     def _apply(
         self, index: int, command: Command, now: int | None, largest: int, actor: str | None = None
     ) -> Result:
-        self.store.sliced = _deletes_entries(command)  # its changes matter only for `_keys_index`
+        if self._pending is not None:
+            self._complete_deletion()
         applied = self.store.apply(
             command,
             index=self._next(index),
@@ -410,20 +452,28 @@ class ConsulReplica(Replica):
             actor=actor,
             answer_max=largest,
         )
-        if self.store.busy:
-            self._keys_index = applied.index
-        for change in applied.changes:
-            if change[1] > "\x01":
-                self._keys_index = applied.index
-            else:
-                self._records_version += 1
-        self.lookups.follow(applied.changes)
+        if applied.changes:
+            self._follow(applied.changes)
+        else:
+            self._pending = self.store.pending_changes
         return applied.result
 
+    def _follow(self, changes: Sequence[Change]) -> None:
+        """Update the derived state after the store's last command."""
+        of_records = [change for change in changes if change[CHANGED_KEY] <= VISIBLE]
+        if len(of_records) < len(changes):
+            self._keys_index = self.store.applied_index
+        if of_records:
+            self._records_version += 1
+            self.lookups.follow(of_records)
 
-def _deletes_entries(command: Command) -> bool:
-    prefix = command.prefix if type(command) is DeleteRange else None
-    return type(prefix) is str and not prefix.startswith(HIDDEN)
+
+def _restoring(reading: Steps[Store], replace: Callable[[Store], None]) -> Steps[bytes]:
+    try:
+        store = yield from reading
+    except Exception as error:  # noqa: BLE001 - see `answered`
+        return _rejection(error)
+    return answered(lambda: replace(store))
 
 
 def _check_asked(call: Call, access: Access) -> None:

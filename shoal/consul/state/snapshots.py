@@ -10,12 +10,14 @@ from collections import Counter
 from typing import Final
 
 from kvstore.errors import DecodeError, ImportRefused
-from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
+from kvstore.snapshots.snapshot import SnapshotWriter
+from kvstore.steps import Steps
 from kvstore.store import Store
 from shoal.consul.errors import ConsulError
 from shoal.consul.state.access import WRITE, need
 from shoal.consul.state.draft import Draft
 from shoal.consul.state.reader import Found, Reader
+from shoal.node.state.replica import read_store
 from shoal.node.state.versions import VERSIONS
 
 #: The maximum number of bytes of one part.
@@ -54,17 +56,18 @@ def restore(state: Draft, id_: str) -> None:
     (`state.checks_records`). Otherwise the ACL settings also come from the snapshot.
     """
     need(state.access, "acl", "", WRITE)
-    reader = SnapshotReader(Store.importer)
+    state.replacement = _reading(state, id_)
+
+
+def _reading(state: Draft, id_: str) -> Steps[Store]:
+    data = b"".join(record["Part"] for record in state.records("restores", id_))
     try:
-        for record in state.records("restores", id_):
-            reader.feed(record["Part"])
-        state.replacement = reader.finish()
+        store = yield from read_store(data)
     except (DecodeError, ImportRefused) as error:
-        state.replacement = None
         raise ConsulError(500, f"failed to restore snapshot: {error}") from None
-    if state.replacement.config.feature_level > VERSIONS[state.version].feature_level:
-        state.replacement = None
+    if store.config.feature_level > VERSIONS[state.version].feature_level:
         raise ConsulError(500, "failed to restore snapshot: upgrade all servers first")
+    return store
 
 
 def staged(state: Reader) -> Found:

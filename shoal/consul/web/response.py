@@ -6,6 +6,7 @@ import asyncio
 import base64
 import json
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
+from functools import partial
 from itertools import islice
 from typing import Any, Final
 from zlib import MAX_WBITS, compressobj
@@ -13,6 +14,7 @@ from zlib import MAX_WBITS, compressobj
 from attrs import field, frozen
 
 from shoal.consul.state.reader import Shown
+from shoal.net.turns import loop_turns
 
 JSON: Final = "application/json"
 PLAIN: Final = "text/plain; charset=utf-8"
@@ -143,7 +145,8 @@ async def in_turns(pieces: Iterable[bytes]) -> AsyncIterator[bytes]:
     long operation would cause longer delays: after each system call, the event loop would wait up
     to 5 ms for that thread to release the GIL.
     """
-    for piece in pieces:
+    turns, step = loop_turns(), partial(next, iter(pieces), None)
+    while (piece := await turns.call(in_turns, step)) is not None:
         if piece:
             yield piece
         await asyncio.sleep(0)

@@ -228,12 +228,18 @@ class Backend:
         """
         request = encode_request(method, self.user(caller), message)
         if is_local:
-            return self._read_copy(request)
+            return self._read_copy(request, caller)
         return self.node.begin_read(request, self._answer)
 
-    async def _read_copy(self, request: bytes) -> bytes:
+    async def read_in_turn(self, method: str, message: bytes, caller: Caller) -> bytes:
+        """Serve a linearizable read within the connection's share of the server's time."""
+        await self.catch_up()
+        return await self.read(method, message, caller, is_local=True)
+
+    async def _read_copy(self, request: bytes, caller: Caller) -> bytes:
         await self.until_acknowledged()
-        return self._answer(self.copy.read(request[1:]))
+        read = await self.node.in_turn(caller.connection, lambda: self.copy.read(request[1:]))
+        return self._answer(read)
 
     def read_now(self, method: str, message: bytes, caller: Caller) -> bytes:
         """Serve a read request immediately, using the current state of the local replica."""

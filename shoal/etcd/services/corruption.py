@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final
 from zlib import crc32
@@ -11,7 +12,7 @@ from kvstore.dialects.etcd.answers import key_value
 from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
 from kvstore.entry import Record, make_entry
 from shoal.etcd.services.backend import Backend
-from shoal.etcd.services.large_reads import pages, slices
+from shoal.etcd.services.large_reads import in_slices, pages
 from shoal.etcd.state.state import CORRUPT
 from shoal.etcd.web.calls import Caller
 from shoal.node.state.replica import STORE
@@ -32,10 +33,14 @@ async def checksum(backend: Backend, revision: int) -> int:
     async for page in pages(backend, RangeRequest(b"\0", b"\0", revision=revision)):
         found += page.records
     total = 0
-    async for records in slices(found):
+
+    def add(records: Sequence[Record]) -> None:
+        nonlocal total
         for kv in map(key_value, map(make_entry, records)):
             stamps = kv.create_revision, kv.mod_revision, kv.version, kv.lease
             total = crc32(b"%b\0%b\0%d %d %d %d" % (kv.key, kv.value, *stamps), total)
+
+    await in_slices(add, found)
     return total or 1  # tools interpret 0 as a missing checksum
 
 

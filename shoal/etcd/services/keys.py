@@ -73,6 +73,8 @@ class Keys:
         request = parsed(pb.RangeRequest, message)
         if request.range_end and large_reads.is_large(self._backend, request):
             return large_reads.read_range(self._backend, request, caller)
+        if not request.serializable and _may_be_many(request):
+            return self._backend.read_in_turn("Range", message, caller)
         return self._backend.read("Range", message, caller, is_local=request.serializable)
 
     def _txn(self, message: bytes, caller: Caller) -> Awaitable[bytes]:
@@ -87,6 +89,8 @@ class Keys:
         is_local = bool(operations) and all(op.request_range.serializable for op in operations)
         if any(large_reads.is_large(backend, each.request_range) for each in operations):
             return large_reads.read_txn(backend, name, request, caller, is_local=is_local)
+        if not is_local and any(_may_be_many(each.request_range) for each in operations):
+            return backend.read_in_turn(name, message, caller)
         return backend.read(name, message, caller, is_local=is_local)
 
     def _admit(self, name: str, size: int, operations: int) -> str:
@@ -142,6 +146,10 @@ class Keys:
             while not renewals.empty():
                 if not isinstance(renewal := renewals.get_nowait(), Exception | None):
                     renewal.cancel()
+
+
+def _may_be_many(request: Any) -> bool:
+    return bool(request.range_end) and not 0 < request.limit <= large_reads.SLICE
 
 
 def _operations(txn: Any) -> int:

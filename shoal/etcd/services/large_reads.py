@@ -10,10 +10,10 @@ encoded in small batches.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from copy import deepcopy
-from time import perf_counter
-from typing import Any, Final
+from functools import partial
+from typing import Any, Final, TypeVar
 
 import attrs
 
@@ -22,17 +22,23 @@ from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
 from kvstore.dialects.etcd.requests import sorts_first_keys_only
 from kvstore.entry import KEY, Record
 from kvstore.results import RangeOk
+from kvstore.steps import slices
 from shoal.etcd.messages import pb, translation
 from shoal.etcd.services.backend import Backend, encoded
 from shoal.etcd.state.records import encode_records, field, varint
 from shoal.etcd.web.calls import Caller
+from shoal.net.turns import loop_turns
+
+T = TypeVar("T")
 
 #: A range read of more than this number of keys is done in steps that yield to the event loop.
 KEYS_MAX: Final = 2000
 
-#: The number of key-value records that are processed as one batch, and the seconds of uninterrupted
-#: work after which a large read yields to the event loop.
-SLICE, PAUSE_AFTER = 50, 0.005
+#: The number of key-value records that are processed as one batch.
+SLICE: Final = 50
+
+#: All large reads together have one share of the server's time.
+_SOURCE: Final = "large reads"
 
 #: The size of one page of a large read. Each page's key range contains this many keys at the
 #: current revision; at an earlier revision, the range may contain more or fewer keys.
@@ -64,14 +70,10 @@ def _is_past(backend: Backend, request: Any) -> bool:
     return bool(request.revision > 0 and request.revision != backend.etcd.revision)
 
 
-async def slices(records: Sequence[Record]) -> AsyncIterator[Sequence[Record]]:
-    """Yield `records` in batches of `SLICE`, and periodically let other tasks run."""
-    began = perf_counter()
-    for start in range(0, len(records), SLICE):
-        yield records[start : start + SLICE]
-        if perf_counter() - began > PAUSE_AFTER:
-            await asyncio.sleep(0)
-            began = perf_counter()
+async def in_slices(process: Callable[[Sequence[Record]], T], records: Sequence[Record]) -> list[T]:
+    """Return the results of `process` for each `SLICE` records, and let other tasks run."""
+    turns = loop_turns()
+    return [await turns.call(_SOURCE, partial(process, part)) for part in slices(records, SLICE)]
 
 
 async def read_range(backend: Backend, request: Any, caller: Caller) -> bytes:
@@ -84,9 +86,12 @@ async def read_range(backend: Backend, request: Any, caller: Caller) -> bytes:
 
 
 async def _read_range(backend: Backend, request: Any, caller: Caller, *, in_pages: bool) -> bytes:
-    deferred = _defer(backend, request, in_pages=in_pages)
-    response = backend.read_now("Range", encoded(request), caller)
-    return response if deferred is None else response + await deferred.begin().encode()
+    def begin() -> tuple[bytes, _Deferred | None]:
+        deferred = _defer(backend, request, in_pages=in_pages)
+        return backend.read_now("Range", encoded(request), caller), deferred and deferred.begin()
+
+    response, deferred = await backend.node.in_turn(_SOURCE, begin)
+    return response if deferred is None else response + await deferred.encode()
 
 
 async def read_txn(
@@ -103,12 +108,15 @@ async def read_txn(
 async def _read_txn(
     backend: Backend, method: str, request: Any, caller: Caller, *, in_pages: bool
 ) -> bytes:
-    branches = [
-        [_defer(backend, op.request_range, in_pages=in_pages) for op in operations]
-        for operations in (request.failure, request.success)
-    ]
-    response = pb.TxnResponse.FromString(backend.read_now(method, encoded(request), caller))
-    reads = [each and each.begin() for each in branches[response.succeeded]]
+    def begin() -> tuple[Any, list[_Deferred | None]]:
+        branches = [
+            [_defer(backend, op.request_range, in_pages=in_pages) for op in operations]
+            for operations in (request.failure, request.success)
+        ]
+        response = pb.TxnResponse.FromString(backend.read_now(method, encoded(request), caller))
+        return response, [each and each.begin() for each in branches[response.succeeded]]
+
+    response, reads = await backend.node.in_turn(_SOURCE, begin)
     parts = [encoded(each.response_range) for each in response.responses]
     for number, each in enumerate(reads):
         parts[number] += await each.encode() if each else b""
@@ -125,16 +133,19 @@ async def pages(backend: Backend, request: RangeRequest) -> AsyncIterator[RangeO
     Raises:
         EtcdError: The revision is in the future, or is compacted before the last page is read.
     """
-    key, (start, end) = request.key, bounds(request.key, request.range_end)
-    while (
-        len(ahead := backend.etcd.store.range(start=start, end=end, limit=PAGE + 1).records) > PAGE
-    ):
-        start = ahead[-1][KEY]
-        yield backend.etcd.select(attrs.evolve(request, key=key, range_end=to_bytes(start)))
-        key = to_bytes(start)
+
+    def select(key: bytes) -> tuple[RangeOk, bytes | None]:
+        start, end = bounds(key, request.range_end)
+        ahead = backend.etcd.store.range(start=start, end=end, limit=PAGE + 1).records
+        following = to_bytes(ahead[-1][KEY]) if len(ahead) > PAGE else None
+        page = attrs.evolve(request, key=key, range_end=following or request.range_end)
+        return backend.etcd.select(page), following
+
+    key: bytes | None = request.key
+    while key is not None:
+        found, key = await backend.node.in_turn(_SOURCE, partial(select, key))
+        yield found
         await asyncio.sleep(0)
-        await backend.node.until_readable()
-    yield backend.etcd.select(attrs.evolve(request, key=key))
 
 
 class _Deferred:
@@ -188,7 +199,7 @@ class _Deferred:
             tail = _COUNT + varint(count)  # a protobuf parser keeps a field's last value
         else:
             records, more, tail = list(self._found.records), self._found.more, b""
-        parts = [encode_records(part, keys_only=self._keys_only) async for part in slices(records)]
+        parts = await in_slices(partial(encode_records, keys_only=self._keys_only), records)
         return b"".join((*parts, encoded(pb.RangeResponse(more=more)), tail))
 
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from contextlib import asynccontextmanager
-from typing import Any
+from functools import partial
+from math import inf
+from typing import Any, Final, TypeVar
 
 from kvstore.dialects.etcd.messages import (
     EtcdError,
@@ -17,8 +19,20 @@ from kvstore.dialects.etcd.watches import WatchStream
 from shoal.etcd.messages import pb
 from shoal.etcd.services.backend import Backend, parsed
 from shoal.etcd.state.permissions import READ
+from shoal.etcd.state.records import field
 from shoal.etcd.web.calls import Call, Exchange, Method
 from shoal.etcd_api.translation import event, watch_create_request
+from shoal.net.turns import loop_turns
+
+#: The events that are encoded without a pause.
+_EVENTS_MAX: Final = 1000
+
+_EVENTS: Final = b"\x5a"
+
+#: All watch streams together have one share of the server's time.
+_SOURCE: Final = "watches"
+
+T = TypeVar("T")
 
 
 class Watching:
@@ -65,10 +79,11 @@ class Watching:
         stream, wakeup = self._backend.etcd.watch(), asyncio.Event()
 
         async def next_response() -> WatchResponse:
-            while (response := stream.poll()) is None:
+            while True:
                 wakeup.clear()
+                if response := await _when_prepared(self._backend, stream, stream.poll):
+                    return response
                 await wakeup.wait()
-            return response
 
         self._wakeups[stream] = wakeup.set
         try:
@@ -97,6 +112,19 @@ class Watching:
             served.stream.close()
 
 
+async def _when_prepared(
+    backend: Backend, stream: WatchStream, use: Callable[[], T], *, for_all: bool = False
+) -> T:
+    """Call `use` once `stream` has prepared its responses in steps."""
+
+    def step() -> tuple[T] | None:
+        return None if stream.prepare(for_all=for_all) else (use(),)
+
+    while (result := await backend.node.in_turn(_SOURCE, step)) is None:
+        pass
+    return result[0]
+
+
 class _WatchCall:
     """One `Watch` gRPC call, which reads a client's requests and sends the watch responses.
 
@@ -107,6 +135,8 @@ class _WatchCall:
     def __init__(self, backend: Backend, call: Exchange) -> None:
         self._backend = backend
         self._call = call
+        self._turns = loop_turns()
+        self._large: WatchResponse | None = None  # polled by `wake`, and left to `run`
         self._rights = _Rights(backend, call)
         self.stream = backend.etcd.watch()
         self._wakeup = asyncio.Event()
@@ -115,24 +145,34 @@ class _WatchCall:
 
     async def run(self) -> None:
         """Serve the call until the task is cancelled."""
-        stream, reading = self.stream, asyncio.create_task(self._read())
+        reading = asyncio.create_task(self._read())
         try:
             while True:
                 self._wakeup.clear()
                 if reading.done():
                     reading.result()
-                for lost in self._rights.lost(stream):
-                    stream.cancel(lost, is_denied=True)
-                await self._backend.node.until_readable()
-                while (response := stream.poll()) is not None:
-                    for message in self._encode(response):
-                        await self._call.send(message)
-                    await self._backend.node.until_readable()
+                while (response := await self._next_response()) is not None:
+                    step = partial(next, self._encode(response), None)
+                    while (message := await self._turns.call(_SOURCE, step)) is not None:
+                        if message:
+                            await self._call.send(message)
                 self._is_idle = True
                 await self._wakeup.wait()
                 self._is_idle = False
         finally:
             reading.cancel()
+
+    async def _next_response(self) -> WatchResponse | None:
+        response, self._large = self._large, None
+        if response is not None:
+            return response
+        if not self._rights.is_current:
+            await self._backend.node.in_turn(_SOURCE, self._cancel_denied)
+        return await _when_prepared(self._backend, self.stream, self.stream.poll)
+
+    def _cancel_denied(self) -> None:
+        for lost in self._rights.lost(self.stream):
+            self.stream.cancel(lost, is_denied=True)
 
     def wake(self) -> None:
         """Send pending watch events immediately, if possible.
@@ -141,47 +181,60 @@ class _WatchCall:
         response can then share one socket write.
 
         The events cannot be sent immediately if the `run` task is busy, the client reads slowly,
-        the client uses the JSON gateway, or permissions must be checked again. In these cases, the
-        `run` task sends the events later.
+        the client uses the JSON gateway, permissions must be checked again, or there are many
+        events. In these cases, the `run` task sends the events later.
         """
+        if self._turns.is_open:
+            self._turns.run(_SOURCE, self._send_now)
+        else:
+            self._wakeup.set()
+
+    def _send_now(self) -> None:
         call = self._call
         if self._is_idle and isinstance(call, Call) and self._rights.is_current:
-            while not call.is_congested:
+            while not call.is_congested and not self.stream.prepare():
                 if (response := self.stream.poll()) is None:
                     return
-                for message in self._encode(response):
+                if len(response.events) > _EVENTS_MAX:
+                    self._large, self._is_idle = response, False
+                    break
+                for message in filter(None, self._encode(response)):
                     call.send_nowait(message)
         self._wakeup.set()
 
     async def _read(self) -> None:
         """Process the client's create, cancel and progress requests."""
-        call, stream, fragmented = self._call, self.stream, self._fragmented
         try:
-            async for data in call.messages():
+            async for data in self._call.messages():
                 message: Any = parsed(pb.WatchRequest, data)
                 kind = message.WhichOneof("request_union")
                 if kind != "cancel_request":
                     await self._backend.until_acknowledged()
-                if kind == "create_request":
-                    request = message.create_request
-                    if reason := self._rights.refusal(request):
-                        id_ = stream.refuse(reason)
-                    else:
-                        id_ = stream.create(watch_create_request(request))
-                    if request.fragment:
-                        fragmented.add(id_)
-                    else:
-                        fragmented.discard(id_)
-                elif kind == "cancel_request":
-                    stream.cancel(message.cancel_request.watch_id)
-                elif kind == "progress_request":
-                    stream.progress()
+                handle, for_all = partial(self._handle, kind, message), kind != "create_request"
+                await _when_prepared(self._backend, self.stream, handle, for_all=for_all)
                 self._wakeup.set()
         finally:
             self._wakeup.set()
 
+    def _handle(self, kind: str, message: Any) -> None:
+        stream = self.stream
+        if kind == "create_request":
+            request = message.create_request
+            if reason := self._rights.refusal(request):
+                id_ = stream.refuse(reason)
+            else:
+                id_ = stream.create(watch_create_request(request))
+            if request.fragment:
+                self._fragmented.add(id_)
+            else:
+                self._fragmented.discard(id_)
+        elif kind == "cancel_request":
+            stream.cancel(message.cancel_request.watch_id)
+        elif kind == "progress_request":
+            stream.progress()
+
     def _encode(self, response: WatchResponse) -> Iterator[bytes]:
-        """Yield `response` as one encoded message, or as several fragments.
+        """Yield `response` as one encoded message, or as several fragments; b"" marks a pause.
 
         A response is split only if it is large and the client enabled `fragment` for the watch.
         """
@@ -196,23 +249,20 @@ class _WatchCall:
             compact_revision=response.compact_revision,
             cancel_reason=response.cancel_reason,
         )
-        events = [event(change) for change in response.events]
-        if may_cut:
-            size = 0
-            for change in events:
-                size += change.ByteSize()
-                if (
-                    size > self._backend.settings.max_request_bytes + GRPC_OVERHEAD
-                    and message.events
-                ):
-                    message.fragment = True
-                    yield message.SerializeToString()
-                    del message.events[:]
-                    message.fragment, size = False, change.ByteSize()
-                message.events.append(change)
-        else:
-            message.events.extend(events)
-        yield message.SerializeToString()
+        size_max = self._backend.settings.max_request_bytes + GRPC_OVERHEAD if may_cut else inf
+        size = 0
+        parts: list[bytes] = []
+        for count, change in enumerate(response.events):
+            if count and not count % _EVENTS_MAX:
+                yield b""
+            data = event(change).SerializeToString()
+            size += len(data)
+            if size > size_max and parts:
+                message.fragment = True
+                yield b"".join((message.SerializeToString(), *parts))
+                message.fragment, size, parts = False, len(data), []
+            parts.append(field(_EVENTS, data))
+        yield b"".join((message.SerializeToString(), *parts))
 
 
 class _Rights:

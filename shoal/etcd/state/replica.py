@@ -12,6 +12,7 @@ from typing import Final
 
 from kvstore.dialects.etcd import CONFIG
 from kvstore.dialects.etcd.messages import Code, EtcdError
+from kvstore.store import Store
 from shoal.etcd.state import importing, members, operations, user_operations
 from shoal.etcd.state.requests import decode_request, encode_answer, encode_error
 from shoal.etcd.state.state import Operations, State
@@ -77,6 +78,9 @@ class EtcdReplica(FrontendReplica):
         yield from self.state.usage.updating()
         yield from self.state.etcd.distributing()
         yield from super().follow_deletion()
+
+    def _prepare_for(self, store: Store) -> Iterator[None]:
+        return self.state.usage.recounting(store)
 
     def read(self, request: bytes) -> bytes:
         """Serve a read-only request."""

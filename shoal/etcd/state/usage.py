@@ -6,9 +6,10 @@ from array import array
 from collections.abc import Iterator
 from typing import Final
 
-from kvstore.change import CHANGED_KEY, NEW, OLD
+from kvstore.change import CHANGED_KEY, NEW, OLD, Change
 from kvstore.dialects.etcd import Etcd
 from kvstore.entry import KEY, VALUE, Record
+from kvstore.steps import Steps, complete, slices
 from kvstore.store import Store
 
 #: `EMPTY` is the size of an empty database, and `OVERHEAD` is the size that is added for each key
@@ -18,6 +19,16 @@ EMPTY, OVERHEAD = 4096, 64
 
 def _size(record: Record | None) -> int:
     return 0 if record is None else len(record[KEY]) + len(record[VALUE]) + OVERHEAD
+
+
+def _add(totals: array[int], changes: list[Change]) -> int:
+    """Append the superseded bytes after each change; return the growth of the live data."""
+    growth = 0
+    for change in changes:
+        old, new = _size(change[OLD]), _size(change[NEW])
+        growth += new - old
+        totals.append(totals[-1] + old + (0 if new else len(change[CHANGED_KEY]) + OVERHEAD))
+    return growth
 
 
 class Usage:
@@ -61,27 +72,34 @@ class Usage:
             self.update(state.slice_size)
             yield
 
+    def recounting(self, store: Store) -> Steps[None]:
+        """Measure `store`, which must not change meanwhile, and then track it."""
+        tree, size = store.state.tree, 8 * store.state.slice_size
+        first, totals, live = tree.history.floor_sequence, array("q", [0]), 0
+        for changes in slices(tree.history.since(first), size):
+            _add(totals, changes)
+            if len(changes) == size:
+                yield
+        for records in slices(tree.records.values(), size):
+            live += sum(map(_size, records))
+            if len(records) == size:
+                yield
+        self._store, self._first, self._superseded, self._live = store, first, totals, live
+
     def update(self, limit: int | None = None) -> None:
         """Update the byte counts with the store's changes since the previous call, up to `limit`.
 
         Call this method before a compaction. Otherwise the compaction may discard uncounted
         changes, and the next call must then recount all keys.
         """
-        store, totals = self._etcd.store, self._superseded
+        store = self._etcd.store
         history = store.state.tree.history
+        if store is not self._store or self._first + len(self._superseded) <= history.freed:
+            complete(self.recounting(store))
+        totals = self._superseded
         counted = self._first + len(totals) - 1
-        is_continued = store is self._store and counted >= history.freed
-        if not is_continued:
-            self._store, self._first = store, history.floor_sequence
-            counted, totals = self._first, array("q", [0])
-            self._superseded = totals
-        end = counted + limit if limit and is_continued else history.sequence
-        for change in history.between(counted, end):
-            old, new = _size(change[OLD]), _size(change[NEW])
-            self._live += new - old
-            totals.append(totals[-1] + old + (0 if new else len(change[CHANGED_KEY]) + OVERHEAD))
-        if not is_continued:
-            self._live = sum(map(_size, store.state.tree.records.values()))
+        end = counted + limit if limit else history.sequence
+        self._live += _add(totals, history.between(counted, end))
         if 2 * (compacted := history.floor_sequence - self._first) > len(totals):
             del totals[:compacted]
             self._first += compacted

@@ -28,6 +28,7 @@ from shoal.node.wire.framing import FRAME_BYTES_MAX, FrameParser, WireError
 from shoal.node.wire.messages import Hello, RequestKind, decode_hello, decode_request, encode_reply
 from shoal.node.wire.responses import Answer, Done, Retry
 from shoal.node.wire.results import for_level
+from shoal.node.wire.status import STATUS_REQUEST
 
 #: Maximum number of requests in flight on one client connection.
 REQUESTS_MAX: Final = 4096
@@ -82,6 +83,9 @@ class Host(Protocol):
 
     def refuse(self, kind: int, data: bytes) -> Answer | None:
         """Return an error response if a request is denied; None if the request is allowed."""
+
+    def status(self) -> Answer:
+        """Return the response to `STATUS_REQUEST`."""
 
     def cover(self, kind: int, answer: Answer) -> Answer:
         """Return the response to send to a remote client, which is normally `answer` itself.
@@ -253,10 +257,8 @@ class InboundConnection(FramedConnection):
             raise WireError("two requests have the same request number")
         elif len(requests) >= REQUESTS_MAX:
             self._reply_now(number, Retry("this client has too many requests in flight"))
-        elif refusal := (self._cluster and self._check_cluster()) or self._server.refuse(
-            kind, data
-        ):
-            self._reply_now(number, refusal)
+        elif answer := self._immediate_answer(kind, data):
+            self._reply_now(number, answer)
         else:
             requests[number] = 0
             requests[number] = self._server.submit(
@@ -267,6 +269,13 @@ class InboundConnection(FramedConnection):
                 self._write_bytes += len(data)
                 if self._write_bytes > WRITE_BYTES_MAX and self.transport is not None:
                     self.transport.pause_reading()
+
+    def _immediate_answer(self, kind: int, data: bytes) -> Answer | None:
+        if refusal := (self._cluster and self._check_cluster()) or self._server.refuse(kind, data):
+            return refusal
+        # Idle clients poll the status, and `submit` would take two more iterations of the loop.
+        is_status = data == STATUS_REQUEST and kind == RequestKind.STALE
+        return self._server.status() if is_status else None
 
     def _check_cluster(self) -> Answer | None:
         if (own := self._server.cluster) == self._cluster:

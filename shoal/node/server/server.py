@@ -14,10 +14,10 @@ import logging
 import socket
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
+from functools import partial
 from itertools import count
 from typing import Final, Protocol
 
-from kvstore.codec.codec import read_command
 from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
 from shoal.node.admin.messages import PREFIX as ADMIN_PREFIX
@@ -33,6 +33,7 @@ from shoal.node.server.log_messages import RateLimitedLog, level_of, narrate
 from shoal.node.server.log_writer import LogWriter
 from shoal.node.server.metrics import Timings
 from shoal.node.server.peers import PeerConnections
+from shoal.node.server.reads import PendingReads
 from shoal.node.server.tls_policy import TlsPolicy
 from shoal.node.server.watches import PendingWatches, Reply
 from shoal.node.server.writes import PendingWrites
@@ -127,11 +128,12 @@ class StoreServer:
         self._deferred: list[Callable[[], None]] = []
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
         self._waiting: dict[int, Reply] = {}
-        # The reads that wait for the end of a large deletion.
+        # The watches and blocking queries that wait for the end of a large deletion.
         self._delayed: dict[int, tuple[int, bytes, Reply]] = {}
         self._relayed: dict[int, asyncio.Task[None]] = {}
         self._relay_numbers = count(_RELAYED)
         self._writes = PendingWrites(self._store.raft, self._execute)
+        self._reads = PendingReads(self._store)
         self._watches = PendingWatches(
             self._store.watches,
             self.schedule_flush,
@@ -225,7 +227,7 @@ class StoreServer:
         if not self._machine.takes_part or (store.machine.problem and _needs_state(kind, data)):
             self._loop.call_soon(reply, store.refusal or self._absence())
             return 0
-        if store.is_deleting and self._must_wait(kind, data):
+        if store.is_deleting and kind in (RequestKind.WAIT, RequestKind.WATCH):
             self._delayed[number := next(self._relay_numbers)] = kind, data, reply
             return number
         self.schedule_flush()
@@ -233,27 +235,27 @@ class StoreServer:
         if kind == RequestKind.WRITE:
             self._writes.submit(number := next(self._relay_numbers), data, reply, source)
         elif kind == RequestKind.READ:
-            self._waiting[number := store.query(data, self._loop.time())] = reply
+            self._reads.add(number := store.confirm(self._loop.time()), data, reply, source)
+            self._waiting[number] = partial(self._reads.confirmed, number)
         elif kind == RequestKind.WAIT:
             number = -self._claim_waiters.wait(data, reply)
         elif kind == RequestKind.WATCH:
             number = -self._watches.watch(data, reply)
         elif kind in self.handlers or (kind == RequestKind.STALE and data.startswith(ADMIN_PREFIX)):
             return self._spawn(self.handlers.get(kind, self.admin.handle), data, reply)
+        elif kind == RequestKind.STALE and data != STATUS_REQUEST:
+            self._reads.add(number := next(self._relay_numbers), data, reply, source)
+            self._loop.call_soon(self._reads.start, number)
         else:
-            answer = self._read_stale(data) if kind == RequestKind.STALE else Done(b"")
-            self._loop.call_soon(reply, answer)
+            self._loop.call_soon(reply, self.status() if kind == RequestKind.STALE else Done(b""))
             return 0
         return number
-
-    def _must_wait(self, kind: int, data: bytes) -> bool:
-        if kind == RequestKind.STALE and _needs_state(kind, data):
-            return self._store.replica.store.delays(read_command(data)[0])
-        return kind in (RequestKind.WAIT, RequestKind.WATCH)
 
     def _answer_waiting(self) -> None:
         if self._store.is_deleting:
             return
+        if self._reads.delayed:
+            self._reads.resume()
         if self._delayed:
             delayed, self._delayed = self._delayed, {}
             for kind, data, reply in delayed.values():
@@ -286,10 +288,11 @@ class StoreServer:
         task.add_done_callback(lambda _: self._relayed.pop(number))
         return number
 
-    def _read_stale(self, data: bytes) -> Answer:
-        if data == STATUS_REQUEST:
-            return Done(encode_status(self._status(), self._machine.absent_servers))
-        return self._store.replica.query(data)
+    def status(self) -> Answer:
+        """Return the response to `STATUS_REQUEST`."""
+        if not self._machine.takes_part:
+            return self._store.refusal or self._absence()
+        return Done(encode_status(self._status(), self._machine.absent_servers))
 
     def _status(self) -> ClusterStatus:
         """Return this server's view of the cluster.
@@ -326,6 +329,8 @@ class StoreServer:
             self._claim_waiters.forget(-number)
         elif number in self._relayed:
             self._relayed[number].cancel()
+        elif self._reads.forget(number):
+            pass
         elif number in self._waiting:
             self._waiting[number] = lambda _: None
         elif self._delayed.pop(number, None) is None:
@@ -436,7 +441,12 @@ class StoreServer:
             if self._is_member_due:
                 self._is_member_due = False
                 self._pump()
-            if store.has_advanced or not self._watches.is_idle or self._delayed:
+            if (
+                store.has_advanced
+                or not self._watches.is_idle
+                or self._delayed
+                or self._reads.delayed
+            ):
                 self._answer_waiting()
             self.objects.flush()
         finally:

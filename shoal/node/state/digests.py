@@ -7,7 +7,8 @@ extent of the history, whose defaults differed between the releases that wrote t
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from itertools import chain
 from typing import Final
 
 from kvstore.entry import VALUE
@@ -27,8 +28,8 @@ class PendingDigest(Pace):
         super().__init__()
         self.index = index
         self._view = view
-        self._parts = _parts(view)
-        self._sum = row_hash("extra", (view.applied_index, view.revision, extra))
+        self._parts = chain(_extra(view, extra), _parts(view))
+        self._sum = 0
 
     def step(self) -> bytes | None:
         """Hash one batch of rows; return the digest after the last batch."""
@@ -42,6 +43,16 @@ class PendingDigest(Pace):
     def close(self) -> None:
         """Release the view, which keeps the store from freeing its history."""
         self._view.close()
+
+
+def _extra(view: View, extra: object) -> Iterator[int]:
+    try:
+        while isinstance(extra, Generator):
+            next(extra)
+            yield 0
+    except StopIteration as end:
+        extra = end.value
+    yield row_hash("extra", (view.applied_index, view.revision, extra))
 
 
 def _parts(view: View) -> Iterator[int]:

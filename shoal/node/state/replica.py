@@ -24,6 +24,7 @@ from kvstore.config import TIME_MAX, Config
 from kvstore.errors import DecodeError
 from kvstore.results import AnswerTooLarge, Result
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
+from kvstore.steps import Steps, complete
 from kvstore.store import Store
 from raft.sessions import (
     RETAINED_BYTES_MAX,
@@ -75,6 +76,10 @@ _CACHED_SIZE_MAX: Final = 1024
 #: The bytes of a snapshot that are decoded in one step.
 _READ_BYTES: Final = 128 << 10
 
+#: What `_apply_write` returns if the response is the result of `Replica.remaining`. Compare by
+#: identity.
+PENDING: Final = bytes(bytearray(b"pending"))
+
 _read_cached: Final = lru_cache(maxsize=256)(read_command)
 
 
@@ -111,6 +116,8 @@ class Replica(SessionState):
         rules: What that version means.
         usable_version: The store version to state to clients.
         pending_digest: The digest that the last check has started, until it is complete.
+        remaining: The steps that the last entry has left in a `sliced` store, or None. They must
+            run before the next entry. Their result, unless None, is the entry's real response.
 
     >>> from raft.sessions import Register, encode_request
     >>> replica = Replica()
@@ -118,7 +125,15 @@ class Replica(SessionState):
     Opened(session=1)
     """
 
-    __slots__ = ("_prepared", "pending_digest", "rules", "store", "usable_version", "version")
+    __slots__ = (
+        "_prepared",
+        "pending_digest",
+        "remaining",
+        "rules",
+        "store",
+        "usable_version",
+        "version",
+    )
 
     name = STORE
 
@@ -128,9 +143,6 @@ class Replica(SessionState):
 
     #: Whether the limits of `shoal.node.state.limits` apply. The compatible servers have their own.
     is_bounded = True
-
-    #: Whether the store may be `sliced`, which withholds the changes of a large deletion.
-    is_sliced = True
 
     #: Whether a recovery makes sessions unrenewable. etcd's leases and Consul's sessions survive.
     revokes_sessions = True
@@ -146,6 +158,7 @@ class Replica(SessionState):
         self.digested.add(STORE)
         self.pending_digest: PendingDigest | None = None
         self._prepared: Store | None = None
+        self.remaining: Steps[bytes | None] | None = None
 
     def apply(self, index: int, payload: bytes) -> Answer | None:
         """Apply an entry and return the response for the client, or None for an internal entry.
@@ -168,8 +181,13 @@ class Replica(SessionState):
         return _answer(outcome)
 
     def follow_deletion(self) -> Iterator[None]:
-        """Update derived state in steps, after the last slice of a large deletion."""
+        """Update derived state in steps after a large deletion; the store may become busy again."""
         return iter(())
+
+    def finish(self) -> bytes | None:
+        """Run all `remaining` steps, and return their result."""
+        steps, self.remaining = self.remaining, None
+        return None if steps is None else complete(steps)
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002 - for subclasses
         """Return whether a server may be promoted to voter once it has caught up.
@@ -246,7 +264,10 @@ class Replica(SessionState):
         return None
 
     def digest_extra(self) -> object:
-        """Return the replicated state outside the store, in a form that msgpack can encode."""
+        """Return the replicated state outside the store, in a form that msgpack can encode.
+
+        A large state may be returned as `Steps` that compute it.
+        """
         return None
 
     def drop_digest(self) -> None:
@@ -278,10 +299,13 @@ class Replica(SessionState):
         """
         with suppress(ValueError, DecodeError):
             data = self.store_part(data)
-            for store in _read_store(data, read_header(data)[2]):
-                if store is None:
-                    yield
-                self._prepared = store
+            store = yield from read_store(data, read_header(data)[2])
+            yield from self._prepare_for(store)
+            self._prepared = store
+
+    def _prepare_for(self, store: Store) -> Iterator[None]:  # noqa: ARG002 - for subclasses
+        """Compute derived state in steps, for a store that is about to replace the current one."""
+        return iter(())
 
     def restore(self, data: bytes) -> None:
         """Replace the state with a snapshot that `snapshot` returned.
@@ -302,8 +326,7 @@ class Replica(SessionState):
             index, sessions, offset = read_header(data)
             self.check_supported(control := read_control(data))
             if store is None:
-                *_, store = _read_store(data, offset)
-            assert store is not None
+                store = complete(read_store(data, offset))
             self.store, self.sessions, self.index = store, sessions, index
         except CannotApply as error:
             raise UnsupportedSnapshot(str(error)) from None
@@ -334,6 +357,9 @@ class Replica(SessionState):
         size_max = self.rules.response_bytes if self.is_bounded else None
         if (commands := decode_batch(data) if self.rules.has_batches else None) is None:
             cached = response = self._apply_write(index, data, milliseconds)
+            if response is PENDING:
+                self.remaining = self._caching(self.remaining)
+                return response
             if size_max is not None and len(response) >= LARGE:
                 cached = shortened(response, data)
         else:
@@ -353,11 +379,31 @@ class Replica(SessionState):
         results, room = [], RESULT_BYTES
         for command in commands:
             result = command and self._apply_write(index, command, milliseconds)
+            if result is PENDING:
+                result = self.finish() or b""
             results.append(result)
             room -= len(result)
             if room <= 0 or (command and not result):  # an empty result was too large
                 break
         return results
+
+    def _in_steps(self, steps: Steps[bytes]) -> bytes:
+        """Return the response that `steps` compute, or `PENDING` if they are left `remaining`."""
+        if not self.store.sliced:
+            return complete(steps)
+        try:
+            next(steps)
+        except StopIteration as end:
+            return bytes(end.value)
+        self.remaining = steps
+        return PENDING
+
+    def _caching(self, steps: Steps[bytes | None] | None) -> Steps[bytes | None]:
+        assert steps is not None
+        response = yield from steps
+        assert response is not None
+        self._cache(response)
+        return response
 
     def _repeat(self, cached: bytes, entry: bytes) -> bytes:
         """Return the response to the retry in `entry`."""
@@ -398,14 +444,20 @@ class Replica(SessionState):
         return Configure(self.upgraded_config(command.config))
 
 
-def _read_store(data: bytes, offset: int) -> Iterator[Store | None]:
-    """Yield None between steps, and finally the store."""
+def read_store(data: bytes, offset: int = 0) -> Steps[Store]:
+    """Decode the store's snapshot at `offset`. A small one takes one step."""
     reader = SnapshotReader(Store.importer)
+    if len(data) - offset <= _READ_BYTES:
+        reader.feed(data[offset:])
+        return reader.finish()
     for start in range(offset, len(data), _READ_BYTES):
         reader.feed(data[start : start + _READ_BYTES])
-        if len(data) - offset > _READ_BYTES:
-            yield None
-    yield reader.finish()
+        yield
+    store = yield from reader.finishing()
+    yield  # The reader's data is freed in a step of its own.
+    del reader
+    yield
+    return store
 
 
 def _read(data: bytes) -> Proposal:

@@ -53,10 +53,10 @@ from raft.statemachine import (
 from raft.statemachine.state import CannotApply, milliseconds
 from shoal.node.state.expiry import ExpiryProposer
 from shoal.node.state.limits import Limits, Sizes, quota_of
-from shoal.node.state.pacing import STEP_TIME_MIN
+from shoal.node.state.pacing import STEP_TIME_MIN, Pace
 from shoal.node.state.replica import STORE, Replica
 from shoal.node.state.snapshots import COMPACT_EVERY, Snapshots
-from shoal.node.state.steps import StepwiseApplier
+from shoal.node.state.steps import StepwiseApplier, contents, releasing
 from shoal.node.wire.responses import Answer, Answered, Done, Refused, Retry
 
 #: Maximum number of linearizable client reads that share one Raft read index request.
@@ -71,6 +71,8 @@ _SETTINGS: Final = Settings(
 
 #: A global is faster to read than a member of an enumeration.
 _LEADER: Final = Role.LEADER
+
+_CONFIRMED: Final = Done(b"")
 
 ReplicatedOutput: TypeAlias = Output | Answered
 
@@ -140,7 +142,7 @@ class ReplicatedStore:
         self._count = milliseconds(now) << 20
         # The reads that share the last query. Until the state machine is polled, nothing is sent
         # and no write is acknowledged, so further reads may share the same query.
-        self._joinable: list[tuple[int, bytes]] | None = None
+        self._joinable: list[tuple[int, bytes | None]] | None = None
         # The term of the last entry that was applied since startup.
         self._applied_term = 0
         # The last index that a task has covered. A halted server's applied index stays below it.
@@ -155,6 +157,8 @@ class ReplicatedStore:
         # The unfinished tasks, of which only the first has begun, and the time of its next step.
         self._tasks: deque[Iterator[None]] = deque()
         self._step_at = inf
+        # Exists while the store has many compacted changes to free.
+        self._freeing: Pace | None = None
         # Entries up to this index are applied at once, so that a restart does not show older state.
         self._replayed = self.raft.commit_index
         if self.raft.snapshot is not None and not self.machine.applied_index:
@@ -201,6 +205,8 @@ class ReplicatedStore:
             return self._step_at if due is None else min(due, self._step_at)
         if (digest := self.replica.pending_digest) is not None:
             own = min(inf if own is None else own, digest.due or self.machine.now)
+        if self._freeing is not None:
+            own = min(inf if own is None else own, self._freeing.due or self.machine.now)
         if self._snapshots.is_writing and (snapshot := self._snapshots.due) is not None:
             own = snapshot if own is None else min(own, snapshot)
         return due if own is None or (due is not None and due <= own) else own
@@ -364,6 +370,13 @@ class ReplicatedStore:
         """
         if type(command) is not bytes:
             raise TypeError("a command must be bytes")
+        return self._start_read(command, now)
+
+    def confirm(self, now: float) -> int:
+        """Like `query`, but respond with an empty `Done` once a read would be linearizable."""
+        return self._start_read(None, now)
+
+    def _start_read(self, command: bytes | None, now: float) -> int:
         number = self._number()
         if self._joinable is not None and len(self._joinable) < JOINED_MAX:
             self._joinable.append((number, command))
@@ -478,7 +491,7 @@ class ReplicatedStore:
     def _query(self, task: Query) -> None:
         if not self.machine.problem:  # otherwise the state machine fails the request
             for number, command in task.context:
-                self._answer(number, self.replica.query(command))
+                self._answer(number, _CONFIRMED if command is None else self.replica.query(command))
         self.machine.finished(task, None, self.machine.now)
 
     def _apply(self, task: object, event: EntriesCommitted) -> Iterator[None]:
@@ -489,6 +502,8 @@ class ReplicatedStore:
         self._applied_term = entries.runs[-1][1]
         if self._snapshots.is_writing:
             self._snapshots.log_grew(entries.size)
+        if self._freeing is None and self.replica.store.unfreed:
+            self._freeing = Pace()
         self.machine.finished(task, responses, self.machine.now)
         self._outputs.append(event)
         if self._limits is not None and self._limited_term != self._applied_term:
@@ -509,7 +524,7 @@ class ReplicatedStore:
     def _restore(self, task: object) -> Iterator[None]:
         assert type(task) is Restore
         self._snapshots.cancel(self.machine)
-        replica = self.replica
+        replica, garbage = self.replica, contents(self.replica.store)
         try:
             if replica.halted is None:
                 yield from replica.prepare_restore(data := bytes(task.snapshot.data))
@@ -519,6 +534,7 @@ class ReplicatedStore:
         self.watches.reset(self.replica.store)
         self._has_applied = self.has_advanced = True
         self.machine.finished(task, replica.results(), self.machine.now)
+        yield from releasing(garbage)
 
     def _answer(self, number: int, answer: Answer) -> None:
         self._outputs.append(Answered(number, answer))
@@ -545,6 +561,10 @@ class ReplicatedStore:
             expiry.reschedule(self.machine.now)
         if self._snapshots.is_writing:
             self._snapshots.resume(self.machine)
+        if self._freeing is not None and self._freeing.is_due(self.machine.now):
+            self.replica.store.free()
+            if not self.replica.store.unfreed:
+                self._freeing = None
         if (digest := self.replica.pending_digest) is not None and digest.is_due(self.machine.now):
             value = digest.step()
             if value is not None:

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator
+from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
+from kvstore.steps import Steps
+from kvstore.store import Store
 from kvstore.watches.watches import Watches
 from raft import Entries
 from raft.statemachine.state import CannotApply
 from shoal.node.state.replica import Replica
+from shoal.node.wire.responses import Done
 
 #: A step ends once it has applied this many entries or commands, or has changed this many keys.
 ENTRIES_MAX, CHANGES_MAX = 2048, 4096
 
 #: The slices of a large deletion in one step; see `Store.resume`.
 _SLICES: Final = 4
+
+#: The records of a replaced store that one step frees.
+_RELEASED: Final = 32_768
 
 
 class StepwiseApplier:
@@ -31,14 +37,14 @@ class StepwiseApplier:
         self._watches = watches
         self.is_deleting = False
 
-    def apply(self, entries: Entries) -> Generator[None, None, object]:
+    def apply(self, entries: Entries) -> Steps[object]:
         """Yield between steps, and return what `Replica.apply_entries` would."""
         replica = self._replica
         results: list[object] = []
         if replica.halted is not None:
             return replica.results(results)
         store, included, apply = replica.store, replica.index, replica.apply
-        store.sliced = replica.is_sliced
+        store.sliced = True
         history = store.state.tree.history
         index_max, sequence_max = entries.first_index + ENTRIES_MAX, history.sequence + CHANGES_MAX
         applied_max = store.applied_index + ENTRIES_MAX  # an entry may hold many commands
@@ -56,20 +62,49 @@ class StepwiseApplier:
             except CannotApply as error:
                 replica.halt(index, error)
                 break
+            if store.busy or replica.remaining is not None:
+                response = yield from self._completing()
+                if response is not None and results[-1] is not None:
+                    results[-1] = Done(response)
             if replica.store is not store:  # the entry restored a snapshot
+                garbage = contents(store)
                 store = replica.store
+                store.sliced, history = True, store.state.tree.history
                 self._watches.reset(store)
-            elif store.busy:
-                yield from self._delete()
+                yield from releasing(garbage)
         return replica.results(results)
 
-    def _delete(self) -> Iterator[None]:
-        store, self.is_deleting = self._replica.store, True
-        while store.busy:
-            yield
-            for _ in range(_SLICES):
-                store.resume()
-        if len(self._watches):
-            yield from islice(self._watches.distributing(), 0, None, 4 * _SLICES)
-        yield from islice(self._replica.follow_deletion(), 0, None, 4 * _SLICES)
-        self.is_deleting = False
+    def _completing(self) -> Steps[bytes | None]:
+        """Do the work that the last entry has left; return the result of `Replica.remaining`."""
+        replica, response, self.is_deleting = self._replica, None, True
+        store = replica.store
+        try:
+            while replica.remaining is not None:
+                yield
+                for _ in range(_SLICES):
+                    next(replica.remaining)
+        except StopIteration as end:
+            replica.remaining, response = None, end.value
+        while True:
+            while store.busy:
+                yield
+                for _ in range(_SLICES):
+                    store.resume()
+            if len(self._watches):
+                yield from islice(self._watches.distributing(), 0, None, 2 * _SLICES)
+            yield from islice(replica.follow_deletion(), 0, None, 2 * _SLICES)
+            if not store.busy:
+                self.is_deleting = False
+                return response
+
+
+def contents(store: Store) -> list[object]:
+    """Return references that keep most of a store's memory, so that `releasing` can free it."""
+    tree = store.state.tree
+    return [*tree.history.changes, *tree.records.values()]
+
+
+def releasing(garbage: list[object]) -> Iterator[None]:
+    while len(garbage) > _RELEASED:
+        yield
+        del garbage[-_RELEASED:]

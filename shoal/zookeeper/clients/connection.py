@@ -16,11 +16,13 @@ import socket
 import struct
 from collections import deque
 from collections.abc import Callable, Coroutine, Iterable
+from time import perf_counter
 from typing import Any, Final
 
 from kvstore.dialects.zookeeper.values import Code, WatchedEvent, ZookeeperError
 from shoal.errors import ShoalError
 from shoal.net.addresses import format_address
+from shoal.net.turns import loop_turns
 from shoal.zookeeper.clients.audit import audit
 from shoal.zookeeper.clients.authentication import Authentication
 from shoal.zookeeper.clients.sessions import LOGGER, Sessions
@@ -58,6 +60,8 @@ _REPLY_SIZE: Final = _REPLY.size - _SIZE.size
 _EVENT_SIZE: Final = _EVENT.size - _SIZE.size
 _SESSION_MOVED: Final = Code.SESSION_MOVED.value
 _CONNECTED: Final = 3
+_PING_XID: Final = -2
+_PING: Final = _HEAD.pack(_PING_XID, Op.PING)
 _AUTH_REQUIRED: Final = -124
 _LOCAL: Final = frozenset({*READS, Op.PING, Op.AUTH})
 
@@ -81,6 +85,8 @@ class Connection(asyncio.Protocol):
         self._sessions = sessions
         self._settings = settings
         self._answer_word = answer_word
+        self._turns = loop_turns()
+        self._awaits_turn = False
         self._transport: Any = None
         self._buffer = bytearray()
         self._needed = 0  # the size of the incomplete packet in the buffer
@@ -223,7 +229,7 @@ class Connection(asyncio.Protocol):
         - An earlier request is queued or in progress.
         - The socket is not writable.
         - The client has not completed a required authentication.
-        - A read must wait for a pending write.
+        - A read must wait for a pending write, a large deletion or its turn.
         """
         self.traffic.ask()
         client = self._client
@@ -231,6 +237,7 @@ class Connection(asyncio.Protocol):
             self._sessions.heard(self._grant.session)
             self.traffic.last_request = packet[: _HEAD.size]
             is_free = self._work is None and self._has_room and not self._queue
+            is_free = is_free and self._turns.is_open and not self._sessions.node.is_deleting
             if is_free and len(packet) >= _HEAD.size and self._authentication.is_sufficient:
                 xid, op = _HEAD.unpack_from(packet)
                 if op in _LOCAL and not (
@@ -242,13 +249,25 @@ class Connection(asyncio.Protocol):
         self._queued_size += len(packet)
         self._sessions.queued += 1
 
+    def answer_ping(self) -> None:
+        """Respond to a queued ping before earlier requests, which a large deletion delays."""
+        if self._has_room and _PING in self._queue:
+            self._queue.remove(_PING)
+            self._queued_size -= len(_PING)
+            self._sessions.queued -= 1
+            self._fresh_count = max(0, self._fresh_count - 1)
+            zxid = self.traffic.last_zxid  # The client may not have the deletion's events yet.
+            self.traffic.answer(zxid)
+            self._output += _REPLY.pack(_REPLY_SIZE, _PING_XID, zxid, 0)
+            self._flush()
+
     # --- requests in order
 
     def _process(self) -> None:
         """Process queued requests until a request has to wait, then send the responses."""
         transport = self._transport
         try:
-            while self._queue and self._work is None and self._has_room:
+            while self._queue and self._work is None and self._has_room and not self._awaits_turn:
                 if transport.is_closing():
                     return
                 if self._client is None:
@@ -268,6 +287,10 @@ class Connection(asyncio.Protocol):
                 transport.pause_reading()
             else:
                 transport.resume_reading()
+
+    def _take_turn(self) -> None:
+        self._awaits_turn = False
+        self._process()
 
     def _process_soon(self) -> None:
         if self._queue:
@@ -295,7 +318,12 @@ class Connection(asyncio.Protocol):
         elif op in CHANGES:
             self._write()
         elif op in _LOCAL:
-            if not (op in NODE_READS and self._delay_read()):
+            if self._sessions.node.is_deleting:
+                self._start(self._sessions.node.until_readable())
+            elif not self._turns.is_open:
+                self._awaits_turn = True
+                self._turns.run(self, self._take_turn)
+            elif not (op in NODE_READS and self._delay_read()):
                 self._answer_locally(asker, xid, op, self._next())
         elif op == Op.CLOSE_SESSION:
             self._next()
@@ -406,6 +434,7 @@ class Connection(asyncio.Protocol):
         """Respond to a read, a ping or an authentication request."""
         code, response = 0, b""
         if (read := READS.get(op)) is not None:
+            began = perf_counter()
             try:
                 response = read(asker, Reader(packet, _HEAD.size))
             except ZookeeperError as error:
@@ -413,6 +442,7 @@ class Connection(asyncio.Protocol):
                 code = Code.NO_NODE if is_no_path else error.code
             except JuteError:
                 code = Code.MARSHALLING_ERROR
+            self._turns.charge(perf_counter() - began)
         elif op == Op.AUTH:
             self._authenticate(xid, Reader(packet, _HEAD.size))
             return
@@ -453,6 +483,7 @@ class Connection(asyncio.Protocol):
                 else:
                     grant, password = await sessions.open(timeout)
             await sessions.wait_for_upgrade()
+            await sessions.node.until_readable()
         finally:
             sessions.handshakes.discard(self)
         if grant is None or grant.session not in sessions.copy.passwords:

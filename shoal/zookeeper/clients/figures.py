@@ -10,7 +10,7 @@ import time
 from collections.abc import Iterator
 from typing import Final
 
-from kvstore.dialects.zookeeper.nodes import ephemerals
+from kvstore.dialects.zookeeper.nodes import ephemerals, session_id
 from shoal import platforms
 from shoal.metrics import Family, gauge, render
 from shoal.zookeeper.clients.sessions import Sessions
@@ -18,6 +18,8 @@ from shoal.zookeeper.settings import Settings
 
 #: The version in ZooKeeper's format, which clients parse. The date is ZooKeeper 3.8.0's.
 VERSION: Final = "3.8.0-shoal, built on 02/25/2022 08:49 UTC"
+
+DELETING: Final = "The server is deleting many znodes: try again later"
 
 
 class Figures:
@@ -28,6 +30,7 @@ class Figures:
         self.settings = settings
         self._tls = tls
         self._began = time.monotonic()
+        self._known = 0, 0, 0  # reported again during a large deletion
 
     @property
     def mode(self) -> str:
@@ -46,7 +49,15 @@ class Figures:
     @property
     def nodes(self) -> int:
         """The number of znodes."""
-        return self.sessions.copy.zookeeper.usage.of("/")[0]
+        return self._totals()[0]
+
+    def _totals(self) -> tuple[int, int, int]:
+        """Return the znodes, their bytes and the ephemeral ones."""
+        if not self.sessions.node.is_deleting:
+            copy = self.sessions.copy
+            owned = sum(map(copy.store.state.sessions.key_count, map(session_id, copy.passwords)))
+            self._known = *copy.zookeeper.usage.of("/"), owned // 2  # a znode has two such keys
+        return self._known
 
     @property
     def ephemerals(self) -> dict[int, tuple[str, ...]]:
@@ -60,10 +71,11 @@ class Figures:
         traffic = sessions.traffic
         least, average, most = traffic.latency
         foreign = ",".join(sessions.node.foreign_names)
+        nodes, size, ephemeral = self._totals()
         return {
             "version": VERSION,
             "server_state": self.mode,
-            "ephemerals_count": sum(map(len, self.ephemerals.values())),
+            "ephemerals_count": ephemeral,
             "num_alive_connections": len(sessions.clients),
             "min_latency": least,
             "avg_latency": average,
@@ -71,9 +83,9 @@ class Figures:
             "outstanding_requests": traffic.outstanding,
             "packets_received": traffic.received,
             "packets_sent": traffic.sent,
-            "znode_count": self.nodes,
+            "znode_count": nodes,
             "watch_count": copy.zookeeper.watches.count,
-            "approximate_data_size": copy.zookeeper.usage.of("/")[1],
+            "approximate_data_size": size,
             "global_sessions": len(copy.passwords),
             "local_sessions": 0,
             "uptime": self.uptime,

@@ -11,7 +11,7 @@ from html import escape
 from typing import Any, Final
 
 from shoal.metrics.serving import OK, Page
-from shoal.zookeeper.clients.figures import VERSION, Figures
+from shoal.zookeeper.clients.figures import DELETING, VERSION, Figures
 from shoal.zookeeper.clients.sessions import Client
 
 
@@ -30,6 +30,8 @@ def command_page(figures: Figures, path: str) -> Page:
         found["error"] = f"Unknown command: {name}"
     elif name not in _ALWAYS and not figures.sessions.is_serving:
         found["error"] = "This ZooKeeper instance is not currently serving requests"
+    elif name == "dump" and figures.sessions.node.is_deleting:
+        found["error"] = DELETING
     else:
         found = _PAGES[name](figures) | found
     return Page(OK, json.dumps(found, indent=2) + "\n", "application/json")

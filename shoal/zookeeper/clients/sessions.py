@@ -76,6 +76,9 @@ class Client(Protocol):
     def notify(self, events: Iterable[WatchedEvent]) -> None:
         """Send watch events to the client."""
 
+    def answer_ping(self) -> None:
+        """Respond to a queued ping out of order."""
+
     def close(self) -> None:
         """Close the connection."""
 
@@ -123,6 +126,7 @@ class Sessions:
         self._ensemble = settings.ensemble.encode()
         self.copy.attached = self._attached
         self.copy.ended = self._ended
+        self.copy.fired = self._send_events
         self.copy.identities_of = self._identities_of
         node.on_change = self._changed
 
@@ -338,11 +342,14 @@ class Sessions:
             self.end()
         elif not self.accepts_handshakes:
             self._end_handshakes()
+        if self.node.is_deleting:
+            for client in self.clients.values():
+                client.answer_ping()
         if self._heard:
             # Do not wait for earlier renewals, because a slow disk must not delay the next renewal.
             self._propose(RENEW, tuple(self._heard))
             self._heard = {}
-        if self.node.leads:
+        if self.node.leads and not self.node.is_deleting:
             self._configure()
             self._delete_expired_nodes(now)
             self._check_quotas(now)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Final
 
-from shoal.zookeeper.clients.figures import VERSION, Figures
+from shoal.zookeeper.clients.figures import DELETING, VERSION, Figures
 from shoal.zookeeper.clients.traffic import total
 from shoal.zookeeper.wire.requests import CREATES, Op
 
@@ -35,6 +35,8 @@ def answer_word(figures: Figures, word: str) -> str:
         return ""
     if word not in {"ruok", "conf", "envi"} and not figures.sessions.is_serving:
         return "This ZooKeeper instance is not currently serving requests\n"
+    if word == "dump" and figures.sessions.node.is_deleting:
+        return f"{DELETING}\n"
     return "".join(_WORDS[word](figures))
 
 

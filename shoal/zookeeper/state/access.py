@@ -9,7 +9,9 @@ import base64
 import hashlib
 from collections import deque
 from collections.abc import Iterable, Sequence
+from functools import lru_cache
 from ipaddress import ip_address, ip_network
+from itertools import starmap
 from typing import Final, NamedTuple, TypeAlias
 
 import msgpack
@@ -30,6 +32,7 @@ from kvstore.dialects.zookeeper.values import (
     WatchedEvent,
     ZookeeperError,
 )
+from kvstore.steps import Steps, complete
 from kvstore.store import Store
 from shoal.zookeeper.wire.requests import OPEN, Acl, Change, Entry
 
@@ -50,6 +53,9 @@ AUTHENTICATED: Final = frozenset({"digest", "x509"})
 
 #: The system znodes, which the server creates. Parents come before their children.
 SYSTEM_NODES: Final = ("/zookeeper", "/zookeeper/config", "/zookeeper/quota")
+
+#: The ACLs that one step exports or restores.
+_ROWS_MAX: Final = 4096
 
 _ANYBODY: Final = ("world", "anyone")
 _CREATED: Final = EventType.CREATED
@@ -229,18 +235,38 @@ class AccessLists:
 
     def export(self) -> bytes:
         """Serialise all ACLs for a snapshot."""
-        rows = [
-            (path, czxid, version, [(each.permissions, each.scheme, each.id) for each in acl])
-            for path, (czxid, version, acl) in sorted(self._stored.items())
-        ]
-        return bytes(msgpack.packb(rows))
+        return complete(self.exporting())
+
+    def exporting(self) -> Steps[bytes]:
+        """Like `export`, but in steps. Changes after this call do not affect the result."""
+        return _packing(self._stored.copy())
 
     def restore(self, data: bytes) -> None:
         """Replace all ACLs with the ACLs in `data`, which an earlier call of `export` returned."""
-        self._stored = {
-            path: _Stored(czxid, version, tuple(Entry(*entry) for entry in entries))
-            for path, czxid, version, entries in msgpack.unpackb(data, use_list=False)
-        }
+        complete(self.restoring(data))
+
+    def restoring(self, data: bytes) -> Steps[None]:
+        """Like `restore`, but in steps."""
+        rows = msgpack.Unpacker(use_list=False, max_buffer_size=len(data))
+        rows.feed(data)
+        self._stored, shared = {}, lru_cache(lambda it: tuple(starmap(Entry, it)))
+        for count in range(1, rows.read_array_header() + 1):
+            path, czxid, version, entries = rows.unpack()
+            self._stored[path] = _Stored(czxid, version, shared(entries))
+            if not count % _ROWS_MAX:
+                yield
+
+
+def _packing(stored: dict[str, _Stored]) -> Steps[bytes]:
+    packer = msgpack.Packer()
+    parts = [packer.pack_array_header(len(stored))]
+    for count, path in enumerate(sorted(stored), 1):
+        czxid, version, acl = stored[path]
+        entries = [(each.permissions, each.scheme, each.id) for each in acl]
+        parts.append(packer.pack((path, czxid, version, entries)))
+        if not count % _ROWS_MAX:
+            yield
+    return b"".join(parts)
 
 
 class Permits:

@@ -17,10 +17,12 @@ connections in one log entry.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from enum import IntFlag
 from itertools import chain
-from typing import Any, Final
+from types import GeneratorType
+from typing import Any, Final, TypeVar
 
 import msgpack
 from attrs import define, evolve
@@ -29,17 +31,20 @@ from kvstore.codec.codec import encode_result, read_command
 from kvstore.commands import Configure, Noop, SessionClose, SessionRenew, Tick
 from kvstore.dialects.zookeeper import CONFIG, Zookeeper
 from kvstore.dialects.zookeeper.nodes import session_id
+from kvstore.dialects.zookeeper.server import REQUESTS_PER_STEP
 from kvstore.dialects.zookeeper.sizes import PACKET_SIZE_MAX
 from kvstore.dialects.zookeeper.values import (
     Code,
     CreateRequest,
     ErrorResult,
+    Result,
     SetDataRequest,
     SetDataResult,
     WatchedEvent,
     ZookeeperError,
 )
 from kvstore.results import TickOk
+from kvstore.steps import Steps, complete
 from shoal.frontend.replica import REQUEST, FrontendReplica
 from shoal.node.state.replica import CannotRestore
 from shoal.zookeeper.state.access import (
@@ -81,9 +86,11 @@ CONFIG_NODE: Final = "/zookeeper/config"
 LARGE_REQUEST: Final = 8 << 10
 
 _LENGTH: Final = 8
+_MALFORMED: Final = (ValueError, TypeError, msgpack.UnpackException)
 _SET_DATA: Final = Op.SET_DATA.value
 _READ_ONLY: Final = (Entry(READ, "world", "anyone"),)
 
+T = TypeVar("T")
 Packets = tuple[tuple[int, bytes], ...]
 
 
@@ -124,17 +131,38 @@ def encode_request(kind: int, *fields: object) -> bytes:
     return REQUEST + bytes(msgpack.packb((kind, *fields)))
 
 
-def _attempt(handler: Callable[..., object], *arguments: object) -> object:
-    """Return the result of `handler`, or an error message if `handler` raises an exception.
-
-    A `MemoryError` is re-raised instead.
-    """
+def _attempt(steps: Steps[object]) -> Steps[object]:
+    """Return the result of `steps`, or an error message if they raise an exception."""
     try:
-        return handler(*arguments)
+        return (yield from steps)
     except MemoryError:
         raise
     except Exception as error:  # noqa: BLE001 - an exception would stop every server
         return f"not a request of this version: {type(error).__name__}"
+
+
+def _mapping(function: Callable[..., T], items: Iterable[tuple[Any, ...]]) -> Steps[list[T]]:
+    results = []
+    for item in items:
+        results.append(function(*item))
+        if not len(results) % REQUESTS_PER_STEP:
+            yield
+    return results
+
+
+def _header(fields: list[object], acls: Steps[bytes]) -> Iterator[bytes]:
+    """Yield a snapshot's header, whose second field is `acls`, after an empty piece per step."""
+    try:
+        while True:
+            next(acls)
+            yield b""
+    except StopIteration as end:
+        head = bytes(msgpack.packb([fields[0], end.value, *fields[1:]]))
+    yield len(head).to_bytes(_LENGTH, "big") + head
+
+
+def _pack(change: Change, result: Result) -> bytes | ErrorResult:
+    return result if isinstance(result, ErrorResult) else pack_result(change.op, result)
 
 
 class ZookeeperReplica(FrontendReplica):
@@ -151,6 +179,7 @@ class ZookeeperReplica(FrontendReplica):
         ended: A callback that receives a session's ID when the session ends. The callback also runs
             for each existing session when the replica restores a snapshot, because the restore
             discards the watches.
+        fired: A callback that runs between the steps of a large deletion, to send watch events.
         identities_of: A function that returns the authenticated identities of a session that is
             connected to this server. The ACL checks for watch events use these identities.
     """
@@ -158,8 +187,10 @@ class ZookeeperReplica(FrontendReplica):
     __slots__ = (
         "_imported",
         "_moved_at",
+        "_prepared_lists",
         "attached",
         "ended",
+        "fired",
         "format",
         "identities_of",
         "lists",
@@ -169,7 +200,6 @@ class ZookeeperReplica(FrontendReplica):
     )
 
     config = CONFIG
-    is_sliced = False
 
     def __init__(self) -> None:
         super().__init__()
@@ -177,8 +207,10 @@ class ZookeeperReplica(FrontendReplica):
         self.passwords: dict[int, bytes] = {}
         self._moved_at: dict[int, int] = {}  # the zxid at which each session last reconnected
         self._imported: list[bytes] = []
+        self._prepared_lists: AccessLists | None = None
         self.attached: Callable[[int, str], None] = lambda *_: None
         self.ended: Callable[[int], None] = lambda _: None
+        self.fired: Callable[[], None] = lambda: None
         self.identities_of: Callable[[int], Identities] = lambda _: ()
         self._begin()
         session = self.zookeeper.open_session(now=0)
@@ -217,12 +249,25 @@ class ZookeeperReplica(FrontendReplica):
 
     def run(self, request: bytes, now: int) -> bytes:
         """Apply a log entry's request, and return the msgpack-encoded pair (new zxid, result)."""
-        answer = _attempt(self._dispatch, request, now)
+        return self._in_steps(self._firing(self._responding(request, now)))
+
+    def _responding(self, request: bytes, now: int) -> Steps[bytes]:
+        answer = yield from _attempt(self._dispatch(request, now))
         return bytes(msgpack.packb((self.store.applied_index, answer)))
 
-    def _dispatch(self, request: bytes, now: int) -> object:
+    def _firing(self, steps: Steps[bytes]) -> Steps[bytes]:
+        try:
+            while True:
+                next(steps)
+                self.fired()
+                yield
+        except StopIteration as end:
+            return bytes(end.value)
+
+    def _dispatch(self, request: bytes, now: int) -> Steps[object]:
         kind, *fields = msgpack.unpackb(request, use_list=False)
-        return _HANDLERS[kind](self, now, *fields)
+        answer = _HANDLERS[kind](self, now, *fields)
+        return (yield from answer) if type(answer) is GeneratorType else answer
 
     def _apply_write(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         if data.startswith(REQUEST):
@@ -231,19 +276,22 @@ class ZookeeperReplica(FrontendReplica):
         now = own_time if milliseconds is None else milliseconds
         if isinstance(command, Tick) and now is not None:
             # From version 2 on, only `EXPIRE` deletes containers.
-            self._expire(now, limit=None if self.format == 1 else 0)
-            return encode_result(TickOk((), 0, False))
+            return self._in_steps(self._firing(self._ticking(now)))
         applied = self.store.apply(command, now=now)
-        self.zookeeper.publish(applied)
+        complete(self.zookeeper.publishing(applied))
         return encode_result(applied.result)
 
-    def _expire(self, now: int, wall: int = 0, limit: int | None = None) -> None:
+    def _ticking(self, now: int) -> Steps[bytes]:
+        yield from self._expire(now, limit=None if self.format == 1 else 0)
+        return encode_result(TickOk((), 0, False))
+
+    def _expire(self, now: int, wall: int = 0, limit: int | None = None) -> Steps[None]:
         """End the expired sessions, and delete the expired containers and TTL znodes.
 
         A container znode expires once its last child has been deleted. At most `limit` containers
         and TTL znodes are deleted; None means no limit.
         """
-        for session in self.zookeeper.tick(now, wall, limit=limit):
+        for session in (yield from self.zookeeper.ticking(now, wall, limit=limit)):
             self._forget(session)
 
     def _configure(self, now: int, ensemble: bytes, version: int = 2) -> None:
@@ -293,7 +341,7 @@ class ZookeeperReplica(FrontendReplica):
         living = tuple(session_id(each) for each in sessions if each in self.passwords)
         self.store.apply(SessionRenew(living), now=now)
 
-    def _close(self, now: int, session: int, connected_at: int | None = None) -> None:
+    def _close(self, now: int, session: int, connected_at: int | None = None) -> Steps[None]:
         """Close a session, unless the session's client has reconnected after `connected_at`.
 
         `connected_at` identifies the connection that requested the close. The value is the zxid at
@@ -303,7 +351,8 @@ class ZookeeperReplica(FrontendReplica):
         is_stale = connected_at is not None and self.has_moved(session, connected_at)
         if session in self.passwords and not is_stale:
             applied = self.store.apply(SessionClose(session_id(session)), now=now)
-            self.zookeeper.publish(applied)  # the client gets the events of its own nodes, too
+            # The client gets the events of its own nodes, too.
+            yield from self.zookeeper.publishing(applied)
             self._forget(session)
             self.zookeeper.watches.forget(session)
 
@@ -322,7 +371,7 @@ class ZookeeperReplica(FrontendReplica):
         that its watches are lost.
         """
         for session in tuple(self.passwords):
-            self._close(self.store.clock - self.store.clock_offset, session)
+            complete(self._close(self.store.clock - self.store.clock_offset, session))
         super().skip_to(index)
 
     # --- writes
@@ -336,7 +385,7 @@ class ZookeeperReplica(FrontendReplica):
         packets: Packets,
         options: int,
         connected_at: int,
-    ) -> list[tuple[int, int, bytes]]:
+    ) -> Steps[list[tuple[int, int, bytes]]]:
         """Run a connection's writes in order; return `(error code, zxid, response)` for each."""
         if self.has_moved(session, connected_at):
             return [(Code.SESSION_MOVED, self.store.applied_index, b"")] * len(packets)
@@ -349,7 +398,7 @@ class ZookeeperReplica(FrontendReplica):
                 writer = _Writer(
                     now, wall, session, identities, quotas, allows_ttl, is_current=True
                 )
-                result = self._run_packet(writer, op, data)
+                result = yield from self._run_packet(writer, op, data)
             if len(data) >= LARGE_REQUEST:
                 tree = self.store.state.tree
                 tree.history.raise_floor(max(tree.revision, tree.history.floor))
@@ -377,16 +426,17 @@ class ZookeeperReplica(FrontendReplica):
         wall: int,
         options: int,
         writes: tuple[tuple[int, Identities, Packets, int], ...],
-    ) -> list[object]:
+    ) -> Steps[list[object]]:
         """Apply a batch of write requests from several client connections.
 
         Each item of `writes` holds requests from one connection. The failure of one item does not
         affect the other items.
         """
-        return [
-            _attempt(self._write, now, wall, session, identities, packets, options, connected_at)
-            for session, identities, packets, connected_at in writes
-        ]
+        results = []
+        for session, identities, packets, connected_at in writes:
+            steps = self._write(now, wall, session, identities, packets, options, connected_at)
+            results.append((yield from _attempt(steps)))
+        return results
 
     def _write_version_1(
         self,
@@ -400,19 +450,19 @@ class ZookeeperReplica(FrontendReplica):
         writer = _Writer(
             now, wall, session, identities, enforces_quotas, allows_ttl=True, is_current=False
         )
-        return [self._run_packet(writer, op, data) for op, data in packets]
+        return [complete(self._run_packet(writer, op, data)) for op, data in packets]
 
-    def _run_packet(self, writer: _Writer, op: int, data: bytes) -> tuple[int, int, bytes]:
+    def _run_packet(self, writer: _Writer, op: int, data: bytes) -> Steps[tuple[int, int, bytes]]:
         code, response = 0, b""
         try:
-            response = self._run_request(writer, op, Reader(data))
+            response = yield from self._run_request(writer, op, Reader(data))
         except JuteError:
             code = Code.MARSHALLING_ERROR
         except ZookeeperError as error:
             code = error.code
         return code, self.store.applied_index, response
 
-    def _run_request(self, writer: _Writer, op: int, reader: Reader) -> bytes:
+    def _run_request(self, writer: _Writer, op: int, reader: Reader) -> Steps[bytes]:
         if writer.session not in self.passwords:
             raise ZookeeperError(Code.SESSION_EXPIRED)
         if op == Op.SET_ACL:
@@ -420,18 +470,16 @@ class ZookeeperReplica(FrontendReplica):
             self.store.apply(Noop(), now=writer.now)
             return pack_stat(self.lists.set(path, acl, version, writer.identities))
         if op != Op.MULTI:
-            return self._run_change(writer, read_change(op, reader))
-        changes = [read_change(part, reader) for part in read_parts(reader)]
-        parts = zip(changes, self._transact(writer, changes), strict=True)
+            change = read_change(op, reader)
+            (response,) = yield from self._transact(writer, [change])
+            if isinstance(response, ErrorResult):
+                raise ZookeeperError(response.code, change.request.path)
+            return response
+        changes = yield from _mapping(read_change, ((part, reader) for part in read_parts(reader)))
+        parts = zip(changes, (yield from self._transact(writer, changes)), strict=True)
         return b"".join(pack_part(change.op, result) for change, result in parts) + LAST_PART
 
-    def _run_change(self, writer: _Writer, change: Change) -> bytes:
-        (response,) = self._transact(writer, [change])
-        if isinstance(response, ErrorResult):
-            raise ZookeeperError(response.code, change.request.path)
-        return response
-
-    def _transact(self, writer: _Writer, changes: list[Change]) -> list[bytes | ErrorResult]:
+    def _transact(self, writer: _Writer, changes: list[Change]) -> Steps[list[bytes | ErrorResult]]:
         """Apply `changes` atomically; return the encoded response or the error for each change."""
         permits = Permits(
             self.lists,
@@ -441,7 +489,7 @@ class ZookeeperReplica(FrontendReplica):
             is_current=writer.is_current,
         )
         try:
-            results = self.zookeeper.write(
+            results = yield from self.zookeeper.writing(
                 writer.session,
                 [change.request for change in changes],
                 writer.now,
@@ -456,10 +504,7 @@ class ZookeeperReplica(FrontendReplica):
         for at, aversion in enumerate(permits.aversions):
             if aversion and isinstance(result := results[at], SetDataResult):
                 results[at] = SetDataResult(evolve(result.stat, aversion=aversion))
-        return [
-            result if isinstance(result, ErrorResult) else pack_result(change.op, result)
-            for change, result in zip(changes, results, strict=True)
-        ]
+        return (yield from _mapping(_pack, zip(changes, results, strict=True)))
 
     # --- data of an Apache ZooKeeper
 
@@ -482,7 +527,12 @@ class ZookeeperReplica(FrontendReplica):
         return load(self.store, self.lists, rows)
 
     def digest_extra(self) -> object:
-        return sorted(self.passwords.items()), self.lists.export()
+        passwords, acls = sorted(self.passwords.items()), self.lists.exporting()
+
+        def steps() -> Steps[object]:
+            return passwords, (yield from acls)
+
+        return steps()
 
     # --- snapshots
 
@@ -491,25 +541,38 @@ class ZookeeperReplica(FrontendReplica):
 
         The caller may apply log entries while it iterates over the chunks.
         """
-        fields: list[object] = [self.passwords, self.lists.export()]
+        fields: list[object] = [self.passwords.copy()]
         if self.format > 1 or self._imported:
-            fields += [self.format, self._moved_at, self._imported]
+            fields += [self.format, self._moved_at.copy(), self._imported.copy()]
         if self.format > 2:
             fields.append(None)  # releases that support only version 2 reject a sixth field
-        head = bytes(msgpack.packb(fields))
-        return chain((len(head).to_bytes(_LENGTH, "big") + head,), super().snapshot_pieces())
+        return chain(_header(fields, self.lists.exporting()), super().snapshot_pieces())
+
+    def prepare_restore(self, data: bytes) -> Iterator[None]:
+        yield from super().prepare_restore(data)
+        if self._prepared is not None:
+            end = _LENGTH + int.from_bytes(data[:_LENGTH], "big")
+            with suppress(*_MALFORMED):
+                lists = AccessLists(self._prepared)
+                _, acls, *_ = msgpack.unpackb(data[_LENGTH:end], strict_map_key=False)
+                yield from lists.restoring(acls)
+                self._prepared_lists = lists
 
     def restore(self, data: bytes) -> None:
         """Replace the state with the snapshot `data`, and disconnect this server's clients."""
         end = _LENGTH + int.from_bytes(data[:_LENGTH], "big")
+        prepared, self._prepared_lists = self._prepared_lists, None
         super().restore(data[end:])
         before = tuple(self.passwords)
         try:
             self.passwords, lists, *rest = msgpack.unpackb(data[_LENGTH:end], strict_map_key=False)
             self.format, self._moved_at, self._imported = rest[:3] or (1, {}, [])
             self._begin()
-            self.lists.restore(lists)
-        except (ValueError, TypeError) as error:
+            if prepared is None:
+                self.lists.restore(lists)
+            else:
+                self.lists = prepared
+        except _MALFORMED as error:
             raise CannotRestore(
                 f"the snapshot was not written by `shoal zookeeper`: {error}"
             ) from error

@@ -12,11 +12,10 @@ import pytest
 import shoal.etcd
 from kvstore.dialects.etcd import Etcd
 from shoal.etcd.messages import pb
-from shoal.etcd.services import cluster, large_reads
+from shoal.etcd.services import large_reads
 from shoal.storage.log_directory import LogDirectory
 from tests.shoal.etcd.client import Client
 from tests.support.in_process import in_process
-from tests.support.releases import support_up_to
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -55,16 +54,6 @@ def test_lowered_limits_count_nested_operations():
             client("KV/Put", key=b"a", value=b"x" * 1000)
 
 
-def test_default_limits_hold_while_a_server_runs_an_earlier_release(monkeypatch):
-    monkeypatch.setattr(cluster, "LEVEL", 0)
-    support_up_to(1, monkeypatch)
-    monkeypatch.setattr("shoal.node.embedded.ACTIVATION_TIMEOUT", 0)
-    with in_process("etcd", max_txn_ops=1000) as etcd:
-        client = Client(etcd)
-        with pytest.raises(grpc.RpcError, match="too many operations"):
-            client("KV/Txn", success=puts(200))
-
-
 def test_a_read_in_slices_responds_like_any_other(monkeypatch):
     options = {
         "keys_only": (False, True),
@@ -101,7 +90,7 @@ def test_a_read_in_slices_responds_like_any_other(monkeypatch):
 
         monkeypatch.setattr(large_reads, "KEYS_MAX", 10)
         monkeypatch.setattr(large_reads, "PAGE", 7)
-        monkeypatch.setattr(large_reads, "PAUSE_AFTER", 0)
+        monkeypatch.setattr("shoal.net.turns.TURN", 0)
         monkeypatch.setattr(large_reads, "asyncio", type("Asyncio", (), {"sleep": sleep}))
 
         assert read_all() == expected

@@ -71,11 +71,15 @@ def test_the_size_is_computed_once_for_a_batch_of_writes():
     assert update.call_count == 1
 
 
+async def at_once(_source, read):
+    return read()
+
+
 def test_watch_events_need_no_task_and_a_slow_client_gets_all_of_them_later():
     replica, settle = EtcdReplica(), lambda: asyncio.sleep(0.01)
     watching = Watching(
         SimpleNamespace(
-            node=mock.AsyncMock(),
+            node=SimpleNamespace(in_turn=at_once),
             etcd=replica.state.etcd,
             users=replica.state.users,
             user=lambda _: "",

@@ -1,18 +1,34 @@
-"""The etcd and Consul servers delete many keys in steps, while their clients keep reading."""
+"""The compatible servers delete many keys in steps, while their clients keep reading."""
 
+import asyncio
 import base64
 import json
+import socket
 import threading
+import time
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
+import grpc
 import pytest
+from kazoo.client import KazooClient
 
 import shoal.sync
+from kvstore.dialects.etcd import watches
+from kvstore.dialects.zookeeper.draft import Draft
+from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.state.state import State
+from shoal.etcd.messages import pb
+from shoal.etcd_api import translation
+from shoal.zookeeper.state.replica import ZookeeperReplica
+from shoal.zookeeper.wire.requests import Entry
+from tests.shoal.logs.record import compared
+from tests.support.floods import etcd_method
 from tests.support.in_process import in_process
+from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -97,25 +113,216 @@ def test_etcd(forced, way):
     assert forced == [0]
 
 
-def test_consul(forced):
+def test_etcd_builds_a_large_watch_response_in_steps(monkeypatch):
+    monkeypatch.setattr(watches, "BATCH_REVISIONS", 10)
+    monkeypatch.setattr("shoal.etcd.services.watches._EVENTS_MAX", 10)
+    monkeypatch.setattr("shoal.net.turns.TURN", 0)
+    iterations = Counter()
+
+    def counted(name, function):
+        def run(*arguments, **options):
+            if not iterations[name]:
+                asyncio.get_running_loop().call_soon(lambda: sizes.append(iterations.pop(name)))
+            iterations[name] += 1
+            return function(*arguments, **options)
+
+        return run
+
+    sizes = []
+    monkeypatch.setattr(watches, "event_of", counted("read", watches.event_of))
+    monkeypatch.setattr("shoal.etcd.services.watches.event", counted("encoded", translation.event))
+    with in_process("etcd") as server, grpc.insecure_channel(server.address) as channel:
+        for part in (KEYS[:128], KEYS[128:]):
+            puts = [{"request_put": {"key": encoded(key)}} for key in part]
+            call(f"{server.url}/v3/kv/txn", {"success": puts})
+        request = pb.WatchRequest(create_request={"key": b"old/", "range_end": b"old0"})
+        watch = etcd_method(channel, "Watch/Watch", "stream_stream")
+        streams = [map(pb.WatchResponse.FromString, watch(iter([request]))) for _ in range(3)]
+        assert all(next(stream).created for stream in streams)
+
+        old = {"key": encoded("old/"), "range_end": encoded("old0")}
+        call(f"{server.url}/v3/kv/deleterange", old)
+
+        for stream in streams:
+            assert [event.kv.key.decode() for event in next(stream).events] == KEYS
+    assert sum(sizes) == 2 * 3 * len(KEYS)
+    assert max(sizes) <= 40
+
+
+def consul_session(server, **fields):
+    return json.loads(call(f"{server.url}/v1/session/create", fields, "PUT"))["ID"]
+
+
+def consul_fill(server, sessions=("",)):
+    for number, start in enumerate(range(0, len(KEYS), 64)):
+        session = sessions[number % len(sessions)]
+        fields = {"Verb": "lock", "Session": session} if session else {"Verb": "set"}
+        puts = [{"KV": {"Key": key, **fields}} for key in KEYS[start : start + 64]]
+        call(f"{server.url}/v1/txn", puts, "PUT")
+
+
+DELETE_TREE = {"KV": {"Verb": "delete-tree", "Key": "old/"}}
+DELETE_NODE = {"Node": {"Verb": "delete", "Node": {"Node": "web"}}}
+
+
+@pytest.mark.parametrize(
+    ("path", "body", "behavior", "deletions"),
+    [
+        ("kv/old/?recurse", None, "", 1),
+        ("txn", [DELETE_TREE, {"KV": {"Verb": "set", "Key": "new"}}], "", 1),
+        ("session/destroy/", None, "delete", 1),
+        ("session/destroy/", None, "release", 1),
+        ("catalog/deregister", {"Node": "web"}, "delete", 1),
+        ("txn", [{"KV": {"Verb": "delete-tree", "Key": "other/"}}, DELETE_NODE], "delete", 2),
+    ],
+)
+def test_consul(forced, path, body, behavior, deletions):
     with in_process("consul") as server:
 
         def count(option):
-            return len(json.loads(call(f"{server.url}/v1/kv/old/?keys&{option}")))
+            entries = json.loads(call(f"{server.url}/v1/kv/old/?recurse&{option}"))
+            return sum(not behavior or "Session" in entry for entry in entries)
 
-        for start in range(0, len(KEYS), 64):
-            puts = [{"KV": {"Verb": "set", "Key": key}} for key in KEYS[start : start + 64]]
-            call(f"{server.url}/v1/txn", puts, "PUT")
+        def sessions():
+            return len(json.loads(call(f"{server.url}/v1/session/node/web?stale"))) and len(KEYS)
+
+        call(f"{server.url}/v1/catalog/register", {"Node": "web", "Address": "10.0.0.1"}, "PUT")
+        ids = [""]
+        if behavior:
+            fields = {"Node": "web", "Behavior": behavior, "NodeChecks": []}
+            ids = [consul_session(server, **fields) for _ in range(1 if body is None else 2)]
+        consul_fill(server, ids)
+        for number in range(20):
+            call(f"{server.url}/v1/kv/other/{number}", method="PUT")
         with urlopen(f"{server.url}/v1/kv/old/?keys") as response:
             index = response.headers["X-Consul-Index"]
-        reads = lambda: count(""), lambda: count("stale")
+        forced.clear()
+        reads = lambda: count(""), lambda: count("stale"), sessions
         with (
             repeating(*reads, lambda: call(f"{server.url}/v1/agent/metrics") and 0) as counts,
             ThreadPoolExecutor(1) as pool,
         ):
             blocked = pool.submit(count, f"index={index}&wait=50s")
-            assert call(f"{server.url}/v1/kv/old/?recurse", method="DELETE").strip() == b"true"
+            url = f"{server.url}/v1/{path}" + ids[0] * path.endswith("destroy/")
+            call(url, body, "DELETE" if path.startswith("kv") else "PUT")
             assert blocked.result(timeout=30) == 0
+        assert not sessions()
 
     assert counts == {len(KEYS), 0}
+    assert forced == [0] * deletions
+
+
+def test_consul_restores_a_snapshot_in_steps(monkeypatch):
+    monkeypatch.setattr("shoal.node.state.replica._READ_BYTES", 100)
+    iterations, feed = [], SnapshotReader.feed
+
+    def counted(self, data):
+        iterations.append("feed")
+        asyncio.get_running_loop().call_soon(iterations.append, " ")
+        feed(self, data)
+
+    monkeypatch.setattr(SnapshotReader, "feed", counted)
+    with in_process("consul") as server:
+        consul_fill(server)
+        archive = call(f"{server.url}/v1/snapshot")
+        call(f"{server.url}/v1/kv/old/?recurse", method="DELETE")
+
+        urlopen(Request(f"{server.url}/v1/snapshot", archive, method="PUT"), timeout=60).close()
+
+        assert json.loads(call(f"{server.url}/v1/kv/old/?keys")) == KEYS
+    steps = [step.count("feed") for step in "".join(iterations).split()]
+    assert max(steps) <= 5 < len(steps)
+
+
+@contextmanager
+def kazoo(server, timeout=40):
+    with closing(client := KazooClient(server.address, timeout=timeout)):
+        client.start()
+        try:
+            yield client
+        finally:
+            client.stop()
+
+
+def four_letters(server, word):
+    with socket.create_connection((server.host, server.port)) as connection:
+        connection.sendall(word)
+        return connection.makefile("rb").read()
+
+
+@pytest.mark.parametrize("way", ["close", "expire"])
+def test_zookeeper(forced, way):
+    with (
+        in_process("zookeeper", tickTime=500) as server,
+        kazoo(server, timeout=3) as owner,
+        kazoo(server, timeout=3) as reader,
+        kazoo(server, timeout=3) as watcher,
+    ):
+        states, events = [], []
+        reader.add_listener(states.append)
+        watcher.add_listener(states.append)
+        owner.create("/old")
+        transaction = owner.transaction()
+        for key in KEYS:
+            transaction.create(f"/{key}", ephemeral=True)
+        transaction.commit()
+        watcher.exists(f"/{KEYS[-1]}", watch=lambda _: events.append(watcher.get_children("/old")))
+        reads = (
+            lambda: len(reader.get_children("/old")),
+            lambda: four_letters(server, b"mntr") and four_letters(server, b"dump") and 0,
+        )
+        with repeating(*reads) as counts:
+            began = time.monotonic()
+            if way == "close":
+                owner.stop()
+            else:
+                owner._connection._submit = lambda *_: None  # no more pings
+            wait_until(lambda: events)
+            assert time.monotonic() - began > 2  # the clients' read timeout
+        assert b"zk_ephemerals_count\t0\n" in four_letters(server, b"mntr")
+        assert not states
+
+    assert events == [[]]
+    assert counts == {len(KEYS), 0}
     assert forced == [0]
+
+
+def test_zookeeper_runs_a_large_multi_in_steps(monkeypatch):
+    monkeypatch.setattr("kvstore.dialects.zookeeper.server.REQUESTS_PER_STEP", 8)
+    monkeypatch.setattr("shoal.node.state.replicated_store.STEP_TIME_MIN", 0.02)
+    log, run = [], Draft.run
+
+    def counted(self, request):
+        log.append("r")
+        asyncio.get_running_loop().call_soon(log.append, " ")
+        return run(self, request)
+
+    monkeypatch.setattr(Draft, "run", counted)
+    with in_process("zookeeper") as server, kazoo(server) as writer, kazoo(server) as reader:
+        writer.create("/old")
+        transaction = writer.transaction()
+        for key in KEYS:
+            transaction.create(f"/{key}")
+        with repeating(lambda: len(reader.get_children("/old"))) as counts:
+            assert transaction.commit() == [f"/{key}" for key in KEYS]
+
+    assert counts == {0, len(KEYS)}
+    assert max(map(len, "".join(log).split())) <= 32
+
+
+def test_zookeeper_saves_hashes_and_restores_acls_in_steps(monkeypatch):
+    replica, copy = ZookeeperReplica(), ZookeeperReplica()
+    for key in KEYS:
+        replica.lists.assign(f"/{key}", 1, (Entry(1, "ip", "10.0.0.1"),))
+    expected, digest = replica.snapshot(), compared(replica)
+    monkeypatch.setattr("shoal.zookeeper.state.access._ROWS_MAX", 16)
+    assert compared(replica) == digest
+
+    pieces = replica.snapshot_pieces()
+    replica.lists.assign(f"/{KEYS[-1]}", 1, (Entry(31, "ip", "10.0.0.2"),))
+    pieces = list(pieces)
+
+    assert (pieces[:16], b"".join(pieces)) == ([b""] * 16, expected)
+    assert len(list(copy.prepare_restore(expected))) == 16
+    copy.restore(expected)
+    assert compared(copy) == digest != compared(replica)

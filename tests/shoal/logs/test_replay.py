@@ -4,16 +4,20 @@ from __future__ import annotations
 
 import lzma
 from pathlib import Path
+from types import SimpleNamespace
 
 import msgpack
 import pytest
 
 import shoal
+from kvstore import Watches
+from kvstore.steps import complete
 from raft.statemachine.control import ACTIVATE, control_entry
 from shoal.consul.state.replica import ConsulReplica
 from shoal.etcd.state.replica import EtcdReplica
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.state.replica import STORE, VERSIONS
+from shoal.node.state.steps import StepwiseApplier
 from shoal.zookeeper.state.replica import ZookeeperReplica
 from tests.shoal.logs.record import compared, ledger_digest, ledger_replica
 
@@ -45,6 +49,19 @@ def test_a_recorded_log_replays_to_its_digests(path):
         replica.apply(index, entry)
         assert replica.store.digest() == digest, f"entry {index} has another effect: {entry[:200]}"
         assert more in ([], [compared(replica)]), f"the digest after entry {index} has changed"
+
+
+@logs
+@pytest.mark.slow
+def test_a_server_that_works_in_steps_agrees_with_one_that_does_not(path):
+    whole, cut = WORKLOADS[path.stem](), WORKLOADS[path.stem]()
+    applier = StepwiseApplier(cut, Watches(cut.store))
+
+    for index, entry, *_ in rows(path):
+        cut.store.state.slice_size = 1
+        entries = SimpleNamespace(first_index=index, commands=[(index, entry)].__iter__)
+        assert complete(applier.apply(entries)) == whole.results([whole.apply(index, entry)])
+        assert cut.snapshot() == whole.snapshot(), f"after entry {index}"
 
 
 @logs

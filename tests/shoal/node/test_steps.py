@@ -145,3 +145,18 @@ def test_a_snapshot_is_installed_in_steps(longest, monkeypatch):
 
     with_servers(story, consensus=raft.Config(trailing_entries=0))
     assert len(set(times)) == len(times) > 10
+
+
+def test_a_server_frees_a_large_compaction_without_further_writes(monkeypatch):
+    monkeypatch.setattr("kvstore.store._UNFREED_MAX", 10)
+    monkeypatch.setattr("kvstore.state.tree.FREED_MAX", 100)
+
+    async def story(cluster, nodes):
+        leader = next(iter(nodes.values()))
+        await fill(leader)
+        await leader._backend.write(kvstore.Compact(await leader._backend.revision()))
+        await asyncio.sleep(2)
+        for node in nodes.values():
+            assert node.machine.store.replica.store.state.tree.history.freed >= KEYS - 10
+
+    with_servers(story)

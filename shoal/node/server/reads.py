@@ -1,0 +1,67 @@
+"""The reads that a server may serve from its replica, and has not served yet."""
+
+from __future__ import annotations
+
+from collections.abc import Hashable
+from functools import partial
+
+from kvstore.codec.codec import read_command
+from kvstore.commands import Unknown
+from shoal.net.turns import loop_turns
+from shoal.node.server.watches import Reply
+from shoal.node.state.replica import Replica
+from shoal.node.state.replicated_store import ReplicatedStore
+from shoal.node.wire.responses import Answer, Done
+
+
+class PendingReads:
+    """Shares the time for reads between connections, and delays reads during a large deletion.
+
+    A read stays linearizable if it is served later than its read index allows.
+    """
+
+    def __init__(self, store: ReplicatedStore) -> None:
+        self._store = store
+        self._turns = loop_turns()
+        self._reads: dict[int, tuple[bytes, Reply, Hashable]] = {}
+        self.delayed: list[int] = []
+
+    def add(self, number: int, data: bytes, reply: Reply, source: Hashable) -> None:
+        """Register a read, which waits for `start` or `confirmed`."""
+        self._reads[number] = data, reply, source
+
+    def confirmed(self, number: int, answer: Answer) -> None:
+        """Handle the response to `ReplicatedStore.confirm`."""
+        if type(answer) is Done:
+            self.start(number)
+        elif (read := self._reads.pop(number, None)) is not None:
+            read[1](answer)
+
+    def start(self, number: int) -> None:
+        if (read := self._reads.get(number)) is not None:
+            self._turns.run(read[2], partial(self._serve, number))
+
+    def resume(self) -> None:
+        """Start the reads that a deletion has delayed."""
+        delayed, self.delayed = self.delayed, []
+        for number in delayed:
+            self.start(number)
+
+    def forget(self, number: int) -> bool:
+        return self._reads.pop(number, None) is not None
+
+    def _serve(self, number: int) -> None:
+        if (read := self._reads.get(number)) is None:
+            return
+        store, (data, reply, _) = self._store, read
+        if store.is_deleting and not _is_unaffected(store.replica, data):
+            self.delayed.append(number)
+            return
+        del self._reads[number]
+        reply(store.refusal or store.replica.query(data))
+
+
+def _is_unaffected(replica: Replica, data: bytes) -> bool:
+    """Return whether a read may overtake a deletion. A compatible server's read never may."""
+    command = read_command(data)[0]
+    return type(command) is not Unknown and not replica.store.delays(command)
