@@ -225,8 +225,7 @@ class Store:
             state.finish()
         changes: tuple[Any, ...] = ()
         if changed := history.sequence - sequence:
-            # The history has not freed any of this command's changes yet.
-            made: list[Any] = history.changes
+            made: list[Any] = history.changes  # None of this command's changes is freed yet.
             changes = (made[-1],) if changed == 1 else tuple(made[-changed:])
         self._limit_history(changed)
         return Applied(index, changed > 0, result, changes)
