@@ -285,9 +285,9 @@ class GroupChaos:
             return
         self._await_stopped(group, old, "the original of a restored group")
         spare, generation = self._start_empty(_SPARES[0]), self._bootstraps[group].generation
-        if any(group in cluster.machines[host].failed for host in old):
-            self._create(spare, group, [spare], generation=generation, state=backup[0])
-            self._await_stopped(group, [spare], "a second restore")
+        cluster.run(5.0)  # until all hosts of the original know the first restore
+        self._create(spare, group, [spare], generation=generation, state=backup[0])
+        self._await_stopped(group, [spare], "a second restore")
         cluster.crash(spare)
 
     def _second_history(self, group: str) -> None:

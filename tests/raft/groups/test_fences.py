@@ -4,6 +4,7 @@ import pytest
 
 from raft import Configuration
 from raft.groups import ReplicaFailed, ReplicaMissing, SendFrame
+from raft.groups.group import Group
 from raft.groups.identity import Fence, Record, View
 from raft.groups.notices import Disks, FenceRequest, FenceResponse, Members, decode_notices
 from raft.statemachine import pump
@@ -278,6 +279,22 @@ def test_a_second_history_that_has_moved_is_fenced_and_cannot_delete_the_first(l
         hosts.restart(host)
     hosts.run(1.0)
     assert (list(hosts.replicas("g")), fenced(hosts)) == (["a"], "def")
+    assert hosts.replicas("g")["a"].applier.application.commands == [b"first"]
+
+
+def test_a_second_history_without_an_origin_cannot_delete_the_first(monkeypatch):
+    monkeypatch.setattr(Group, "origin", 0)
+    hosts = with_second_history()
+    hosts.do("b", "remove_replica", "a")
+    hosts.request("b", "add_replica", "g", "a")
+    hosts.run(2.0)
+
+    for frame in list(hosts.frames[-100:]):
+        hosts.replay(frame)
+    hosts.heal()
+    hosts.run(20.0)
+
+    assert list(hosts.replicas("g")) == ["a"]
     assert hosts.replicas("g")["a"].applier.application.commands == [b"first"]
 
 

@@ -103,6 +103,25 @@ def test_a_drop_completes_when_the_replicas_that_its_caller_does_not_know_are_de
     assert "does not know generation 0" in hosts.ask("a", "drop", generation=0).reason
 
 
+def test_a_restore_that_was_dropped_before_it_formed_is_not_created_again():
+    hosts = Hosts("a")
+    hosts.crash("b")
+    hosts.ask("a", "create", ["a", "b"], generation=2, timeout=1.0)
+    hosts.ask("a", "drop", generation=2, timeout=1.0)
+
+    assert "dropped" in hosts.ask("a", "create", ["a", "b"], generation=2).reason
+
+
+def test_a_drop_times_out_after_that_of_another_group_has_completed():
+    hosts = Hosts("ab")
+    hosts.wait(hosts.request("a", "create", "other", ["a"]))
+    hosts.crash("b")
+    slow = hosts.request("a", "drop", "g", generation=1, timeout=5.0)
+
+    assert hosts.wait(hosts.request("a", "drop", "other", generation=1)).succeeded
+    assert not hosts.wait(slow).succeeded
+
+
 def test_a_drop_without_a_context_has_no_outcome():
     host = Lone()
     host.groups.create("g", ["a"], 0.0)

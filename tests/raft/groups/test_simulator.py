@@ -7,7 +7,7 @@ import pytest
 
 from raft import Entries, EntriesCommitted, Entry, Role, RoleChanged
 from raft.groups import FrameRejected, GroupOutput, ReplicaRemoved
-from raft.groups.identity import Tombstone
+from raft.groups.identity import Tombstone, View
 from raft.groups.replicas import Replicas
 from raft.outputs import Cause
 from raft.testing import GroupChaos, InvariantBroken
@@ -54,6 +54,7 @@ def test_steps_are_skipped_while_a_group_has_no_running_replica():
         chaos._restore,
         chaos._split,
         chaos._restore_badly,
+        chaos._withdraw_restore,
         chaos._go_away,
     ):
         step("g0")
@@ -177,6 +178,48 @@ def test_an_invitation_that_brings_a_replica_back_is_found(monkeypatch):
 
     with pytest.raises(InvariantBroken, match="c#g1r1 of g was created again"):
         hosts.replay(invitation)
+
+
+def chaos_on(hosts):
+    """Return a `GroupChaos` whose only group, "g0", runs on `hosts`."""
+    chaos = GroupChaos(1, groups=0)
+    chaos._bootstraps["g0"] = _Bootstrap([*hosts], chaos._next_generation("g0"), None, [*hosts], [])
+    return chaos
+
+
+def test_an_original_that_outlives_its_restore_is_found(monkeypatch):
+    monkeypatch.setattr(Replicas, "fence", lambda *_, **__: None)
+
+    with pytest.raises(InvariantBroken, match="the original of a restored group still runs"):
+        chaos_on("abcd")._restore_elsewhere("g0")
+
+
+def test_a_restore_elsewhere_needs_a_free_host():
+    everywhere, blocked = chaos_on("abcde"), chaos_on("abcd")
+    blocked.cluster.wait(blocked.cluster.request("e", "create", "g0", ["e"], generation=9))
+    blocked.cluster.wait(blocked.cluster.request("e", "drop", "g0", generation=9))
+
+    for chaos in (everywhere, blocked):
+        chaos._restore_elsewhere("g0")
+        assert "a" in chaos.cluster.replicas("g0")
+
+
+def test_a_second_history_that_deletes_the_first_is_found(monkeypatch):
+    monkeypatch.setattr(View, "is_foreign", lambda *_: False)
+    monkeypatch.setattr(GroupChaos, "_await_stopped", lambda self, *_: self.cluster.run(10.0))
+    chaos = chaos_on("a")
+    monkeypatch.setattr(chaos._rng, "randint", max)
+
+    with pytest.raises(InvariantBroken, match="a second history has replaced"):
+        chaos._second_history("g0")
+
+
+def test_an_empty_host_repeats_the_creation_of_a_group_that_has_a_quorum():
+    chaos = chaos_on("abc")
+
+    chaos._lose_disk("g0")
+
+    assert list(chaos.cluster.machines[chaos._emptied].failed) == ["g0"]
 
 
 def test_a_group_is_restored_after_the_loss_of_its_only_disk():

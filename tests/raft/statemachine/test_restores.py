@@ -133,11 +133,14 @@ def test_a_backup_without_members_is_restored():
     assert Servers({"a": Ledger()}, initial_state=backup).commands("a") == [b"x"]
 
 
-def test_a_backup_whose_commands_are_not_bytes_is_refused():
+@pytest.mark.parametrize(
+    "damage", [(b"\x91\xc4\x02", b"\x91\xd9\x02"), (b"\x93\xa1a", b"\x93\xcc\x01")]
+)
+def test_a_backup_with_a_command_or_a_member_of_another_type_is_refused(damage):
     backup = survivor(INTERNAL + b"x").applier.backup()
 
     with pytest.raises(ValueError, match="damaged"):
-        read_backup(iter([backup.replace(b"\x91\xc4\x02", b"\x91\xd9\x02")]))
+        read_backup(iter([backup.replace(*damage)]))
 
 
 # --- commands that are not applied
