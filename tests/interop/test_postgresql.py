@@ -206,6 +206,41 @@ def test_random_commands_give_the_results_and_events_of_kvstore(store, seed):
         assert found.cause == event.cause
 
 
+def test_wait_queues_give_the_results_of_kvstore(store, seed):
+    rng, model = random.Random(seed), Store(LIMITS)
+    prefixes = ["a.lock/", "a.lock/b.lock/", "a.lock0", "a.election/", "é.semaphore/", "a."]
+
+    def key():
+        return f"{rng.choice([*prefixes, *prefixes[:1] * 6])}{rng.randrange(300)}"
+
+    for _ in range(120):
+        writes = (rng.choice([Put, Put, Delete])(key()) for _ in range(rng.randint(1, 8)))
+        listing = Range(rng.choice(prefixes), sort="create", descending=rng.random() < 0.5)
+        listing = evolve(listing, limit=rng.choice([3, None]))
+        each = Txn(then=(*writes, listing))
+        expected, found = model.apply(each, now=0).result.results[-1], store.execute(each)
+        for actual in (found.results[-1], store.read(listing)):
+            assert (actual.keys, actual.count) == (expected.keys, expected.count)
+
+
+def test_a_long_wait_queue_is_listed_whole(store):
+    keys = [f"a.lock/{uuid.uuid4().hex}" for _ in range(200)]
+    for key in keys:
+        store.put(key, b"")
+
+    assert list(store.read(Range("a.lock/", sort="create")).keys) == keys
+
+
+def test_a_lock_excludes_after_the_revision_has_gone_back(server, schema, store):
+    stale = "VALUES ('a.lock/', %s, '{}')"
+    server.sql(
+        f'INSERT INTO "{schema}".ticket_cache {stale}', [store.put("b", b"").mod_revision + 1]
+    )
+
+    with store.lock("a"):
+        assert not store.lock("a").acquire(timeout=0)
+
+
 def test_claims_give_the_results_of_kvstore(server, schema, seed):
     rng, model, keys = random.Random(seed), Store(evolve(LIMITS, feature_level=4)), []
 
@@ -324,6 +359,16 @@ def test_an_applications_tables_are_left_alone(server, schema):
     with pytest.raises(shoal.Refused, match='"keys" already exists'):
         shoal.sync.connect(server.url(schema)).start()
     assert server.sql("SELECT count(*) FROM pg_tables WHERE schemaname = %s", [schema]) == 1
+
+
+def test_an_applications_functions_are_left_alone(server, schema):
+    with server.connect("app") as connection:
+        connection.execute(f'CREATE SCHEMA "{schema}"')
+        connection.execute(f'CREATE FUNCTION "{schema}".clock() RETURNS bigint RETURN 7')
+
+    with pytest.raises(shoal.Refused, match="function clock already exists"):
+        shoal.sync.connect(server.url(schema)).start()
+    assert server.sql(f'SELECT "{schema}".clock()') == 7
 
 
 def test_libpqs_environment_and_host_lists_work(server, schema, monkeypatch):

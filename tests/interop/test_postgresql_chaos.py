@@ -5,7 +5,7 @@ import os
 import random
 import signal
 import time
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing, nullcontext, suppress
 from itertools import pairwise
 
 import psycopg
@@ -149,7 +149,9 @@ def write_rows(rng, url, holder, is_guarded):
         db.execute(f"BEGIN ISOLATION LEVEL {rng.choice(ISOLATION_LEVELS)}; SELECT 1")
         time.sleep(rng.uniform(0, 0.02))
         if is_guarded:
-            db.execute("SELECT shoal.guard('ledger', %s)", [token])
+            has_savepoint = rng.random() < 0.5
+            with db.transaction(force_rollback=True) if has_savepoint else nullcontext():
+                db.execute("SELECT shoal.guard('ledger', %s)", [token])
         db.execute("INSERT INTO shop.writes VALUES (%s)", [token])
         time.sleep(rng.uniform(0, 0.02))
         db.execute("COMMIT")

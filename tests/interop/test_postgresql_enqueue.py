@@ -86,13 +86,18 @@ def test_a_savepoint_that_added_the_first_job_can_be_rolled_back(app, queue):
     assert drain(queue) == [b"kept"]
 
 
-def test_a_transaction_that_added_a_job_cannot_be_prepared(app, queue):
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
+@pytest.mark.parametrize("is_extended", [False, True])
+def test_a_prepared_transaction_adds_its_job_when_it_commits(app, other, queue, end, is_extended):
     app.execute("BEGIN")
-    enqueue(app, queue.name, "lost")
-    with pytest.raises(psycopg.errors.FeatureNotSupported, match="NOTIFY"):
-        app.execute("PREPARE TRANSACTION 'order'")
+    enqueue(app, queue.name, "prepared")
+    app.execute("prepare  transaction 'order'", binary=is_extended)
+    enqueue(other, queue.name, "other")
+    assert drain(queue) == [b"other"]
 
-    assert drain(queue) == []
+    other.execute(f"{end} PREPARED 'order'")
+
+    assert drain(queue) == [b"prepared"] * (end == "COMMIT")
 
 
 def test_values_and_their_order_are_kept(app, queue):
@@ -120,6 +125,29 @@ def test_a_large_transaction_is_counted_whole_and_delays_no_other_key(app, serve
     store.put("unrelated", b"")
     assert server.sql("SELECT count(*) FROM shoal.incoming") > 2000
     assert queue.size() == 3500
+
+
+def test_a_large_transaction_loses_no_job_if_the_clock_goes_back(app, queue):
+    with app.transaction():
+        add = "SELECT shoal.enqueue(%s, n::text) FROM generate_series(1, 2500) n"
+        app.execute(add, [queue.name])
+        app.execute("UPDATE shoal.incoming SET at = at - interval '1h' WHERE random() < 0.6")
+
+    assert queue.size() == 2500
+
+
+def test_a_window_that_ends_among_committed_jobs_admits_another(app, store, queue):
+    options = {"deduplication_key": "k", "deduplication_window": 3600}
+    watch = store.watch_all(f"{queue.name}/jobs.added/", after=store.put("a", b"").mod_revision)
+    app.execute("BEGIN ISOLATION LEVEL SERIALIZABLE")
+    ids = []
+    for value in ("first", "duplicate", "second", "duplicate"):
+        app.execute("UPDATE shoal.incoming SET at = at - interval '40 min'")
+        ids.append(enqueue(app, queue.name, value, **options))
+    app.execute("COMMIT")
+
+    assert drain(queue) == [b"first", b"second"]
+    assert next(watch).entry.value.decode() == ids[2]
 
 
 @pytest.mark.parametrize("delay", [0, 3600])
@@ -238,6 +266,18 @@ def test_a_trigger_adds_jobs_whatever_the_search_path(app, queue):
     app.execute("INSERT INTO orders VALUES (1, %(it)s), (2, %(it)s)", {"it": queue.name})
 
     assert drain(queue) == [b"1", b"2"]
+
+
+def test_overloads_in_the_search_path_are_not_called(app, store, queue):
+    app.execute("""
+        CREATE SCHEMA compat; SET search_path = compat;
+        CREATE FUNCTION convert_to(text, text) RETURNS bytea RETURN 'wrong'::bytea""")
+
+    with store.lock(queue.name) as hold:
+        app.execute("SELECT shoal.guard(%s, %s)", [queue.name, hold.fencing])
+        enqueue(app, queue.name, "job")
+
+    assert drain(queue) == [b"job"]
 
 
 def test_jobs_survive_a_failover_before_any_client_has_seen_them():

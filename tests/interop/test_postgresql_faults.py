@@ -338,6 +338,26 @@ def test_a_publication_of_all_tables_stops_no_write(server, keep):
         store.put("b", b"")
 
 
+def test_a_logical_subscriber_can_take_over(keep):
+    source, target = keep(Postgres(wal_level="logical")), keep(Postgres())
+    origin, copy = (
+        f"host=127.0.0.1 port={it.port} user=admin dbname=app" for it in (source, target)
+    )
+    with shoal.sync.connect(source.url()) as store, store.lock("lock", ttl=60) as hold:
+        target.run("psql", copy, input=source.run("pg_dump", "--schema-only", origin))
+        source.sql("CREATE PUBLICATION everything FOR ALL TABLES")
+        target.sql(f"CREATE SUBSCRIPTION everything CONNECTION '{origin}' PUBLICATION everything")
+        until(lambda: target.sql("SELECT bool_and(srsubstate = 'r') FROM pg_subscription_rel"), 120)
+        source.sql(f"SELECT shoal.guard('lock', {hold.fencing}), shoal.enqueue('mail', 'moved')")
+        revision = store.put("a", b"1").mod_revision
+        source.sql("SELECT shoal.enqueue('mail', 'pending')")
+        until(lambda: target.sql("SELECT true FROM shoal.incoming WHERE value = 'pending'"), 120)
+        target.sql("DROP SUBSCRIPTION everything")
+
+    with shoal.sync.connect(target.url()) as store:
+        assert (store.get("a").mod_revision, store.queue("mail").size()) == (revision, 2)
+
+
 def test_a_restart_counts_as_a_failover_without_wal_functions(server, keep):
     server.sql("REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn FROM PUBLIC")
     store = keep(shoal.sync.connect(server.url()))

@@ -6,7 +6,13 @@ from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
-from psycopg.errors import FeatureNotSupported, LockNotAvailable, SerializationFailure
+from psycopg.errors import (
+    FeatureNotSupported,
+    LockNotAvailable,
+    ProgramLimitExceeded,
+    SerializationFailure,
+)
+from psycopg.sql import SQL
 
 import shoal
 import shoal.sync
@@ -17,11 +23,12 @@ pytestmark = pytest.mark.interop
 
 NOT_HELD = "SH002"
 WAITING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
+SLEEPING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 
 
 @pytest.fixture(scope="module")
 def server():
-    with closing(Postgres(fsync="off")) as server:
+    with closing(Postgres(fsync="off", max_prepared_transactions=1)) as server:
         yield server
 
 
@@ -108,17 +115,104 @@ def test_a_waiter_does_not_pass(server, store, begin, pool, name):
     waiter.result()
 
 
-@pytest.mark.parametrize("is_first", [True, False])
-def test_only_a_guard_before_a_savepoint_survives_its_rollback(store, begin, name, is_first):
-    lock, former, later = acquire(store, name), begin(), begin()
-    if is_first:
-        assert guard(former, name, lock.fencing) is None
-    with former.transaction(force_rollback=True):
-        assert guard(former, name, lock.fencing) is None
+UNDOINGS = {
+    "savepoint": "SAVEPOINT s; SELECT shoal.guard({0}, {1}); ROLLBACK TO s",
+    "nested": "SAVEPOINT s; SAVEPOINT t; SELECT shoal.guard({0}, {1}); RELEASE t; ROLLBACK TO s",
+    "exception": """DO $$ BEGIN PERFORM shoal.guard({0}, {1}); RAISE 'undo';
+        EXCEPTION WHEN raise_exception THEN END $$""",
+}
 
-    lock = take_over(store, name, lock)
-    later.execute("SET lock_timeout = '100ms'")
-    assert guard(later, name, lock.fencing) == (LockNotAvailable.sqlstate if is_first else None)
+
+def guard_and_undo(connection, name, token, how="savepoint"):
+    connection.execute(SQL(UNDOINGS[how]).format(name, token))
+
+
+@pytest.mark.parametrize("level", ISOLATION_LEVELS)
+@pytest.mark.parametrize("has_passed_before", [False, True])
+@pytest.mark.parametrize("how", UNDOINGS)
+def test_a_guard_survives_a_rollback_to_a_savepoint(
+    server, store, begin, pool, name, level, has_passed_before, how
+):
+    token = (lock := acquire(store, name)).fencing
+    if has_passed_before:
+        server.sql("SELECT shoal.guard(%s, %s)", [name, token])
+    guard_and_undo(former := begin(level), name, token, how)
+    successor = take_over(store, name, lock).fencing
+
+    (impatient := begin(level)).execute("SET LOCAL lock_timeout = '10ms'")
+    assert guard(impatient, name, successor) == LockNotAvailable.sqlstate
+    later = pool.submit(guard, begin(level), name, successor)
+    wait_until(lambda: later.done() or server.sql(SLEEPING))
+    assert guard(begin(), f"{name}2", acquire(store, f"{name}2").fencing) is None
+    assert not later.done()
+    former.execute("COMMIT")
+
+    assert later.result() is None
+
+
+def test_a_guard_that_was_rolled_back_lasts_until_a_prepared_transaction_ends(store, begin, name):
+    lock, app = acquire(store, name), begin()
+    guard_and_undo(app, name, lock.fencing)
+    app.execute("PREPARE TRANSACTION 'former'")
+    app.execute("BEGIN")
+    guard_and_undo(app, f"{name}2", acquire(store, f"{name}2").fencing)
+    token = take_over(store, name, lock).fencing
+
+    app.execute("SET LOCAL lock_timeout = '10ms'")
+    assert guard(app, name, token) == LockNotAvailable.sqlstate
+    app.execute("ROLLBACK")
+    app.execute("COMMIT PREPARED 'former'")
+    assert guard(app, name, token) is None
+
+
+def test_a_transaction_does_not_wait_for_itself(store, begin, name):
+    app = begin()  # like Django's TestCase
+    app.execute("SET LOCAL lock_timeout = '1s'")
+    for _ in range(3):
+        with store.lock(name) as hold:
+            guard_and_undo(app, name, hold.fencing)
+
+
+@pytest.mark.parametrize("awaited", ["row", "guard"])
+def test_a_deadlock_with_a_guard_that_was_rolled_back_raises(store, begin, pool, name, awaited):
+    names, apps = [name, f"{name}2"], [begin(), begin()]
+    locks = [acquire(store, each) for each in names]
+    for app, each, lock in zip(apps, names, locks, strict=True):
+        if app is apps[0] or awaited == "guard":
+            guard_and_undo(app, each, lock.fencing)
+    tokens = [take_over(store, *each).fencing for each in zip(names, locks, strict=True)]
+    if awaited == "row":
+        assert guard(apps[1], names[1], tokens[1]) is None
+
+    outcomes = set(pool.map(guard, apps, names[::-1], tokens[::-1], timeout=60))
+
+    assert {SerializationFailure.sqlstate} <= outcomes <= {SerializationFailure.sqlstate, None}
+
+
+def test_only_the_last_savepoints_leave_advisory_locks_in_a_session(store, begin, name):
+    own = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
+    app = begin()
+    app.execute("SELECT pg_advisory_lock_shared(pg_current_xact_id()::text::int, 1)")
+    assert guard(app, name, acquire(store, name).fencing) is None
+    assert app.execute(own).fetchone() == (1,)
+
+    for number, end in enumerate(["COMMIT", "ROLLBACK"] * 2):
+        app.execute(f"{end}; BEGIN")
+        token = acquire(store, f"{name}{number}").fencing
+        for _ in range(2):
+            guard_and_undo(app, f"{name}{number}", token)
+        assert app.execute(own).fetchone() == (3,)
+
+
+def test_savepoints_cannot_fill_the_lock_table(store, begin, name):
+    app, token = begin(), acquire(store, name).fencing
+    guard_and_undo(app, f"{name}2", acquire(store, f"{name}2").fencing)
+    app.execute("""
+        SELECT pg_advisory_lock_shared(pg_current_xact_id()::text::int # 1936224098, n)
+        FROM generate_series(1, 999) n""")
+
+    with pytest.raises(ProgramLimitExceeded, match="at most 1,000 names"):
+        guard_and_undo(app, name, token)
 
 
 def test_shared_locks_and_semaphores_are_refused(store, begin, name):

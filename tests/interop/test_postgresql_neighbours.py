@@ -5,6 +5,7 @@ import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
+import psycopg
 import pytest
 
 import shoal
@@ -107,32 +108,63 @@ def test_clients_make_do_with_a_connection_limit(server, name, kind, limit, clie
             use_everything(store, number)
 
 
-def pages_per_job(server, queue, jobs):
-    server.sql("SELECT pg_stat_statements_reset()")
-    for _ in range(jobs):
-        queue.put(b"job")
-        with queue.take():
-            pass
-    pages = "SELECT sum(shared_blks_hit + shared_blks_read) FROM pg_stat_statements"
-    return server.sql(pages) / jobs
+def run_job(store, _app):
+    store.queue("mail").put(b"job")
+    with store.queue("mail").take():
+        pass
 
 
-def test_a_long_transaction_makes_jobs_little_more_expensive(server, name):
-    with shoal.sync.connect(server.url(name, name)) as store, server.connect() as report:
-        queue = store.queue("mail")
-        pages_per_job(server, queue, 50)
-        before = pages_per_job(server, queue, 100)
+def guard_a_lock(store, app):
+    with store.lock("lock") as hold:
+        app.execute("SELECT guard('lock', %s)", [hold.fencing])
+
+
+def share_a_semaphore(store, _app):
+    with store.semaphore("held", 2):
+        pass
+
+
+@pytest.mark.parametrize(
+    ("work", "rounds"), [(run_job, 1500), (guard_a_lock, 800), (share_a_semaphore, 800)]
+)
+def test_a_long_transaction_makes_work_little_more_expensive(server, name, work, rounds):
+    def pages(count):
+        server.sql("SELECT pg_stat_statements_reset()")
+        for _ in range(count):
+            work(store, app)
+        total = "SELECT sum(shared_blks_hit + shared_blks_read) FROM pg_stat_statements"
+        return server.sql(total) / count
+
+    with (
+        shoal.sync.connect(server.url(name, name)) as store,
+        store.semaphore("held", 2, ttl=600),
+        server.connect(name) as app,
+        server.connect() as report,
+    ):
+        pages(50)
+        before = pages(100)
         with report.transaction():
             report.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
-            pages_per_job(server, queue, 1500)
-            during = pages_per_job(server, queue, 100)
+            pages(rounds)
+            during = pages(100)
         server.sql("VACUUM ANALYZE")
-        pages_per_job(server, queue, 10)
-        after = pages_per_job(server, queue, 100)
+        pages(10)
+        after = pages(100)
 
-    print(f"pages per job: {before:.0f} before, {during:.0f} during, {after:.0f} after")
+    print(f"pages of {work.__name__}: {before:.0f} before, {during:.0f} during, {after:.0f} after")
     assert during < 4 * before
     assert after < 2 * before
+
+
+def test_committed_jobs_are_moved_in_few_statements(server, name):
+    with shoal.sync.connect(server.url(name, name)) as store:
+        server.sql(f"SELECT {name}.enqueue('q', 'job', 0, n::text) FROM generate_series(1, 3000) n")
+        server.sql(f"ALTER ROLE {name} SET pg_stat_statements.track = 'all'")
+    with shoal.sync.connect(server.url(name, name)) as store:
+        server.sql("SELECT pg_stat_statements_reset()")
+
+        assert store.queue("q").size() == 3000
+        assert server.sql("SELECT sum(calls) FROM pg_stat_statements") < 300
 
 
 def test_the_history_is_bounded_in_bytes(server, name):
@@ -168,6 +200,21 @@ def test_a_schema_only_dump_is_an_empty_store(server, name):
     load("--section=post-data")
     with ThreadPoolExecutor(4) as pool:
         assert sorted(pool.map(use, range(4))) == [1, 2, 3, 4]
+
+
+def test_row_level_security_needs_a_policy(server, name):
+    url = server.url(name, name)
+    with shoal.sync.connect(url), server.connect(name) as app:
+        app.execute("ALTER TABLE keys ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY")
+
+        with pytest.raises(shoal.Refused, match="row-level security hides the table 'keys'"):
+            shoal.sync.connect(url).start()
+        with pytest.raises(psycopg.Error, match="row-level security"):
+            app.execute("SELECT guard('lock', 1)")
+
+        app.execute("CREATE POLICY everything ON keys USING (true)")
+        with shoal.sync.connect(url) as other:
+            assert other.put("a", b"").version == 1
 
 
 def test_a_store_that_has_lost_only_its_head_is_refused(server, name):

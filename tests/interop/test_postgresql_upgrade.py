@@ -1,4 +1,4 @@
-"""The upgrade of a schema that the clients of 0.4.0 have created, and keep using."""
+"""The upgrade of a schema that older clients have created, and keep using."""
 
 import os
 import subprocess
@@ -13,12 +13,17 @@ import pytest
 import shoal
 import shoal.sync
 from shoal.remote.postgresql import pool
-from shoal.remote.postgresql.schema import grant_sql, install_sql
+from shoal.remote.postgresql.schema import LEVEL, grant_sql, install_sql, level_sql
 from tests.interop.postgresql import PASSWORD, PgBouncer, Postgres
 from tests.support.releases import unpack
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.interop
+
+#: The last code that creates each old level.
+CODE = {1: "0.4.0", 2: "ad4fde00"}
+
+FROM_LEVEL_1 = pytest.mark.parametrize("old_level", [1], indirect=True)
 
 #: One client keeps running, and another restarts. Any exception ends the process.
 OLD_CLIENTS = """
@@ -56,10 +61,15 @@ def server():
         yield server
 
 
+@pytest.fixture(scope="module", params=CODE)
+def old_level(request):
+    return request.param
+
+
 @pytest.fixture(scope="module")
-def old(tmp_path_factory):
-    """The options that make a Python process run 0.4.0."""
-    folder = unpack(tmp_path_factory.mktemp("release"), "0.4.0")
+def old(tmp_path_factory, old_level):
+    """The options that make a Python process run the old code."""
+    folder = unpack(tmp_path_factory.mktemp("release"), CODE[old_level])
     return {"cwd": folder, "env": os.environ | {"PYTHONPATH": str(folder)}}
 
 
@@ -79,11 +89,13 @@ def schema(server, old_sql):
 
 
 def level(server, schema):
-    return server.sql(f"SELECT coalesce(to_jsonb(h) -> 'level', '1') FROM {schema}.head h")
+    return server.sql(level_sql(schema))
 
 
 @pytest.mark.parametrize("is_pooled", [False, True])
-def test_old_clients_keep_running_and_restarting(server, schema, old, tmp_path, is_pooled):
+def test_old_clients_keep_running_and_restarting(
+    server, schema, old, old_level, tmp_path, is_pooled
+):
     log = tmp_path / "log"
 
     def progress():
@@ -95,9 +107,9 @@ def test_old_clients_keep_running_and_restarting(server, schema, old, tmp_path, 
         command = [sys.executable, "-c", OLD_CLIENTS, url]
         with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=output, **old) as clients:
             progress()
-            assert level(server, schema) == 1
+            assert level(server, schema) == old_level
             with shoal.sync.connect(url) as store:
-                wait_until(lambda: level(server, schema) == 2)
+                wait_until(lambda: level(server, schema) == LEVEL)
                 for _ in range(10):
                     with store.lock("lock", ttl=60):
                         store.put("n", b"%d" % (int(store.get("n").value) + 1))
@@ -124,7 +136,7 @@ def test_calls_that_wait_during_the_upgrade_are_retried(server, schema):
         with admin.transaction():
             admin.execute(install_sql(schema))
             put, get = threads.submit(writer.put, "b", b""), threads.submit(reader.get, "a")
-            wait_until(lambda: server.sql(waiting) >= 2)
+            wait_until(lambda: server.sql(waiting) + get.done() >= 2)
 
         assert (put.result().version, get.result().value) == (1, b"1")
 
@@ -137,11 +149,13 @@ def test_many_clients_upgrade_at_once(server, schema, caplog):
 
     with ThreadPoolExecutor(6) as threads:
         assert sorted(threads.map(use, range(6))) == [1, 2, 3, 4, 5, 6]
-    assert level(server, schema) == 2
+    assert level(server, schema) == LEVEL
     assert "deadlock" not in caplog.text
 
 
-def test_a_restricted_role_works_before_and_after_the_upgrade(server, schema, caplog, monkeypatch):
+def test_a_restricted_role_works_before_and_after_the_upgrade(
+    server, schema, old_level, caplog, monkeypatch
+):
     monkeypatch.setattr(pool, "UPGRADE_PAUSES", (0.05, 0.05))
     server.sql(f"REVOKE EXECUTE ON ALL ROUTINES IN SCHEMA {schema} FROM PUBLIC")
     server.sql("ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON ROUTINES FROM PUBLIC")
@@ -154,13 +168,13 @@ def test_a_restricted_role_works_before_and_after_the_upgrade(server, schema, ca
             queue.put(value)
         with queue.take() as job:
             assert job.value == b"first"
-        assert level(server, schema) == 1
+        assert level(server, schema) == old_level
         assert f"shoal postgresql sql --schema {schema}" in caplog.text
 
         for _ in range(2):
             server.sql(install_sql(schema))
 
-        wait_until(lambda: store._original._backend._pool.level == 2)
+        wait_until(lambda: store._original._backend._pool.level == LEVEL)
         with server.connect("guest") as connection:
             connection.execute(f"SELECT {schema}.guard('lock', %s)", [hold.fencing])
             connection.execute(f"SELECT {schema}.enqueue('mail', 'third')")
@@ -173,6 +187,7 @@ def test_a_restricted_role_works_before_and_after_the_upgrade(server, schema, ca
         connection.execute(grant_sql(schema, "guest"))
 
 
+@FROM_LEVEL_1
 def test_a_permanent_error_of_the_old_schema_says_what_to_run(server, schema):
     server.sql(f"CREATE PUBLICATION {schema} FOR TABLE {schema}.head")
     with shoal.sync.connect(server.url(schema, "guest")) as store:
@@ -184,6 +199,60 @@ def test_a_permanent_error_of_the_old_schema_says_what_to_run(server, schema):
         assert store.put("a", b"").version == 1
 
 
+@FROM_LEVEL_1
+@pytest.mark.parametrize("schema_owner", ["app", "guest"])
+def test_the_missing_functions_say_what_to_run_if_the_role_can_create_them(
+    server, schema, schema_owner
+):
+    server.sql(f"ALTER SCHEMA {schema} OWNER TO {schema_owner}")
+    server.sql(f"GRANT ALL ON SCHEMA {schema} TO app, guest")
+    server.sql(f"""
+        CREATE FUNCTION {schema}.cached() RETURNS text LANGUAGE plpgsql AS $$ BEGIN
+            RETURN {schema}.enqueue(queue => 'mail', value => 'c', deduplication_key => 'k');
+        END $$;
+        GRANT EXECUTE ON FUNCTION {schema}.cached TO guest""")
+    calls = "guard('lock', %(token)s)", "enqueue('mail', 'a')", "enqueue('mail', %(bytes)s, 0)"
+    calls += ("cached()",)
+    with (
+        shoal.sync.connect(server.url(schema, "guest")) as store,
+        store.lock("lock", ttl=60) as hold,
+        server.connect("guest") as app,
+    ):
+        arguments = {"token": hold.fencing, "bytes": b"b"}
+        for call in calls:
+            with pytest.raises(psycopg.errors.UndefinedFunction, match=f"sql --schema {schema} "):
+                app.execute(f"SELECT {schema}.{call}", arguments)
+
+        with server.connect("app") as owner:
+            owner.execute(install_sql(schema))
+
+        for call in calls:
+            app.execute(f"SELECT {schema}.{call}", arguments)
+        assert store.queue("mail").size() == 3
+    stubs = "SELECT count(*) FROM pg_proc WHERE pronamespace = %s::regnamespace AND proowner = "
+    assert server.sql(f"{stubs} 'guest'::regrole", [schema]) == 3 * (schema_owner == "guest")
+
+
+@pytest.mark.parametrize("old_level", [2], indirect=True)
+def test_the_upgrade_does_not_wait_for_the_applications_transactions(server, schema):
+    with shoal.sync.connect(server.url(schema, "guest")) as store, server.connect("guest") as app:
+        with store.lock("lock", ttl=60) as hold:
+            app.execute("BEGIN")
+            app.execute(f"SELECT {schema}.guard('lock', %s)", [hold.fencing])
+            app.execute(f"SELECT {schema}.enqueue('mail', 'before')")
+
+            server.sql(install_sql(schema))
+
+            app.execute(f"SELECT {schema}.guard('lock', %s)", [hold.fencing])
+            app.execute(f"SELECT {schema}.enqueue('other', 'after')")
+        with store.lock("lock") as hold, pytest.raises(psycopg.errors.LockNotAvailable):
+            server.sql(f"SET lock_timeout = 10; SELECT {schema}.guard('lock', {hold.fencing})")
+        app.execute("COMMIT")
+
+        assert store.queue("mail").size() == store.queue("other").size() == 1
+
+
+@FROM_LEVEL_1
 def test_the_upgrade_waits_for_a_backup_without_blocking_requests(server, schema, caplog):
     with server.connect() as backup:
         backup.execute(f"BEGIN; LOCK {schema}.history IN ACCESS SHARE MODE")
@@ -195,5 +264,5 @@ def test_the_upgrade_waits_for_a_backup_without_blocking_requests(server, schema
 
             backup.execute("COMMIT")
 
-            wait_until(lambda: level(server, schema) == 2)
+            wait_until(lambda: level(server, schema) == LEVEL)
             assert store.get("a").value == b"1"

@@ -19,12 +19,13 @@ LAST = list(RELEASES)[-1]
 
 
 def unpack(folder, release=LAST, more=()):
-    """Write a release's packages to `folder` and return it; skip the test without its commit."""
+    """Write the packages of a release or a commit to `folder`; skip the test without the commit."""
+    commit = RELEASES.get(release, release)
     packages = ["shoal", "kvstore", "memberlist", "raft", "serfevents", "vivaldi"]
-    command = ["git", "archive", RELEASES[release], *packages, *more]
+    command = ["git", "archive", commit, *packages, *more]
     archive = subprocess.run(command, cwd=REPOSITORY, capture_output=True, check=False)
     if archive.returncode:
-        pytest.skip(f"this checkout does not have release {release}, commit {RELEASES[release]}")
+        pytest.skip(f"this checkout does not have release {release}, commit {commit}")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(folder, filter="data")
     return folder

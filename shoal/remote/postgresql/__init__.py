@@ -4,9 +4,9 @@
 |---|---|
 | factory.py | creates the backend, or the simulator's replacement |
 | backend.py | `PostgresqlBackend`: reads, writes, watches and leases |
-| schema.sql, schema.py | the tables, and their upgrade |
-| routines.sql, queues.sql | the routines that execute commands |
-| application.sql | `enqueue` and `guard`, for the application's transactions |
+| schema.sql, level.sql, schema.py | the tables, and their upgrade |
+| routines.sql, queues.sql, tickets.sql | the routines that execute commands |
+| enqueue.sql, guard.sql, stubs.sql | the functions for the application's transactions |
 | requests.py, results.py | conversion between `kvstore` objects and the routines' JSON |
 | pool.py | a client's connections |
 | setup.py | checks, creates or upgrades the schema |

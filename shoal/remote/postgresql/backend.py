@@ -147,7 +147,7 @@ class PostgresqlBackend(RemoteStore):
 
     async def append(self, prefix: str, value: bytes) -> str:
         """Add a key in one request, in which the database fills in the revision."""
-        if self._pool.level < schema.LEVEL:
+        if self._pool.level < schema.QUEUES_LEVEL:
             return await super().append(prefix, value)
         suffix = f"-{now_ms():012x}7{uuid4().hex[13:]}"
         put = Put(f"{prefix}{0:020d}{suffix}", value)
@@ -157,7 +157,7 @@ class PostgresqlBackend(RemoteStore):
 
     async def claim(self, command: ClaimFirst) -> Result:
         """Apply `ClaimFirst` in one request."""
-        if self._pool.level < schema.LEVEL:
+        if self._pool.level < schema.QUEUES_LEVEL:
             return await super().claim(command)
         if isinstance(op := requests.claim(command), Refusal):
             return op
@@ -165,7 +165,7 @@ class PostgresqlBackend(RemoteStore):
 
     async def wait_for_free_keys(self, command: ClaimFirst, limit: int, timeout: float) -> int:
         """Count the free keys after each hint; see `Backend.wait_for_free_keys`."""
-        if self._pool.level < schema.LEVEL:
+        if self._pool.level < schema.QUEUES_LEVEL:
             return await super().wait_for_free_keys(command, limit, timeout)
         return await self.run(self._wait_for_free_keys(command, limit, timeout))
 

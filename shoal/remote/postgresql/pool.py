@@ -6,6 +6,7 @@ import asyncio
 import logging
 import re
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Final, TypeAlias
 
 from shoal.errors import Refused
@@ -23,6 +24,11 @@ UPGRADE_PAUSES: Final = (1.0, 60.0)
 
 # libpq reports no SQLSTATE for a failed login.
 _NO_ROOM: Final = re.compile("too many (connections|clients)|connection slots|no more connections")
+
+_LACKS: Final = {
+    1: "`enqueue`, `guard` and fast queues",
+    2: "a `guard` that survives a rollback to a savepoint",
+}
 
 _Sender: TypeAlias = Sender[Connection]
 
@@ -78,9 +84,9 @@ class Pool:
     async def _keep_upgrading(self, tried: asyncio.Future[None]) -> None:
         try:
             if problem := await self._try_upgrade():
-                text = "%s: the schema %r lacks `enqueue`, `guard` and fast queues: %s. %s"
-                advice = setup.upgrade_advice(self._name)
-                LOGGER.warning(text, self._backend.name, self._name, problem, advice)
+                text = "%s: the schema %r lacks %s: %s. %s"
+                lack, advice = _LACKS[self.level], schema.upgrade_advice(self._name)
+                LOGGER.warning(text, self._backend.name, self._name, lack, problem, advice)
         finally:
             tried.set_result(None)
         pause = UPGRADE_PAUSES[0]
@@ -100,6 +106,9 @@ class Pool:
                 except Failure as error:
                     problem, self._may_upgrade = str(error), error.is_transient
             self.level = (await setup.read_head(connection, self._name)).level
+            if self.level < schema.QUEUES_LEVEL:
+                with suppress(Failure):  # another client may be adding them
+                    await connection.run(schema.stubs_sql(self._name))
         except (Failure, Refused) as error:
             problem = str(error)
         return problem if self.level < schema.LEVEL else ""

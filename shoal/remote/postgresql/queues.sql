@@ -2,7 +2,7 @@
 
 -- Returns the cursor of the queue in `op` as of the current revision. `c` may be an earlier one.
 -- No two jobs of a queue have the same name.
-CREATE FUNCTION "shoal".rewind(op jsonb, INOUT c "shoal".cursors, head "shoal".head)
+CREATE OR REPLACE FUNCTION "shoal".rewind(op jsonb, INOUT c "shoal".cursors, head "shoal".head)
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
     ready bytea := "shoal".bytes(op, 'low');
@@ -60,7 +60,7 @@ END $$;
 
 -- Finds the first job from `start` to `high` that has no claim. If there is none, `name` is null
 -- and `start` is at least `high`.
-CREATE FUNCTION "shoal".first_free(
+CREATE OR REPLACE FUNCTION "shoal".first_free(
     prefix bytea, levels int, claims bytea, INOUT start bytea, high bytea,
     OUT name bytea, OUT revision bigint
 ) LANGUAGE plpgsql STABLE AS $$
@@ -92,7 +92,7 @@ BEGIN
 END $$;
 
 -- Executes `kvstore.commands.ClaimFirst`, given a current cursor.
-CREATE FUNCTION "shoal".claim(
+CREATE OR REPLACE FUNCTION "shoal".claim(
     op jsonb, INOUT c "shoal".cursors, INOUT head "shoal".head, now bigint, OUT result json
 ) LANGUAGE plpgsql AS $$
 DECLARE
@@ -142,7 +142,8 @@ BEGIN
     result := json_build_array('ok', "shoal".entry(ticket, true), "shoal".entry(job, true));
 END $$;
 
-CREATE FUNCTION "shoal".save_cursor(c "shoal".cursors) RETURNS void LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION "shoal".save_cursor(c "shoal".cursors) RETURNS void
+LANGUAGE plpgsql AS $$
 BEGIN
     UPDATE "shoal".cursors SET revision = c.revision, claims = c.claims, scheduled = c.scheduled,
         next_ready = c.next_ready, next_scheduled = c.next_scheduled
@@ -156,7 +157,7 @@ BEGIN
 END $$;
 
 -- Returns [the number of available jobs up to a limit, the next due time of a job or null].
-CREATE FUNCTION "shoal".count_free(op jsonb, head "shoal".head) RETURNS json
+CREATE OR REPLACE FUNCTION "shoal".count_free(op jsonb, head "shoal".head) RETURNS json
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
     c "shoal".cursors := "shoal".rewind(op, NULL, head);
@@ -185,56 +186,86 @@ BEGIN
 END $$;
 
 -- Turns about 1,000 committed jobs or 4 MiB from `incoming` into keys, as one revision.
-CREATE FUNCTION "shoal".admit(INOUT head "shoal".head, now bigint, OUT has_more boolean)
+CREATE OR REPLACE FUNCTION "shoal".admit(INOUT head "shoal".head, now bigint, OUT has_more boolean)
 LANGUAGE plpgsql AS $$
 DECLARE
     seen pg_snapshot := pg_current_snapshot();
     rev bigint := head.revision + 1;
-    written bigint := head.written;
     room bigint := 4194304;
     source "shoal".commits;
     job record;
-    old "shoal".keys;
+    places tid[] := '{}';
+    last "shoal".keys;
+    markers "shoal".keys[] := '{}';
+    jobs "shoal".keys[] := '{}';
 BEGIN
     FOR source IN SELECT * FROM "shoal".pending(head) LOOP
         FOR job IN
-            SELECT ctid, *, "shoal".milliseconds(at) AS added FROM "shoal".incoming
-            WHERE xid = source.xid AND prefix = source.prefix ORDER BY at, id
+            (SELECT ctid, at, length(value) AS size FROM "shoal".incoming
+            WHERE xid = source.xid AND prefix = source.prefix AND at >= source.started
+            ORDER BY at, id)
+            UNION ALL  -- the clock may have gone back
+            SELECT ctid, at, length(value) FROM "shoal".incoming
+            WHERE xid = source.xid AND prefix = source.prefix AND at < source.started
         LOOP
             has_more := room <= 0;
-            IF has_more THEN RETURN; END IF;
-            room := room - 4096 - length(job.value);
-            DELETE FROM "shoal".incoming WHERE ctid = job.ctid;
-            IF job.marker IS NOT NULL THEN
-                SELECT * INTO old FROM "shoal".keys WHERE key = job.marker;
-                CONTINUE WHEN FOUND AND (old.expires <= job.added) IS NOT TRUE;
-                INSERT INTO "shoal".history VALUES (rev, job.marker, 0, now, old, written)
-                ON CONFLICT DO NOTHING;
-                DELETE FROM "shoal".keys WHERE key = old.key;
-                INSERT INTO "shoal".keys VALUES (job.marker, decode(job.id, 'escape'), 0, rev, rev,
-                    1, NULL, job.ttl, job.added + job.ttl);
-                head.due := least(head.due, job.added + job.ttl);
-                head.changes := head.changes + 1;
-                head.written := head.written + "shoal".size(job.marker, old.value);
-            END IF;
-            WITH added AS (
-                INSERT INTO "shoal".keys VALUES (job.key, job.value, 0, rev, rev, 1)
-                ON CONFLICT DO NOTHING RETURNING key  -- a partial restore may repeat a job
-            )
-            INSERT INTO "shoal".history SELECT rev, key, 0, now, NULL, written FROM added;
-            head.revision := rev;
-            head.changes := head.changes + 1;
-            head.written := head.written + "shoal".size(job.key, NULL);
+            EXIT WHEN has_more;
+            room := room - 4096 - job.size;
+            places := places || job.ctid;
         END LOOP;
+        IF has_more THEN  -- the next call skips the deleted rows
+            UPDATE "shoal".commits SET started = job.at
+            WHERE xid = source.xid AND prefix = source.prefix AND started = source.started;
+            EXIT;
+        END IF;
         DELETE FROM "shoal".commits
         WHERE xid = source.xid AND prefix = source.prefix AND started = source.started;
     END LOOP;
-    head.next_xid := pg_snapshot_xmax(seen)::text;
-    head.open_xids := ARRAY(SELECT pg_snapshot_xip(seen)::text::bigint);
+    IF has_more IS NOT TRUE THEN
+        head.next_xid := pg_snapshot_xmax(seen)::text;
+        head.open_xids := ARRAY(SELECT pg_snapshot_xip(seen)::text::bigint);
+    END IF;
+
+    FOR job IN
+        WITH gone AS (DELETE FROM "shoal".incoming WHERE ctid = ANY (places) RETURNING *)
+        SELECT *, "shoal".milliseconds(at) AS added,
+            (SELECT k FROM "shoal".keys k WHERE k.key = marker) AS old
+        FROM gone ORDER BY marker, at, id
+    LOOP
+        IF job.marker IS NOT NULL THEN
+            IF job.marker IS DISTINCT FROM last.key THEN last := job.old; END IF;
+            CONTINUE WHEN last.key IS NOT NULL AND (last.expires <= job.added) IS NOT TRUE;
+            last := ROW(job.marker, decode(job.id, 'escape'), 0, rev, rev, 1, NULL, job.ttl,
+                job.added + job.ttl);
+            markers[cardinality(markers)
+                + ((markers[cardinality(markers)]).key IS DISTINCT FROM last.key)::int] := last;
+            head.due := least(head.due, last.expires);
+        END IF;
+        jobs := jobs || ROW(job.key, job.value, 0, rev, rev, 1, NULL, NULL, NULL)::"shoal".keys;
+    END LOOP;
+    IF cardinality(jobs) = 0 THEN RETURN; END IF;
+
+    WITH marked AS (
+        INSERT INTO "shoal".keys SELECT * FROM unnest(markers) ON CONFLICT (key) DO UPDATE
+        SET (value, flags, created, modified, version, owner, ttl, expires) =
+            (excluded.value, 0, rev, rev, 1, NULL, excluded.ttl, excluded.expires)
+    ), added AS (
+        INSERT INTO "shoal".keys SELECT * FROM unnest(jobs)
+        ON CONFLICT DO NOTHING RETURNING key  -- a partial restore may repeat a job
+    ), changed AS (
+        SELECT key, (SELECT k FROM "shoal".keys k WHERE k.key = m.key) AS old FROM unnest(markers) m
+        UNION ALL
+        SELECT key, NULL FROM added
+    ), logged AS (
+        INSERT INTO "shoal".history SELECT rev, key, 0, now, old, head.written FROM changed
+    )
+    SELECT head.changes + count(*), head.written + coalesce(sum("shoal".size(key, (old).value)), 0)
+    INTO head.changes, head.written FROM changed;
+    head.revision := rev;
 END $$;
 
 -- Whether the result of any of `ops` depends on committed jobs that are not keys yet.
-CREATE FUNCTION "shoal".awaits_jobs(ops jsonb, head "shoal".head) RETURNS boolean
+CREATE OR REPLACE FUNCTION "shoal".awaits_jobs(ops jsonb, head "shoal".head) RETURNS boolean
 LANGUAGE sql STABLE AS $$
     SELECT EXISTS (
         SELECT FROM jsonb_path_query(ops, 'strict $.** ? (exists(@.high) && @.op != "events")') op,

@@ -2,9 +2,10 @@
 --
 -- A client sends each request as one statement, and `write` commits before it returns anything.
 -- The database therefore never waits for a client while it holds the write lock.
--- JSON carries bytes as hexadecimal text. OR REPLACE marks the routines that level 1 has too.
+-- JSON carries bytes as hexadecimal text.
 
-CREATE FUNCTION "shoal".milliseconds(at timestamptz) RETURNS bigint LANGUAGE sql STABLE AS $$
+CREATE OR REPLACE FUNCTION "shoal".milliseconds(at timestamptz) RETURNS bigint
+LANGUAGE sql STABLE AS $$
     SELECT floor(extract(epoch FROM at) * 1000)::bigint
 $$;
 
@@ -12,17 +13,18 @@ CREATE OR REPLACE FUNCTION "shoal".clock() RETURNS bigint LANGUAGE sql AS $$
     SELECT (date_part('epoch', clock_timestamp()) * 1000)::bigint
 $$;
 
-CREATE FUNCTION "shoal".is_under(key bytea, prefix bytea) RETURNS boolean
+CREATE OR REPLACE FUNCTION "shoal".is_under(key bytea, prefix bytea) RETURNS boolean
 LANGUAGE sql IMMUTABLE AS $$
     SELECT substr(key, 1, length(prefix)) = prefix
 $$;
 
 -- The approximate size of a row of the history.
-CREATE FUNCTION "shoal".size(key bytea, previous bytea) RETURNS bigint LANGUAGE sql IMMUTABLE AS $$
+CREATE OR REPLACE FUNCTION "shoal".size(key bytea, previous bytea) RETURNS bigint
+LANGUAGE sql IMMUTABLE AS $$
     SELECT 200::bigint + 4 * length(key) + coalesce(length(previous), 0)
 $$;
 
-CREATE FUNCTION "shoal".state() RETURNS TABLE (head "shoal".head, is_recovered boolean)
+CREATE OR REPLACE FUNCTION "shoal".state() RETURNS TABLE (head "shoal".head, is_recovered boolean)
 LANGUAGE sql STABLE AS $$
     SELECT h, EXISTS (
         SELECT FROM "shoal".recovered
@@ -30,7 +32,8 @@ LANGUAGE sql STABLE AS $$
     ) FROM "shoal".head h ORDER BY generation DESC LIMIT 1
 $$;
 
-CREATE FUNCTION "shoal".lease(wanted bytea) RETURNS TABLE (place tid, ttl bigint, expires bigint)
+CREATE OR REPLACE FUNCTION "shoal".lease(wanted bytea)
+RETURNS TABLE (place tid, ttl bigint, expires bigint)
 LANGUAGE sql STABLE AS $$
     -- With `id = wanted`, the index on `expires` would provide the order too.
     SELECT ctid, ttl, expires FROM "shoal".leases WHERE id BETWEEN wanted AND wanted
@@ -38,7 +41,7 @@ LANGUAGE sql STABLE AS $$
 $$;
 
 -- The committed transactions whose jobs are not all keys yet.
-CREATE FUNCTION "shoal".pending(head "shoal".head) RETURNS SETOF "shoal".commits
+CREATE OR REPLACE FUNCTION "shoal".pending(head "shoal".head) RETURNS SETOF "shoal".commits
 LANGUAGE sql STABLE AS $$
     SELECT * FROM "shoal".commits WHERE xid = ANY (head.open_xids)
     UNION ALL
@@ -133,8 +136,16 @@ DECLARE
     entries json[] := '{}';
     more boolean := false;
     total bigint;
+    queue bytea;
+    tickets "shoal".keys[];
 BEGIN
-    IF sort <> 'key' THEN
+    IF sort = 'create' AND NOT is_past THEN queue := "shoal".wait_queue(low); END IF;
+    IF high <= overlay(queue PLACING '0' FROM length(queue)) THEN
+        tickets := ARRAY(
+            SELECT k FROM "shoal".tickets(queue, rev) k WHERE key >= low AND key < high
+            ORDER BY direction * k.created, key);
+        OPEN selected NO SCROLL FOR SELECT * FROM unnest(tickets);
+    ELSIF sort <> 'key' THEN
         OPEN selected NO SCROLL FOR
         SELECT (k).* FROM "shoal".snapshot(first, last, rev, is_past) ORDER BY
             direction * CASE sort WHEN 'create' THEN (k).created WHEN 'mod' THEN (k).modified
@@ -161,7 +172,10 @@ BEGIN
     END LOOP;
     CLOSE selected;
     IF op -> 'count' THEN
-        SELECT count(*) INTO total FROM "shoal".snapshot(low, high, rev, is_past);
+        total := cardinality(tickets);
+        IF total IS NULL THEN
+            SELECT count(*) INTO total FROM "shoal".snapshot(low, high, rev, is_past);
+        END IF;
     END IF;
     RETURN json_build_array(entries, more, total);
 END $$;
@@ -270,7 +284,7 @@ BEGIN
 END $$;
 
 -- Executes a put or a deletion as part of revision `rev`.
-CREATE FUNCTION "shoal".change(
+CREATE OR REPLACE FUNCTION "shoal".change(
     op jsonb, rev bigint, now bigint, written bigint,
     OUT result json, OUT changes bigint, OUT size bigint, OUT due bigint
 ) LANGUAGE plpgsql AS $$
@@ -333,6 +347,9 @@ BEGIN
     new.expires := due;
     IF old.key IS NULL THEN
         INSERT INTO "shoal".keys VALUES (new.*);
+        IF "shoal".wait_queue(low) IS NOT NULL THEN
+            PERFORM "shoal".cache_tickets("shoal".wait_queue(low), rev - 1);
+        END IF;
     ELSE
         UPDATE "shoal".keys SET value = new.value, flags = new.flags, modified = new.modified,
             version = new.version, owner = new.owner, ttl = new.ttl, expires = due
@@ -402,7 +419,7 @@ BEGIN
 END $$;
 
 -- Deletes what is no longer needed. This scans whole tables, so it runs every ten minutes.
-CREATE FUNCTION "shoal".sweep(INOUT head "shoal".head, now bigint) LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION "shoal".sweep(INOUT head "shoal".head, now bigint) LANGUAGE plpgsql AS $$
 BEGIN
     DELETE FROM "shoal".receipts WHERE at < now - 3600000;
     DELETE FROM "shoal".history WHERE revision <= head.compacted;
@@ -410,11 +427,12 @@ BEGIN
         SELECT ctid FROM "shoal".guards WHERE at < now - 86400000
         ORDER BY at LIMIT 100000 FOR UPDATE SKIP LOCKED));
     DELETE FROM "shoal".cursors;
+    DELETE FROM "shoal".ticket_cache WHERE revision < head.compacted;
     head.swept := now;
 END $$;
 
 -- Loading a dump changes the table's OID or the system identifier.
-CREATE FUNCTION "shoal".timeline() RETURNS text LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION "shoal".timeline() RETURNS text LANGUAGE plpgsql AS $$
 BEGIN
     RETURN concat_ws('/', (pg_control_system()).system_identifier,
         left(pg_walfile_name(pg_current_wal_lsn()), 8), '"shoal".head'::regclass::oid);
@@ -423,7 +441,7 @@ EXCEPTION WHEN OTHERS THEN  -- managed services may refuse these functions
 END $$;
 
 -- Whether the database may lack writes that were acknowledged on the timeline `previous`.
-CREATE FUNCTION "shoal".has_diverged(previous text) RETURNS boolean LANGUAGE sql AS $$
+CREATE OR REPLACE FUNCTION "shoal".has_diverged(previous text) RETURNS boolean LANGUAGE sql AS $$
     SELECT previous = 'unknown' OR previous <> "shoal".timeline()
 $$;
 

@@ -7,26 +7,21 @@
 
 DO $install$
 DECLARE
-    is_new boolean := to_regclass('"shoal".head') IS NULL;
     caller_timeout text := current_setting('lock_timeout');
+    level_query text := $level$
+-- include level.sql
+    $level$;
+    level int := 0;
     readers text[];
     old_routines oid[];
+    old_places tid[];
     store pg_class;
     statement text;
 BEGIN
 -- IF NOT EXISTS would need the CREATE privilege on the database even if the schema exists.
 IF to_regnamespace('"shoal"') IS NULL THEN CREATE SCHEMA "shoal"; END IF;
 
-IF is_new THEN
-    -- These routines are created with OR REPLACE.
-    SELECT proname INTO statement FROM pg_proc
-    WHERE pronamespace = '"shoal"'::regnamespace AND proname IN (
-        'clock', 'bytes', 'entry', 'snapshot', 'hint', 'events', 'list', 'names', 'compare',
-        'query', 'branches', 'expire', 'compact', 'recover', 'read', 'transact', 'apply', 'write');
-    IF FOUND THEN
-        RAISE duplicate_function USING MESSAGE = format('function %I already exists', statement);
-    END IF;
-
+IF to_regclass('"shoal".head') IS NULL THEN
     -- The tables of level 1.
 
     -- One row.
@@ -81,16 +76,16 @@ IF is_new THEN
         results json NOT NULL
     );
 ELSE
-    -- Requests would wait behind the upgrade's locks, so first see whether the tables' users leave.
+    -- Requests would wait behind the locks that level 2 takes, so see whether other users leave.
     FOR attempt IN 0 .. 10 LOOP
-        PERFORM FROM pg_attribute WHERE attrelid = '"shoal".head'::regclass AND attname = 'level';
-        IF FOUND THEN RETURN; END IF;
+        EXECUTE level_query INTO level;
+        IF level >= 3 THEN RETURN; END IF;
         readers := ARRAY(
             SELECT virtualtransaction FROM pg_locks
             WHERE relation IN ('"shoal".head'::regclass, '"shoal".history'::regclass,
                     '"shoal".leases'::regclass, '"shoal".receipts'::regclass)
                 AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
-                AND pid IS DISTINCT FROM pg_backend_pid()
+                AND pid IS DISTINCT FROM pg_backend_pid() AND level = 1
                 AND (attempt = 0 OR virtualtransaction = ANY (readers)));
         EXIT WHEN cardinality(readers) = 0;
         PERFORM pg_sleep(0.1);
@@ -101,102 +96,155 @@ ELSE
     END IF;
     PERFORM set_config('lock_timeout', '2s', true);
     PERFORM pg_advisory_xact_lock(1936224097, '"shoal".head'::regclass::oid::int);
-    PERFORM FROM pg_attribute WHERE attrelid = '"shoal".head'::regclass AND attname = 'level';
-    IF FOUND THEN
+    EXECUTE level_query INTO level;
+    IF level >= 3 THEN
         PERFORM set_config('lock_timeout', caller_timeout, true);
         RETURN;
     END IF;
     PERFORM set_config('lock_timeout', '500ms', true);
-    LOCK "shoal".status;
+    IF level = 1 THEN LOCK "shoal".status; END IF;
     IF EXISTS (SELECT FROM "shoal".head WHERE version <> 1) THEN
         RAISE feature_not_supported USING MESSAGE = 'the schema belongs to a later release';
     END IF;
-    DROP FUNCTION "shoal".change(jsonb, bigint, bigint);
+    DROP FUNCTION IF EXISTS "shoal".change(jsonb, bigint, bigint);
 END IF;
-old_routines := ARRAY(SELECT oid FROM pg_proc WHERE pronamespace = '"shoal"'::regnamespace);
+SELECT coalesce(array_agg(oid), '{}'), array_agg(ctid) INTO old_routines, old_places
+FROM pg_proc WHERE pronamespace = '"shoal"'::regnamespace;
 
--- The tables of level 2.
+IF level < 2 THEN
+    -- The tables of level 2.
 
-ALTER TABLE "shoal".head
-    ADD level int NOT NULL DEFAULT 2,              -- grows with each compatible change
-    ADD updates bigint NOT NULL DEFAULT 0,
-    ADD generation bigint NOT NULL DEFAULT 0,      -- updates / 32, so that most updates are HOT
-    ADD written bigint NOT NULL DEFAULT 0,         -- the bytes ever added to the history
-    ADD swept bigint NOT NULL DEFAULT 0,           -- when `sweep` last ran
-    ADD next_xid bigint NOT NULL DEFAULT 0,        -- `commits` has no rows of earlier transactions,
-    ADD open_xids bigint[] NOT NULL DEFAULT '{}',  -- except of these
-    ADD PRIMARY KEY (generation);
+    ALTER TABLE "shoal".head
+        ADD level int NOT NULL DEFAULT 2,              -- for earlier clients; see level.sql
+        ADD updates bigint NOT NULL DEFAULT 0,
+        ADD generation bigint NOT NULL DEFAULT 0,      -- updates / 32, so that most updates are HOT
+        ADD written bigint NOT NULL DEFAULT 0,         -- the bytes ever added to the history
+        ADD swept bigint NOT NULL DEFAULT 0,           -- when `sweep` last ran
+        ADD next_xid bigint NOT NULL DEFAULT 0,        -- `commits` has no earlier transactions,
+        ADD open_xids bigint[] NOT NULL DEFAULT '{}',  -- except these
+        ADD PRIMARY KEY (generation);
 
-ALTER TABLE "shoal".history
-    ADD written bigint NOT NULL DEFAULT 0,  -- before this revision
-    ADD is_deletion boolean NOT NULL DEFAULT false;
+    ALTER TABLE "shoal".history
+        ADD written bigint NOT NULL DEFAULT 0,  -- before this revision
+        ADD is_deletion boolean NOT NULL DEFAULT false;
 
-ALTER TABLE "shoal".leases DROP CONSTRAINT leases_pkey, ADD PRIMARY KEY (id, expires);
-CREATE INDEX ON "shoal".leases (expires);
+    ALTER TABLE "shoal".leases DROP CONSTRAINT leases_pkey, ADD PRIMARY KEY (id, expires);
+    CREATE INDEX ON "shoal".leases (expires);
 
-ALTER TABLE "shoal".receipts
-    ADD generation bigint NOT NULL DEFAULT 0,  -- number / 32
-    DROP CONSTRAINT receipts_pkey,
-    ADD PRIMARY KEY (sender, generation);
+    ALTER TABLE "shoal".receipts
+        ADD generation bigint NOT NULL DEFAULT 0,  -- number / 32
+        DROP CONSTRAINT receipts_pkey,
+        ADD PRIMARY KEY (sender, generation);
 
--- A cache for `claim`: as of `revision`, a queue had no free key before these positions.
-CREATE UNLOGGED TABLE "shoal".cursors (
+    -- A cache for `claim`: as of `revision`, a queue had no free key before these positions.
+    CREATE UNLOGGED TABLE "shoal".cursors (
+        prefix bytea,
+        revision bigint,
+        claims bytea NOT NULL,
+        scheduled bytea,
+        next_ready bytea NOT NULL,
+        next_scheduled bytea,
+        PRIMARY KEY (prefix, revision)
+    );
+
+    -- The jobs that `enqueue` has added, until `admit` turns them into keys.
+    CREATE TABLE "shoal".incoming (
+        xid bigint,
+        prefix bytea,  -- of all keys that the queue's jobs can have
+        at timestamptz,
+        id text,
+        key bytea NOT NULL,
+        value bytea NOT NULL,
+        marker bytea,  -- the key that prevents duplicates
+        ttl bigint NOT NULL,
+        PRIMARY KEY (xid, prefix, at, id)
+    );
+    CREATE INDEX ON "shoal".incoming (marker) WHERE marker IS NOT NULL;
+
+    -- One row for each transaction and queue in `incoming`, so that an open transaction with many
+    -- jobs costs other requests nothing. A loaded dump may contain the ID of a current transaction.
+    CREATE TABLE "shoal".commits (
+        xid bigint,
+        prefix bytea,
+        started timestamptz,  -- `admit` continues from this value of `incoming.at`
+        PRIMARY KEY (xid, prefix, started)
+    );
+
+    -- The latest fencing token that has passed `guard`, for each lock and election.
+    CREATE TABLE "shoal".guards (
+        prefix bytea PRIMARY KEY,
+        fencing bigint NOT NULL,
+        at bigint NOT NULL
+    );
+    CREATE INDEX ON "shoal".guards (at);
+
+    -- The routines of level 1 read this view first. A call that was waiting during the upgrade
+    -- therefore fails before it uses a changed table, and its client retries.
+    CREATE FUNCTION "shoal".restart_call() RETURNS boolean LANGUAGE plpgsql AS $$
+    BEGIN
+        RAISE serialization_failure USING MESSAGE = 'the schema was upgraded during this call';
+    END $$;
+    CREATE OR REPLACE VIEW "shoal".status AS
+    SELECT head, "shoal".restart_call() AS is_recovered FROM "shoal".head;
+END IF;
+
+-- The tables of level 3. They are unlogged, so publications and their subscribers are unaffected.
+
+-- A cache for `tickets`: a wait queue's keys were created after `revision`, or at one of `earlier`.
+CREATE UNLOGGED TABLE "shoal".ticket_cache (
     prefix bytea,
     revision bigint,
-    claims bytea NOT NULL,
-    scheduled bytea,
-    next_ready bytea NOT NULL,
-    next_scheduled bytea,
+    earlier bigint[] NOT NULL,
     PRIMARY KEY (prefix, revision)
 );
 
--- The jobs that `enqueue` has added, until `admit` turns them into keys.
-CREATE TABLE "shoal".incoming (
-    xid bigint,
-    prefix bytea,  -- of all keys that the queue's jobs can have
-    at timestamptz,
-    id text,
-    key bytea NOT NULL,
-    value bytea NOT NULL,
-    marker bytea,  -- the key that prevents duplicates
-    ttl bigint NOT NULL,
-    PRIMARY KEY (xid, prefix, at, id)
-);
-CREATE INDEX ON "shoal".incoming (marker) WHERE marker IS NOT NULL;
+-- Rows that are deleted at once: to queue `send_hint`, or to learn a subtransaction's ID.
+CREATE UNLOGGED TABLE "shoal".scratch (channel text, hint text);
 
--- One row for each transaction and queue in `incoming`, so that an open transaction with many jobs
--- costs other requests nothing. A loaded dump may contain the ID of a current transaction.
-CREATE TABLE "shoal".commits (
-    xid bigint,
-    prefix bytea,
-    started timestamptz,
-    PRIMARY KEY (xid, prefix, started)
-);
-
--- The latest fencing token that has passed `guard`, for each lock and election.
-CREATE TABLE "shoal".guards (prefix bytea PRIMARY KEY, fencing bigint NOT NULL, at bigint NOT NULL);
-CREATE INDEX ON "shoal".guards (at);
-
--- The routines of level 1 read this view first. A call that was waiting during the upgrade
--- therefore fails before it uses a changed table, and its client retries.
-CREATE FUNCTION "shoal".restart_call() RETURNS boolean LANGUAGE plpgsql AS $$
-BEGIN
-    RAISE serialization_failure USING MESSAGE = 'the schema was upgraded during this call';
-END $$;
-CREATE OR REPLACE VIEW "shoal".status AS
-SELECT head, "shoal".restart_call() AS is_recovered FROM "shoal".head;
+-- include tickets.sql
 
 -- include routines.sql
 
 -- include queues.sql
 
--- include application.sql
+-- include enqueue.sql
+
+-- include guard.sql
+
+CREATE CONSTRAINT TRIGGER send_hint AFTER INSERT ON "shoal".scratch INITIALLY DEFERRED
+FOR EACH ROW WHEN (NEW.channel IS NOT NULL) EXECUTE FUNCTION "shoal".send_hint();
+ALTER TABLE "shoal".scratch ENABLE ALWAYS TRIGGER send_hint;
+
+-- OR REPLACE must not have replaced a function of the application.
+SELECT proname INTO statement FROM pg_proc
+WHERE oid = ANY (old_routines) AND ctid <> ALL (old_places) AND CASE level
+    WHEN 0 THEN true
+    WHEN 1 THEN proname NOT IN (
+        'clock', 'bytes', 'entry', 'snapshot', 'hint', 'events', 'list', 'names', 'compare',
+        'query', 'branches', 'expire', 'compact', 'recover', 'read', 'transact', 'apply', 'write')
+    ELSE proname IN (
+        'wait_queue', 'tickets', 'cache_tickets', 'send_hint', 'markers', 'mark_passed',
+        'await_marked')
+END;
+IF FOUND THEN
+    RAISE duplicate_function USING MESSAGE = format('function %I already exists', statement);
+END IF;
+
+-- See stubs.sql.
+FOR statement IN
+    SELECT p.oid::regprocedure FROM pg_proc p JOIN pg_namespace n ON n.oid = pronamespace
+    WHERE n.oid = '"shoal"'::regnamespace AND proname IN ('enqueue', 'guard')
+        AND prosrc LIKE '%shoal postgresql sql%' AND pg_has_role(nspowner, 'USAGE')
+LOOP
+    EXECUTE 'DROP FUNCTION ' || statement;
+END LOOP;
 
 -- The new objects get the owner and the privileges of `keys`.
 SELECT * INTO store FROM pg_class WHERE oid = '"shoal".keys'::regclass;
 FOR statement IN
     WITH objects (kind, name) AS (
-        SELECT 'TABLE', '"shoal".' || unnest('{cursors, incoming, commits, guards}'::text[])
+        SELECT 'TABLE', '"shoal".' || unnest('{ticket_cache, scratch}'::text[]
+            || CASE WHEN level < 2 THEN '{cursors, incoming, commits, guards}'::text[] END)
         UNION ALL
         SELECT 'ROUTINE', oid::regprocedure::text FROM pg_proc
         WHERE pronamespace = store.relnamespace AND oid <> ALL (old_routines)
@@ -212,5 +260,10 @@ FOR statement IN
 LOOP
     EXECUTE statement;
 END LOOP;
+
+-- This calls the function as the table's owner, so it must follow the change of owners.
+CREATE INDEX ON "shoal".keys ("shoal".wait_queue(key), created)
+WHERE "shoal".wait_queue(key) IS NOT NULL;
+
 PERFORM set_config('lock_timeout', caller_timeout, true);
 END $install$;

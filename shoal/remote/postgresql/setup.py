@@ -16,7 +16,7 @@ from shoal.remote.postgresql.link import Failure
 _MISSING: Final = ("3F000", "42P01")
 
 _HEAD: Final = """
-SELECT json_build_array(version, coalesce(to_jsonb(h) -> 'level', '1'), channel, pg_backend_pid(),
+SELECT json_build_array(version, ({level}), channel, pg_backend_pid(),
     (SELECT pg_has_role(relowner, 'USAGE') FROM pg_class WHERE oid = h.tableoid))
 FROM "shoal".head h
 """
@@ -29,6 +29,12 @@ SELECT 1, 1, 0, 0, 'shoal_' || md5(gen_random_uuid()::text)
 WHERE EXISTS (SELECT FROM pg_index WHERE indrelid = '"shoal".keys'::regclass) AND NOT EXISTS (
     SELECT FROM "shoal".head UNION ALL SELECT FROM "shoal".keys
     UNION ALL SELECT FROM "shoal".history UNION ALL SELECT FROM "shoal".leases)
+"""
+
+_HIDDEN: Final = """
+SELECT relname FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+WHERE nspname = '{name}' AND relname = ANY ('{{{tables}}}') AND row_security_active(c.oid)
+    AND NOT EXISTS (SELECT FROM pg_policy WHERE polrelid = c.oid)
 """
 
 _IS_NEAR_LIMIT: Final = """
@@ -55,6 +61,7 @@ async def prepare(connection: Connection, name: str, *, create: bool) -> Head:
         Refused: The schema is unusable.
     """
     try:
+        await _check_row_security(connection, name)
         try:
             head = await read_head(connection, name)
         except Failure as error:
@@ -75,10 +82,20 @@ async def prepare(connection: Connection, name: str, *, create: bool) -> Head:
     return head
 
 
+async def _check_row_security(connection: Connection, name: str) -> None:
+    """Without a policy, a table would look empty."""
+    if table := await connection.run(_HIDDEN.format(name=name, tables=",".join(schema.TABLES))):
+        raise Refused(
+            f"row-level security hides the table {table.decode()!r} of the schema {name!r}: "
+            "disable it, or add a policy that allows all rows"
+        )
+
+
 async def read_head(connection: Connection, name: str) -> Head:
     """Read the table `head`, and add its row if the database comes from a schema-only dump."""
-    found = await connection.run(schema.qualify(_HEAD, name))
-    found = found or await connection.run(schema.qualify(f"{_INITIALISE}; {_HEAD}", name))
+    query = schema.qualify(_HEAD, name).format(level=schema.level_sql(name))
+    found = await connection.run(query)
+    found = found or await connection.run(f"{schema.qualify(_INITIALISE, name)}; {query}")
     if not found:
         raise Refused(f"the schema {name!r} has lost its data: the table `head` is empty")
     head = Head(*json.loads(found))
@@ -87,15 +104,8 @@ async def read_head(connection: Connection, name: str) -> Head:
             f"the schema {name!r} has version {head.version}, but this release of Shoal supports "
             f"only version {schema.VERSION}"
         )
-    connection.advice = "" if head.level >= schema.LEVEL else upgrade_advice(name)
+    connection.advice = "" if head.level >= schema.LEVEL else schema.upgrade_advice(name)
     return head
-
-
-def upgrade_advice(name: str) -> str:
-    """Return how an administrator upgrades the schema `name`."""
-    return (
-        f"Upgrade the schema as its owner: `shoal postgresql sql --schema {name} | psql DATABASE`"
-    )
 
 
 async def _create(connection: Connection, name: str) -> Head:
