@@ -40,7 +40,8 @@ def _cluster_problem(core: NodeCore) -> str:
         alive = {id_ for id_, known in servers.items() if known.is_alive}
         return describe_leader_wait(set(voters.voters), names, alive)
     if raft.id not in voters.voters or (voters.is_joint and raft.id not in voters.voters_outgoing):
-        return "catching up with the leader; not a voter yet"
+        cause = core.server.problem if core.server else ""
+        return f"{cause or 'catching up with the leader'}; not a voter yet"
     return ""
 
 

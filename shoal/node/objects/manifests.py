@@ -127,11 +127,6 @@ def read_manifest(store: Store, server: str) -> Manifest | None:
     return None if entry is None else _decode(entry.value)
 
 
-def has_object(store: Store, server: str, name: str) -> bool:
-    """Return whether `server` has published that it supports the replicated object `name`."""
-    return isinstance((read_manifest(store, server) or {}).get(name), Published)
-
-
 def class_in(manifest: Manifest | None, server: str, name: str) -> Published | str:
     """Return a server's class of an object, or the reason why the server cannot run the object."""
     found = None if manifest is None else manifest.get(name)

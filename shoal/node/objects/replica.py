@@ -32,7 +32,7 @@ from shoal.node.objects import messages
 from shoal.node.objects.definition import ServerDefinition
 from shoal.node.objects.instance import CHECK, EMPTY, CommandId, Entry, Header, Instance, Saved
 from shoal.node.objects.journal import Journal
-from shoal.node.objects.manifests import IN_USE, MANIFESTS, has_object, keys_under, read_manifest
+from shoal.node.objects.manifests import IN_USE, MANIFESTS, Published, keys_under, read_manifest
 from shoal.node.state.replica import CannotRestore, CannotSnapshot, Replica
 
 _VERSION: Final = b"\x01"
@@ -197,12 +197,9 @@ class ObjectReplica(Replica):
         return messages.RETURNED
 
     def may_vote(self, server: str, *, replaces: bool) -> bool:  # noqa: ARG002
-        """Return whether `server` may become a voter.
+        """Return whether `server` can run every object in use that any other server can.
 
-        A replicated object is in use once the object has received a command. If no object is in
-        use, the result is True. Otherwise, `server` must have published a manifest, the list of the
-        objects that `server` can run. The manifest must include every object in use. An object that
-        is in no server's manifest is exempt.
+        A voter that cannot run an object would pause its commands.
         """
         store = self.store
         names = keys_under(store, IN_USE)
@@ -210,10 +207,18 @@ class ObjectReplica(Replica):
             return False
         servers = keys_under(store, MANIFESTS)
         return all(
-            has_object(store, server, name)
-            or not any(has_object(store, other, name) for other in servers)
+            self._can_run(server, name) or not any(self._can_run(other, name) for other in servers)
             for name in names
         )
+
+    def _can_run(self, server: str, name: str) -> bool:
+        """Compare the versions here, because a learner reports an outdated class only later."""
+        published = (read_manifest(self.store, server) or {}).get(name)
+        if not isinstance(published, Published):
+            return False
+        stored = self.instances[name].stored_version if name in self.instances else 0
+        is_outdated = 0 < published.contract.snapshot_version < stored  # Shoal 0.4 publishes 0
+        return not is_outdated and self.control.supports(server, control_name(name))
 
     # --- snapshots
 

@@ -13,6 +13,8 @@ import shoal
 import shoal.sync
 from shoal.node.core import NodeCore
 from shoal.node.objects import handle, messages, replica
+from shoal.node.objects.health import Health
+from shoal.node.objects.manifests import read_manifest
 from shoal.node.wire.messages import RequestKind
 from tests.shoal.objects.shop import (
     NewShop,
@@ -243,6 +245,36 @@ def test_a_server_with_older_code_keeps_the_commands_for_later(tmp_path, monkeyp
                     await one.put("key", b"")
         async with server("n1", tmp_path, NewShop) as one:
             assert await one.replicated("shop", NewShop).call(NewShop.stock, "pen") == 5
+
+    play(story)
+
+
+@dataclass
+class MigratedShop(Shop):
+    snapshot_version = 2
+
+
+@dataclass
+class RaisedShop(Shop):
+    version = 2
+
+
+@pytest.mark.parametrize("newer", [MigratedShop, RaisedShop])
+def test_a_server_with_an_outdated_class_gets_no_vote(tmp_path, monkeypatch, newer):
+    monkeypatch.setattr(Health, "lasting_blockage", lambda *_: "")  # the learner reports too late
+
+    async def story():
+        async with server("n1", tmp_path, newer) as one:
+            shop, leader = one.replicated("shop", Shop), one.machine.store
+            await eventually(shop.call, Shop.add, "pen")
+            async with server("n2", tmp_path, Shop, one) as two:
+                learner = two.machine.store.raft.id
+                await until(lambda: read_manifest(leader.replica.store, learner))
+                assert not leader.replica.may_vote(learner, replaces=False)
+                assert await shop.call(Shop.add, "pen") == 2
+                await until(lambda: "newer class; not a voter yet" in two.why_not_ready())
+            async with server("n2", tmp_path, newer, one):
+                await until(lambda: len(leader.raft.configuration.voters) == 2)
 
     play(story)
 
