@@ -172,7 +172,7 @@ class Draft(Reader):
             self.apply(Invalidate(tuple(self._ended)))
         self.give_up()
         if results is None:
-            raise ConsulError(500, "all was done, but the answer is too large")
+            raise ConsulError(500, "the write was applied, but its response is too large")
         return results
 
     def give_up(self) -> None:

@@ -43,6 +43,6 @@ def test_a_transaction_with_an_oversized_response_reports_that_it_was_applied() 
         ["KV", {"Verb": "get-tree", "Key": "large/"}],
     ]
 
-    with pytest.raises(ConsulError, match="all was done, but the answer is too large"):
+    with pytest.raises(ConsulError, match="the write was applied, but its response is too large"):
         state.write(transactions.run, steps)
     assert state.read(keys.get, "a").value["Value"] == b"v"
