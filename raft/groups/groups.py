@@ -247,8 +247,8 @@ class Groups(Generic[M]):
         `source` has no replica, so it can be repeated after a crash, also on `source`. A group runs
         one move at a time, and finishes it even if the caller or the leader fails.
 
-        A host runs four moves to each target at a time, or up to 32 while they end quickly, and
-        queues the rest.
+        A host runs four moves at a time, or up to 32 while they end quickly, and at least one for
+        each target. It queues the rest.
 
         The move is rolled back, and its learner removed, when `target` or a majority of the new
         voters has been silent for ten election timeouts, or after 600 seconds without progress. A

@@ -17,8 +17,8 @@ from raft.server.window import WINDOW_MIN
 SNAPSHOTS_MAX: Final = 4
 SNAPSHOTS_PER_PEER_MAX: Final = 2
 
-#: The limit on the moves to one host starts low, because the heartbeats of many waiting learners
-#: fill a slow link. Each quick move raises it.
+#: The limit on running moves starts low, because the heartbeats of many waiting learners fill a
+#: slow link. Each quick move raises it for its target.
 MOVES_MIN: Final = 4
 MOVES_MAX: Final = 32
 #: No further move to a host starts while the running ones copy this many bytes.
@@ -99,13 +99,16 @@ class MoveQueue:
         self._limits: dict[str, int] = {}
 
     def has_room(self, target: str, now: float) -> bool:
-        running = self._running.pop(target, {})
-        if running := {number: each for number, each in running.items() if each[1] > now}:
-            self._running[target] = running
-        else:
-            self._limits.pop(target, None)
-        size = sum(size for size, *_ in running.values())
-        return len(running) < self._limits.get(target, MOVES_MIN) and size < MOVE_BYTES_MAX
+        """Return whether a move may start. Every target may have one, whatever the others do."""
+        for host, moves in list(self._running.items()):
+            self._running[host] = {number: each for number, each in moves.items() if each[1] > now}
+            if not self._running[host]:
+                del self._running[host]
+                self._limits.pop(host, None)
+        if (running := self._running.get(target)) is None:
+            return True
+        count, size = sum(map(len, self._running.values())), sum(it[0] for it in running.values())
+        return count < self._limits.get(target, MOVES_MIN) and size < MOVE_BYTES_MAX
 
     def renew(self, target: str, number: int, raft: Raft, now: float) -> None:
         """Count a move as running for the next election timeout."""

@@ -70,6 +70,18 @@ def test_only_quick_moves_raise_the_limit():
     assert counts == [4, 5, 6, 5]
 
 
+def test_the_targets_share_the_limit_but_each_may_have_one_move():
+    queue, raft = transfers.MoveQueue(), SimpleNamespace(config=Config(), log_size=1, snapshot=None)
+    started = ""
+    for number, target in enumerate("dededeff"):
+        if queue.has_room(target, 0.0):
+            queue.renew(target, number, raft, 0.0)
+            started += target
+
+    assert started == "dedef"
+    assert queue.has_room("d", 1.0)
+
+
 def created(count, size, sources="a", **options):
     cluster, groups = GroupCluster(1, **options), [f"g{number}" for number in range(count)]
     calls = [
