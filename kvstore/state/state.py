@@ -213,6 +213,8 @@ class State:
         Each move is a planned change to one key. The limits are the quotas and the maximum number
         of keys that one session may own or lock (`Config.session_keys_max`).
         """
+        if self._is_far_from_limits(moves):
+            return None
         changes = []
         for _, old, _, lock_and_ttl in moves:
             changes.append((None if old is None else old[LOCK_AND_TTL], lock_and_ttl))
@@ -235,6 +237,17 @@ class State:
         ):
             return None
         return self.quotas.exceeded(growth)
+
+    def _is_far_from_limits(self, moves: Sequence[Move]) -> bool:
+        """Check cheap upper bounds, which ignore what the moves free."""
+        growth, keys_max = 0, self.config.session_keys_max - len(moves)
+        count = self.sessions.key_count
+        for key, _, size, new in moves:
+            if size is not None:
+                growth += 4 * len(key) + size  # A character has at most four bytes.
+            if new is not None and count(new[LOCK_SESSION]) + count(new[OWNER]) > keys_max:
+                return False
+        return not self.limited or growth <= self.quotas.headroom
 
     # --- the rest of the `Writer` interface
 

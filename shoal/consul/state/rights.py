@@ -100,12 +100,11 @@ class Rights:
         """
         if store is not self._store:  # `state` would complete a large deletion of KV entries
             self._rows = store.state.tree.records
-        changed = self._rows.get(_CHANGED)  # each change creates a new row
-        is_same = store is self._store and changed is self._changed
-        if not is_same or len(self._known) >= _CACHE_MAX:
-            self._store, self._changed = store, changed
-            self._known.clear()
-            self._settings = Reader(store, EVERYTHING, 0.0).record("settings", ACL) or {}
+        elif self._rows.get(_CHANGED) is self._changed and len(self._known) < _CACHE_MAX:
+            return  # each change creates a new row
+        self._store, self._changed = store, self._rows.get(_CHANGED)
+        self._known.clear()
+        self._settings = Reader(store, EVERYTHING, 0.0).record("settings", ACL) or {}
 
     def of(self, store: Store, secret: str, at: float) -> Access:
         """Return the permissions of the ACL token `secret` at the time `at` (seconds since 1970).

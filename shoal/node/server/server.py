@@ -433,11 +433,12 @@ class StoreServer:
         self._is_scheduled = True  # outputs produced in the meantime are handled below
         try:
             store = self._store
-            while (output := store.poll()) is not None or self._deferred:
-                if output is None:
-                    self._deferred.pop(0)()
-                else:
+            while True:
+                while (output := store.poll()) is not None:
                     self.take(output)
+                if not self._deferred:
+                    break
+                self._deferred.pop(0)()
             if self._is_member_due:
                 self._is_member_due = False
                 self._pump()
