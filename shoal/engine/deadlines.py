@@ -42,6 +42,8 @@ class DeadlineClock:
         self._due = inf
         self._timer: asyncio.TimerHandle | None = None
         self._is_reading = False
+        # The clock of the scheduled check's loop. On Python 3.11, finding a loop is a system call.
+        self._now: Callable[[], float] = _loop_time
 
     def time(self) -> float:
         """Return the event loop's time in seconds, minus the time for which the loop was blocked.
@@ -49,7 +51,7 @@ class DeadlineClock:
         Blocking may go undetected while no timer is pending. As with `time.monotonic`, only the
         difference between two readings is meaningful.
         """
-        now = asyncio.get_running_loop().time()
+        now = self._now()
         if now > self._due + LATE and not self._is_reading:
             self._read_first(now)
         return now - self._held_up
@@ -85,7 +87,7 @@ class DeadlineClock:
         if self._timer is not None:
             self._timer.cancel()
         self._due = min(due, loop.time() + STEP)
-        self._timer = loop.call_at(self._due, self._look)
+        self._timer, self._now = loop.call_at(self._due, self._look), loop.time
 
     def _read_first(self, now: float) -> None:
         """Subtract the time that the event loop spent blocked from this clock, to extend timeouts.
@@ -114,7 +116,7 @@ class DeadlineClock:
             # Fire anyway; otherwise requests on a repeatedly blocked loop would never time out.
             self._held_up += now - self._due
         self._is_reading = False
-        self._due, self._timer = inf, None
+        self._due, self._timer, self._now = inf, None, _loop_time
         # Use the same sum as below, because rounding in a subtraction could make the next check due
         # immediately.
         for alarm in [each for each in self._waiting if each.until + self._held_up <= now]:
@@ -122,6 +124,10 @@ class DeadlineClock:
             loop.call_soon(alarm.ring)  # after the tasks whose responses just arrived
         if self._waiting:
             self._look_at(min(each.until for each in self._waiting) + self._held_up)
+
+
+def _loop_time() -> float:
+    return asyncio.get_running_loop().time()
 
 
 class Timer:

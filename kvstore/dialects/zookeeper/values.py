@@ -90,7 +90,7 @@ class CreateMode(IntEnum):
         return "TTL" in self._name_
 
 
-@attrs.frozen
+@attrs.define(unsafe_hash=True)  # not frozen, because each write builds one
 class Stat:
     """The metadata of a node, as ZooKeeper reports it.
 

@@ -24,6 +24,23 @@ _SLICES: Final = 4
 _RELEASED: Final = 32_768
 
 
+class _Step:
+    """The limits of a step that begins with the entry at `index`."""
+
+    def __init__(self, store: Store, index: int) -> None:
+        self._state = state = store.state
+        self._index_max = index + ENTRIES_MAX
+        self._applied_max = state.applied + ENTRIES_MAX  # an entry may hold many commands
+        self._sequence_max = state.tree.history.sequence + CHANGES_MAX
+
+    def is_over(self, index: int) -> bool:
+        return (
+            index >= self._index_max
+            or self._state.applied >= self._applied_max
+            or self._state.tree.history.sequence >= self._sequence_max
+        )
+
+
 class StepwiseApplier:
     """Applies entries to a replica and its watches.
 
@@ -45,18 +62,11 @@ class StepwiseApplier:
             return replica.results(results)
         store, included, apply = replica.store, replica.index, replica.apply
         store.sliced = True
-        history = store.state.tree.history
-        index_max, sequence_max = entries.first_index + ENTRIES_MAX, history.sequence + CHANGES_MAX
-        applied_max = store.applied_index + ENTRIES_MAX  # an entry may hold many commands
+        step = _Step(store, entries.first_index) if len(entries.payloads) > 1 else None
         for index, entry in entries.commands():
-            if (
-                index >= index_max
-                or history.sequence >= sequence_max
-                or store.applied_index >= applied_max
-            ):
+            if step is not None and step.is_over(index):
                 yield
-                index_max, sequence_max = index + ENTRIES_MAX, history.sequence + CHANGES_MAX
-                applied_max = store.applied_index + ENTRIES_MAX
+                step = _Step(store, index)
             try:
                 results.append(apply(index, entry) if index > included else None)
             except CannotApply as error:
@@ -69,7 +79,7 @@ class StepwiseApplier:
             if replica.store is not store:  # the entry restored a snapshot
                 garbage = contents(store)
                 store = replica.store
-                store.sliced, history = True, store.state.tree.history
+                store.sliced, step = True, _Step(store, index)
                 self._watches.reset(store)
                 yield from releasing(garbage)
         return replica.results(results)

@@ -135,10 +135,14 @@ def _attempt(steps: Steps[object]) -> Steps[object]:
     """Return the result of `steps`, or an error message if they raise an exception."""
     try:
         return (yield from steps)
-    except MemoryError:
-        raise
     except Exception as error:  # noqa: BLE001 - an exception would stop every server
-        return f"not a request of this version: {type(error).__name__}"
+        return _rejection(error)
+
+
+def _rejection(error: Exception) -> str:
+    if isinstance(error, MemoryError):
+        raise error
+    return f"not a request of this version: {type(error).__name__}"
 
 
 def _mapping(function: Callable[..., T], items: Iterable[tuple[Any, ...]]) -> Steps[list[T]]:
@@ -249,10 +253,19 @@ class ZookeeperReplica(FrontendReplica):
 
     def run(self, request: bytes, now: int) -> bytes:
         """Apply a log entry's request, and return the msgpack-encoded pair (new zxid, result)."""
-        return self._in_steps(self._firing(self._responding(request, now)))
+        try:
+            kind, *fields = msgpack.unpackb(request, use_list=False)
+            answer = _HANDLERS[kind](self, now, *fields)
+        except Exception as error:  # noqa: BLE001 - an exception would stop every server
+            answer = _rejection(error)
+        if type(answer) is GeneratorType:
+            return self._in_steps(self._firing(self._responding(answer)))
+        return self._response(answer)
 
-    def _responding(self, request: bytes, now: int) -> Steps[bytes]:
-        answer = yield from _attempt(self._dispatch(request, now))
+    def _responding(self, steps: Steps[object]) -> Steps[bytes]:
+        return self._response((yield from _attempt(steps)))
+
+    def _response(self, answer: object) -> bytes:
         return bytes(msgpack.packb((self.store.applied_index, answer)))
 
     def _firing(self, steps: Steps[bytes]) -> Steps[bytes]:
@@ -263,11 +276,6 @@ class ZookeeperReplica(FrontendReplica):
                 yield
         except StopIteration as end:
             return bytes(end.value)
-
-    def _dispatch(self, request: bytes, now: int) -> Steps[object]:
-        kind, *fields = msgpack.unpackb(request, use_list=False)
-        answer = _HANDLERS[kind](self, now, *fields)
-        return (yield from answer) if type(answer) is GeneratorType else answer
 
     def _apply_write(self, index: int, data: bytes, milliseconds: int | None) -> bytes:
         if data.startswith(REQUEST):

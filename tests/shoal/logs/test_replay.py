@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import lzma
 from pathlib import Path
-from types import SimpleNamespace
 
 import msgpack
 import pytest
@@ -12,6 +11,7 @@ import pytest
 import shoal
 from kvstore import Watches
 from kvstore.steps import complete
+from raft import Entries
 from raft.statemachine.control import ACTIVATE, control_entry
 from shoal.consul.state.replica import ConsulReplica
 from shoal.etcd.state.replica import EtcdReplica
@@ -59,7 +59,7 @@ def test_a_server_that_works_in_steps_agrees_with_one_that_does_not(path):
 
     for index, entry, *_ in rows(path):
         cut.store.state.slice_size = 1
-        entries = SimpleNamespace(first_index=index, commands=[(index, entry)].__iter__)
+        entries = Entries(index, ((index, 1),), (entry,))
         assert complete(applier.apply(entries)) == whole.results([whole.apply(index, entry)])
         assert cut.snapshot() == whole.snapshot(), f"after entry {index}"
 
