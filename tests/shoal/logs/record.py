@@ -16,7 +16,7 @@ import lzma
 import sys
 import tempfile
 import time
-from contextlib import suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from decimal import Decimal
@@ -32,11 +32,12 @@ from kazoo.security import make_digest_acl
 import kvstore as kv
 import shoal
 import shoal.consul.testing
-import shoal.etcd
 import shoal.sync
-import shoal.zookeeper
+from shoal.frontend.hosting import Host
+from shoal.frontend.testing import RunningServer
 from shoal.node.objects.definition import ServerDefinition
 from shoal.node.objects.replica import ObjectReplica
+from shoal.node.state.digests import PendingDigest
 from shoal.node.state.replica import Replica
 
 #: Seconds for the shortest TTLs to run out, so that the log has expiries too.
@@ -54,6 +55,14 @@ def call(method, url, body=None, **headers):
         return json.loads(text)
     except ValueError:
         return text
+
+
+@contextmanager
+def in_process(kind, **flags):
+    """Run a test server in this process, where `record` sees its entries."""
+    with closing(Host()) as host:
+        host.open(kind, 1, flags)
+        yield RunningServer(host)
 
 
 def node():
@@ -134,11 +143,32 @@ def queue():
                 store.execute(command)
 
 
+def batches():
+    """Concurrent writes, which share entries from store version 3. Some are refused."""
+
+    async def main(directory):
+        async with shoal.Node("n1", directory=directory, bind="127.0.0.1:0", timeout=60) as store:
+            await store.put("first", b"")
+            for _ in range(3):
+                await asyncio.gather(
+                    *(store.put(f"keys/{number % 7}", b"%d" % number) for number in range(20)),
+                    *(store.put("once", b"%d" % number, if_revision=0) for number in range(3)),
+                    *(store.increment(key) for key in ("count", "count", "first")),
+                    store.delete("keys/3"),
+                    store.execute(kv.DeleteRange("keys/5")),
+                    store.execute(kv.Lock("held", "missing")),
+                    return_exceptions=True,
+                )
+
+    with tempfile.TemporaryDirectory() as directory:
+        asyncio.run(main(directory))
+
+
 def etcd():
     def text(value):
         return base64.b64encode(value.encode()).decode()
 
-    with shoal.etcd.server(bcrypt_cost=4) as server:
+    with in_process("etcd", bcrypt_cost="4") as server:
 
         def post(path, **body):
             return call("POST", f"{server.url}/v3/{path}", body)
@@ -170,7 +200,7 @@ def etcd():
 
 
 def zookeeper():
-    with shoal.zookeeper.server() as server:
+    with in_process("zookeeper") as server:
         client, other = KazooClient(str(server)), KazooClient(str(server))
         client.start(60)
         other.start(60)
@@ -296,8 +326,6 @@ def with_objects(rows):
 
 def compared(replica):
     """Return the digest that servers compare, which later releases must compute identically."""
-    from shoal.node.state.digests import PendingDigest  # noqa: PLC0415 - 0.3.3 lacks it
-
     pending = PendingDigest(replica.index, replica.store.view(), replica.digest_extra())
     while (digest := pending.step()) is None:
         pass
@@ -309,17 +337,18 @@ def record(directory, *names):
     rows, apply = [], Replica.apply
 
     def recorded(replica, index, entry):
+        replica.store.sliced = False  # the digest needs the whole effect of the entry
         result = apply(replica, index, entry)
-        more = [compared(replica)] if hasattr(replica, "digest_extra") else []
-        rows.append((index, entry, replica.store.digest(), *more))
+        rows.append((index, entry, replica.store.digest(), compared(replica)))
         return result
 
     Replica.apply = recorded
-    for workload in (node, queue, etcd, zookeeper, consul, objects):
+    for workload in (node, queue, batches, etcd, zookeeper, consul, objects):
         if names and workload.__name__ not in names:
             continue
         rows.clear()
         workload()
+        assert rows, f"{workload.__name__} applied no entry in this process"
         if workload is objects:
             rows[:] = with_objects(rows)
         (directory / f"{workload.__name__}.xz").write_bytes(lzma.compress(msgpack.packb(rows)))

@@ -27,8 +27,8 @@ REPLICAS = {
     "zookeeper": ZookeeperReplica,
     "consul": ConsulReplica,
 }
-#: Release 0.4 and earlier cannot run the queue's workload.
-WORKLOADS = REPLICAS | {"queue": ObjectReplica}
+#: Release 0.4 and earlier cannot run the last two.
+WORKLOADS = REPLICAS | {"queue": ObjectReplica, "batches": ObjectReplica}
 HERE = Path(__file__).parent
 logs = pytest.mark.parametrize(
     "path",
@@ -96,9 +96,6 @@ def test_an_object_continues_from_each_recorded_snapshot_with_the_recorded_diges
 
 def test_the_current_release_and_store_version_have_recorded_logs():
     release = shoal.__version__
-    assert {path.stem for path in HERE.glob(f"{release}/*.xz")} - {"queue"} == {
-        *REPLICAS,
-        "objects",
-    }
+    assert {path.stem for path in HERE.glob(f"{release}/*.xz")} == {*WORKLOADS, "objects"}
     activation = control_entry(ACTIVATE, STORE, max(VERSIONS))
     assert any(row[1] == activation for path in HERE.glob("*/node.xz") for row in rows(path))

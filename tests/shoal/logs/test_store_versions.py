@@ -30,6 +30,19 @@ RELEASED = {
         "consul_detaches_queries": True,
         "zookeeper_upgrades_format": True,
     },
+    3: {
+        "release": "0.5.0",
+        "feature_level": 4,
+        "response_bytes": 8_388_608,
+        "has_limits": True,
+        "has_skip": True,
+        "deletes_objects": True,
+        "has_compact_manifests": True,
+        "has_batches": True,
+        "consul_covers_records": True,
+        "consul_detaches_queries": True,
+        "zookeeper_upgrades_format": True,
+    },
 }
 
 
