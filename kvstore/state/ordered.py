@@ -17,7 +17,7 @@ _BULK_MIN: Final = 16
 
 
 class _SortedList(SortedList):  # type: ignore[misc]  # the library has no annotations
-    """Adds changes of many sorted keys, which are ten times as fast as single changes."""
+    """Adds bulk changes of sorted keys, which are ten times as fast as single changes."""
 
     def add_all(self, keys: list[str]) -> None:
         lists, maxes, start = self._lists, self._maxes, 0

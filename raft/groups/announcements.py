@@ -1,4 +1,4 @@
-"""Tells replicas of their removal or their fence, until they acknowledge it.
+"""Notifies replicas that they are removed or fenced, until they acknowledge it.
 
 A quiescent replica sends nothing, so it would not find out by asking.
 """

@@ -24,7 +24,7 @@ _HOSTS_MAX: Final = 128
 
 
 class Fenced(RaftError):
-    """The reason why a replica is set aside."""
+    """The error with which a fenced replica stops."""
 
     @classmethod
     def by(cls, fence: Fence) -> Fenced:
@@ -78,7 +78,7 @@ class Fences:
         return FenceRequest(name, host, self.host, fence.subject, *successor)
 
     def add(self, name: str, fence: Fence, now: float, *, source: str = "") -> bool:
-        """Add a fence that `source` need not be told of; return whether anything has changed."""
+        """Add a fence without notifying `source`; return whether anything has changed."""
         before, seen = self[name], set()
         while fence.subject not in seen:
             seen.add(fence.subject)
@@ -103,7 +103,7 @@ class Fences:
     def _withdraw(self, name: str, tie: Fence, now: float) -> list[str]:
         """Rewrite the fences of a group that has lost a tie, and return the hosts that have them.
 
-        Otherwise they would fence the winner on a host that hears of it later.
+        Otherwise they would fence the winner on a host that learns of the winner later.
         """
         hosts: list[str] = []
         for old in self[name]:
@@ -126,7 +126,7 @@ class Fences:
                     self.announcements.acknowledged(name, fence.subject, host)
 
     def on_response(self, response: FenceResponse) -> bool:
-        """Stop telling a host; return whether a fence has changed."""
+        """Stop notifying a host; return whether a fence has changed."""
         name, subject, host = response.group, response.cluster_id, response.source
         self.announcements.acknowledged(name, subject, host)
         if (fence := self.get(name, subject)) is None or host not in fence.pending:

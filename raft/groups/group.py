@@ -79,7 +79,7 @@ class Phase(Enum):
     EXCLUDED = auto()
     """No longer a member, on an unmanaged host, until the application calls `Groups.remove`."""
     FAILED = auto()
-    """Set aside until the host restarts or, if it is fenced, for good."""
+    """Set aside until the host restarts or, if it is fenced, permanently."""
     SUSPENDED = auto()
     """Kept on disk until a later generation has formed."""
     RESUMING = auto()

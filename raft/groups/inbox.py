@@ -122,7 +122,7 @@ class Inbox(Generic[M]):
     def _on_other_history(
         self, replica: Group[M] | Stopped, source: str, disk: str, now: float
     ) -> None:
-        """Find out which of two histories is the second one.
+        """Decide which of two histories is the second one.
 
         An initial replica that the group has never heard on another disk belongs to the first.
         """
