@@ -96,6 +96,9 @@ CONSTRUCTED = (
     *("Distribution", "Recorder"),
 )
 
+#: The classes of the five packages whose instances come only from a function or another object.
+NOT_CONSTRUCTED = ("TagExpression", "ZookeeperSession", "Host")
+
 #: Modules that programs import under another name.
 IMPORTED_AS = {"shoal.coordination.txn": "shoal.txn"}
 
@@ -146,7 +149,9 @@ def methods(module: str, value: object) -> Iterator[str]:
 
 
 def has_internal_constructor(name: str, value: object) -> bool:
-    """Return whether a public name is a class of the runtime that programs do not construct."""
+    """Return whether a public name is a class that programs do not construct."""
+    if name in NOT_CONSTRUCTED:
+        return True
     if not inspect.isclass(value) or issubclass(value, (BaseException, tuple, Enum)):
         return False
     is_record = attrs.has(value) or hasattr(value, "__struct_fields__")
