@@ -32,7 +32,7 @@ from kvstore.applying.fields import (
 from kvstore.change import Cause
 from kvstore.commands import Invalidate, SessionClose, SessionOpen, SessionRenew, Tick
 from kvstore.config import INTEGER_MAX, Config
-from kvstore.entry import FLAGS, LOCK_AND_TTL, LOCK_SESSION, OWNER, VALUE, unlocked
+from kvstore.entry import FLAGS, LOCK_AND_TTL, LOCK_SESSION, NO_LOCK_AND_TTL, OWNER, VALUE, unlocked
 from kvstore.refusals import BadTtl, Malformed, Refusal, SessionExists, TooLarge
 from kvstore.results import CloseOk, RenewOk, SessionOk, TickOk
 from kvstore.state.sessions import Session
@@ -197,18 +197,21 @@ def _ending(state: State, ending: Sequence[Session]) -> Iterator[None]:
 def _freeing_keys(state: State, session: Session) -> Iterator[int]:
     """Yield the cost of each step, in keys."""
     size, keys = state.slice_size, state.sessions.unsorted_keys(session.id)
-    deletes_all = not (session.lock_delay or _released_count(state, session))
+    records, deletes_all = state.tree.records, not _released_count(state, session)
     for part in _sorted_slices(keys, size):
+        delays: dict[str, int] = {}
         if deletes_all:
+            for key in part if session.lock_delay else ():
+                if (records[key][LOCK_AND_TTL] or NO_LOCK_AND_TTL)[LOCK_SESSION] == session.id:
+                    delays[key] = session.lock_delay
             next(state.deleting(part, _SESSION), None)
         else:
             draft = Draft(state)
-            delays: dict[str, int] = {}
             for key in part:
                 _free_key(draft, session, key, delays)
             refusal = draft.commit()
             assert refusal is None, refusal
-            _start_delays(state, delays)
+        _start_delays(state, delays)
         yield len(part) or size
 
 

@@ -242,7 +242,7 @@ class Zookeeper:
             applied = Applied(applied.index, True, applied.result, tuple(part))
             self.expiry.notice(applied, later)
             self.usage.notice(applied, later)
-            self.watches.fire(events_of(applied.events))
+            self.watches.fire(events_of(part))
             yield
 
     def publish(self, applied: Applied) -> None:
@@ -252,7 +252,7 @@ class Zookeeper:
         nodes can expire and of quota usage.
         """
         self._notice(applied)
-        self.watches.fire(events_of(applied.events))
+        self.watches.fire(events_of(applied.changes))
 
     def node(self, path: str) -> Node | None:
         """Return the znode at `path`, or None if the znode is absent.

@@ -15,9 +15,10 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
-from kvstore.change import Event
+from kvstore.change import Change
 from kvstore.dialects.zookeeper.nodes import ROOT, is_at_or_below, is_path, parent_of, path_of_birth
 from kvstore.dialects.zookeeper.values import AddWatchMode, EventType, WatchedEvent, WatcherType
+from kvstore.entry import CREATE_REVISION
 from kvstore.state.tables import drop
 
 _DELETED: Final = EventType.DELETED
@@ -191,19 +192,18 @@ class Watches:
         return event
 
 
-def events_of(changes: Iterable[Event]) -> Iterable[WatchedEvent]:
+def events_of(changes: Iterable[Change]) -> Iterable[WatchedEvent]:
     """Convert the changes that one command made in the store to ZooKeeper watch events.
 
     If the command changed a znode several times, the events reflect only the znode's states before
     and after the command.
     """
-    for change in changes:
-        path = path_of_birth(change.key)
-        before, after = change.previous, change.entry
-        renewed = before is None or after is None or before.create_revision != after.create_revision
+    for _, key, after, before, _, _ in changes:
+        path = path_of_birth(key)
+        renewed = not (before and after) or before[CREATE_REVISION] != after[CREATE_REVISION]
         if path is None:
-            if not renewed and is_path(change.key):
-                yield WatchedEvent(EventType.DATA_CHANGED, change.key)
+            if not renewed and is_path(key):
+                yield WatchedEvent(EventType.DATA_CHANGED, key)
         elif renewed:
             for entry, what in ((before, EventType.DELETED), (after, EventType.CREATED)):
                 if entry is not None:
