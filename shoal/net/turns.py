@@ -34,7 +34,15 @@ class Turns:
         if self.is_open:
             self._timed(job)
         else:
-            self._queues.setdefault(source, deque()).append(job)
+            self.run_later(source, job)
+
+    def run_later(
+        self, source: Hashable, job: Callable[[], object], *, first: bool = False
+    ) -> None:
+        """Run `job` after the waiting jobs of `source`, or `first`."""
+        queue = self._queues.setdefault(source, deque())
+        (queue.appendleft if first else queue.append)(job)
+        self._schedule()
 
     async def call(self, source: Hashable, job: Callable[[], T]) -> T:
         """Run `job` now or later, and return its result."""
@@ -56,7 +64,8 @@ class Turns:
         """Account for work that the caller has done while `is_open`."""
         self._spent += seconds
         if self._spent > TURN:
-            self._close()
+            self.is_open = False
+            self._schedule()
 
     def _timed(self, job: Callable[[], T]) -> T:
         clock = asyncio.get_running_loop().time
@@ -67,8 +76,7 @@ class Turns:
             self._spent = spent  # The job may have charged a part of its time.
             self.charge(clock() - began)
 
-    def _close(self) -> None:
-        self.is_open = False
+    def _schedule(self) -> None:
         if not self._is_scheduled:
             self._is_scheduled = True
             asyncio.get_running_loop().call_soon(self._open)
@@ -84,7 +92,7 @@ class Turns:
                 self._timed(job)
         finally:
             if self._queues:
-                self._close()
+                self._schedule()
 
 
 _OF_LOOP: Final[WeakKeyDictionary[asyncio.AbstractEventLoop, Turns]] = WeakKeyDictionary()

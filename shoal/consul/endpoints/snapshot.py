@@ -24,8 +24,12 @@ async def save(agent: Agent, request: Request) -> Response:
     reply = await agent.read(request, snapshots.save)
     index, data = reply.found.index, reply.value
     if not isinstance(data, bytes):  # the snapshot comes from the local replica
-        with data:
-            data = b"".join([piece async for piece in in_turns(data)])
+        with data as writer:
+            replica = agent.node.replica_here
+            assert replica is not None
+            # While a large deletion runs, the next piece would complete it in one step.
+            pieces = iter(lambda: b"" if replica.is_deleting else next(writer, None), None)
+            data = b"".join([piece async for piece in in_turns(pieces)])
     meta = {
         "Version": 1,
         "ID": f"1-{index}-{int(time.time() * 1000)}",

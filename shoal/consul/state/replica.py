@@ -26,7 +26,7 @@ from kvstore.keys import VISIBLE
 from kvstore.refusals import TooLarge, TxnError, TxnFailed
 from kvstore.results import AnswerTooLarge, Ok, Result
 from kvstore.snapshots.snapshot import SnapshotWriter
-from kvstore.steps import Steps
+from kvstore.steps import Steps, complete
 from kvstore.store import Store
 from shoal.consul import cache
 from shoal.consul.errors import ConsulError, denied
@@ -64,6 +64,9 @@ _CACHEABLE: Final = (*_OF_RECORDS, "keys.", "sessions.")
 
 #: The kinds of read requests, whose payload is an encoded call.
 _CALLED: Final = frozenset({RequestKind.READ, RequestKind.STALE})
+
+#: The rows that one step encodes, and the length of a `Found`.
+_ROWS_MAX, _FIELDS_MAX = 1024, 4
 
 #: The store key of the ACL settings.
 SETTINGS: Final = path("settings", ACL)
@@ -303,39 +306,43 @@ class ConsulReplica(Replica):
         A request with empty `data` is a read barrier. Such a request reads nothing, and gets an
         empty response.
         """
+        return complete(self.querying(data))
+
+    def querying(self, data: bytes) -> Steps[Answer]:
         if not data:
             return Done(b"")
         if not data.startswith(CALL):
             return super().query(data)
         if not data.startswith(LEASED):
-            return Done(self._respond(data[len(CALL) :]))
+            return Done((yield from self._respond(data[len(CALL) :])))
         if (index := self.lease_index()) is None:
             return Done(b"")
         call = data[len(LEASED) :]
-        return Done(LEASED + (self._respond(call) if call else index.to_bytes(8)))
+        return Done(LEASED + ((yield from self._respond(call)) if call else index.to_bytes(8)))
 
-    def _respond(self, data: bytes) -> bytes:
+    def _respond(self, data: bytes) -> Steps[bytes]:
         """Decode `data` as a call of a read function; return the call's encoded result or error."""
         try:
             call = decode_call(data)
-            if call.name.startswith(_CACHEABLE):
-                return self._cached(call) + bytes(msgpack.packb(self.store.applied_index))
+            if not call.name.startswith(_CACHEABLE):
+                return (yield from _packing((200, self._told(call))))
+            version, seen = self.generation(call), self.store.applied_index
+            return (yield from self._cached(call, version)) + bytes(msgpack.packb(seen))
         except Exception as error:  # noqa: BLE001 - see `answered`
             return _rejection(error)
-        return answered(lambda: self._told(call))
 
-    def _cached(self, call: Call) -> bytes:
+    def _cached(self, call: Call, version: tuple[int, int]) -> Steps[bytes]:
         """Return the encoded result of a read, from the cache if possible.
 
         The returned bytes encode a `Found` without its last field, `seen` (the store's applied
         index). The caller must append that field.
         """
-        key, version = msgpack.packb((call.name, call.arguments, call.token)), self.generation(call)
+        key = msgpack.packb((call.name, call.arguments, call.token))
         data = self._responses.get(key, version)
         if data is None:
             found = self.read(call)
-            parts = found.value, found.index, found.watch
-            data = b"".join([_FOUND, *(msgpack.packb(part, default=_whole) for part in parts)])
+            rest = map(msgpack.packb, (found.index, found.watch))
+            data = b"".join((_FOUND, (yield from _packing(found.value)), *rest))
             if len(data) <= cache.RESULT_MAX:
                 self._responses.put(key, version, data, len(key) + len(data))
         return data
@@ -549,6 +556,31 @@ def split_found(data: bytes) -> tuple[bytes, int]:
     for _ in range(3):
         unpacker.skip()
     return data[: unpacker.tell()], unpacker.unpack()
+
+
+def _packing(value: object) -> Steps[bytes]:
+    """Encode `value` like `answered`, in steps if it is, or wraps, a snapshot or many rows."""
+    packer = msgpack.Packer(default=_whole)
+    if isinstance(value, SnapshotWriter):
+        parts = []
+        with value:
+            for piece in value:
+                parts.append(piece)
+                yield
+        return bytes(packer.pack(b"".join(parts)))
+    if isinstance(value, Shown):
+        parts = [packer.pack_array_header(len(value))]
+        for count, row in enumerate(value, 1):
+            parts.append(packer.pack(row))
+            if not count % _ROWS_MAX:
+                yield
+    elif isinstance(value, tuple | list) and len(value) <= _FIELDS_MAX:
+        parts = [packer.pack_array_header(len(value))]
+        for member in value:
+            parts.append((yield from _packing(member)))
+    else:
+        parts = [packer.pack(value)]
+    return b"".join(parts)
 
 
 def _whole(value: object) -> object:

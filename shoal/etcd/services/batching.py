@@ -23,7 +23,9 @@ def batching_of(method: str, message: bytes) -> Batching:
     try:
         match method.removeprefix(LARGE):
             case "DeleteRange":
-                is_last = bool(pb.DeleteRangeRequest.FromString(message).range_end)
+                request = pb.DeleteRangeRequest.FromString(message)
+                if (is_last := bool(request.range_end)) and request.prev_kv:
+                    return Batching.NEVER  # a batch would encode the response in one step
             case "Txn":
                 is_last = _deletes_range(pb.TxnRequest.FromString(message))
             case _:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable
+from functools import partial
 from hashlib import sha256
 from tempfile import TemporaryFile
 from typing import Final
@@ -120,8 +120,9 @@ class Maintenance:
         self._backend.users.check_root(self._backend.user(call.caller))
         async for _ in call.messages():
             with TemporaryFile() as file:
-                for _ in write_database(self._backend.copy.state, file):
-                    await asyncio.sleep(0)
+                step = partial(next, write_database(self._backend.copy.state, file), True)
+                while not await self._backend.node.in_turn(call.caller.connection, step):
+                    pass
                 left, digest = file.tell(), sha256()
                 file.seek(0)
                 while part := file.read(SNAPSHOT_PART):

@@ -5,10 +5,14 @@ See `Operation` in `state.py` for the arguments and the result of each operation
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any, Final
 
+from attrs import evolve
+
 from kvstore.commands import Noop
-from kvstore.dialects.etcd.messages import Code, EtcdError
+from kvstore.dialects.etcd.keys import bounds
+from kvstore.dialects.etcd.messages import Code, DeleteRangeRequest, EtcdError, RangeRequest
 from kvstore.dialects.etcd.requests import (
     GRPC_OVERHEAD,
     OPERATIONS_MAX,
@@ -16,8 +20,11 @@ from kvstore.dialects.etcd.requests import (
     only_reads,
     sorts_first_keys_only,
 )
+from kvstore.entry import Record
+from kvstore.steps import Steps, slices
 from shoal.etcd.messages import pb, translation
 from shoal.etcd.state import rules, shortcuts
+from shoal.etcd.state.records import encode_records
 from shoal.etcd.state.state import NOSPACE, Operation, Operations, Outcome, State
 
 #: The prefix that is added to a request's method name, as in `LargePut`, if the request exceeds
@@ -25,6 +32,10 @@ from shoal.etcd.state.state import NOSPACE, Operation, Operations, Outcome, Stat
 #: the configured limits, because all servers must apply an entry identically. The server that
 #: receives the request checks those limits before replication.
 LARGE: Final = "Large"
+
+_PREV_KVS: Final = b"\x1a"
+_RECORDS_MAX: Final = 1024  # in one step
+_BOUND_MAX: Final = 4096
 
 
 def _range(state: State, message: Any, now: int) -> Outcome:  # noqa: ARG001
@@ -55,8 +66,29 @@ def _put(state: State, message: Any, now: int) -> Outcome:
 
 
 def _delete_range(state: State, message: Any, now: int) -> Outcome:
-    response = state.etcd.delete_range(translation.delete_range_request(message), now=now)
+    etcd, request = state.etcd, translation.delete_range_request(message)
+    if request.prev_kv and _is_large(state, request):
+        records = etcd.select(RangeRequest(request.key, request.range_end)).records
+        response = etcd.delete_range(evolve(request, prev_kv=False), now=now)
+        return response.revision, _with_previous(response.deleted, records)
+    response = etcd.delete_range(request, now=now)
     return response.revision, translation.delete_range_response(response)
+
+
+def _is_large(state: State, request: DeleteRangeRequest) -> bool:
+    """Return whether a request selects many keys, and is far below the limits on its size."""
+    if not (0 < len(request.key) < _BOUND_MAX and 0 < len(request.range_end) < _BOUND_MAX):
+        return False
+    store, (start, end) = state.etcd.store, bounds(request.key, request.range_end)
+    return store.state.tree.keys.count(start, end) > store.state.slice_size
+
+
+def _with_previous(deleted: int, records: Sequence[Record]) -> Steps[bytes]:
+    parts = [pb.DeleteRangeResponse(deleted=deleted).SerializeToString()]
+    for part in slices(records, _RECORDS_MAX):
+        yield
+        parts.append(encode_records(part, keys_only=False, tag=_PREV_KVS))
+    return b"".join(parts)
 
 
 def _txn(state: State, message: Any, now: int) -> Outcome:

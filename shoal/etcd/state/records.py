@@ -46,7 +46,9 @@ def field(tag: bytes, data: bytes) -> bytes:
     return tag + varint(len(data)) + data
 
 
-def _encode(key: str, value: bytes, created: int, modified: int, version: int, owner: str) -> bytes:
+def _encode(
+    key: str, value: bytes, created: int, modified: int, version: int, owner: str, tag: bytes = _KVS
+) -> bytes:
     message = pb.KeyValue(
         key=to_bytes(key),
         create_revision=created,
@@ -55,17 +57,17 @@ def _encode(key: str, value: bytes, created: int, modified: int, version: int, o
         value=value,
         lease=lease_of(owner) if owner else 0,
     )
-    return field(_KVS, message.SerializeToString())
+    return field(tag, message.SerializeToString())
 
 
-def encode_records(records: Iterable[Record], *, keys_only: bool) -> bytes:
-    """Encode stored key-value records as the `kvs` field of a `RangeResponse`, without caching."""
+def encode_records(records: Iterable[Record], *, keys_only: bool, tag: bytes = _KVS) -> bytes:
+    """Encode stored key-value records as the field `tag` of a response, without caching."""
     parts = []
     for record in records:
         lock_and_ttl = record[LOCK_AND_TTL]
         owner = "" if lock_and_ttl is None else lock_and_ttl[OWNER]
         value = b"" if keys_only else record[VALUE]
-        parts.append(_encode(record[KEY], value, *record[3:6], owner))
+        parts.append(_encode(record[KEY], value, *record[3:6], owner, tag))
     return b"".join(parts)
 
 

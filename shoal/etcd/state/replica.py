@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import chain
+from types import GeneratorType
 from typing import Final
 
 from kvstore.dialects.etcd import CONFIG
 from kvstore.dialects.etcd.messages import Code, EtcdError
+from kvstore.steps import Steps
 from kvstore.store import Store
 from shoal.etcd.state import importing, members, operations, user_operations
 from shoal.etcd.state.requests import decode_request, encode_answer, encode_error
@@ -30,6 +32,10 @@ CHANGES: Final[Operations] = {
 READS: Final[Operations] = {**operations.READS, **user_operations.READS}
 
 _LENGTH: Final = 8
+
+
+def _encoding(revision: int, response: Steps[bytes]) -> Steps[bytes]:
+    return encode_answer(revision, (yield from response))
 
 
 class EtcdReplica(FrontendReplica):
@@ -93,7 +99,10 @@ class EtcdReplica(FrontendReplica):
             message = kind.FromString(body)
             if self.state.users.is_enabled:
                 rule(self.state, user, message)
-            return encode_answer(*operate(self.state, message, now))
+            revision, response = operate(self.state, message, now)
+            if type(response) is GeneratorType:
+                return self._in_steps(_encoding(revision, response))
+            return encode_answer(revision, response)
         except EtcdError as error:
             return encode_error(error)
         except MemoryError:

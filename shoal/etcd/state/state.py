@@ -117,7 +117,7 @@ class State:
 
 
 #: The result of an operation: the revision, and the response without its header. The response is a
-#: message, encoded bytes, or None if the response has only a header.
+#: message, encoded bytes, the `Steps` that encode it, or None if it has only a header.
 Outcome: TypeAlias = tuple[int, Any]
 
 #: A function that runs a request. The arguments are the state, the client's protobuf message and

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Hashable
 from functools import partial
+from typing import Final
 
 from kvstore.codec.codec import read_command
 from kvstore.commands import Unknown
+from kvstore.steps import Steps
 from shoal.net.turns import loop_turns
 from shoal.node.server.watches import Reply
 from shoal.node.state.replica import Replica
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.responses import Answer, Done
+
+#: With more incomplete responses in memory, a connection completes one before it begins another.
+_BEGUN_MAX: Final = 4
 
 
 class PendingReads:
@@ -24,6 +29,7 @@ class PendingReads:
         self._store = store
         self._turns = loop_turns()
         self._reads: dict[int, tuple[bytes, Reply, Hashable]] = {}
+        self._begun: dict[int, Steps[Answer]] = {}
         self.delayed: list[int] = []
 
     def add(self, number: int, data: bytes, reply: Reply, source: Hashable) -> None:
@@ -48,17 +54,28 @@ class PendingReads:
             self.start(number)
 
     def forget(self, number: int) -> bool:
+        self._begun.pop(number, None)
         return self._reads.pop(number, None) is not None
 
     def _serve(self, number: int) -> None:
         if (read := self._reads.get(number)) is None:
             return
-        store, (data, reply, _) = self._store, read
+        store, (data, reply, source) = self._store, read
         if store.is_deleting and not _is_unaffected(store.replica, data):
             self.delayed.append(number)
             return
+        steps = self._begun.pop(number, None) or store.replica.querying(data)
+        try:
+            if (answer := store.refusal) is None:
+                next(steps)
+                self._begun[number] = steps
+                is_urgent = len(self._begun) > _BEGUN_MAX
+                self._turns.run_later(source, partial(self._serve, number), first=is_urgent)
+                return
+        except StopIteration as end:
+            answer = end.value
         del self._reads[number]
-        reply(store.refusal or store.replica.query(data))
+        reply(answer)
 
 
 def _is_unaffected(replica: Replica, data: bytes) -> bool:

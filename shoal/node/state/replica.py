@@ -215,6 +215,11 @@ class Replica(SessionState):
         largest = answer_max(self.store, data)
         return _done(_encode(self.store.query(command, actor=actor, answer_max=largest), largest))
 
+    def querying(self, data: bytes) -> Steps[Answer]:
+        """Like `query`, but a large response may take further steps, while the state changes."""
+        yield from ()
+        return self.query(data)
+
     @property
     def has_grown(self) -> bool:
         """Whether a snapshot is due because of the state's growth, regardless of the entry count.

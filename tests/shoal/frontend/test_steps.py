@@ -12,17 +12,25 @@ from contextlib import closing, contextmanager
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
+import attrs
 import grpc
 import pytest
 from kazoo.client import KazooClient
 
 import shoal.sync
+from kvstore import DeleteRange, Put
 from kvstore.dialects.etcd import watches
 from kvstore.dialects.zookeeper.draft import Draft
 from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.state.state import State
+from kvstore.steps import complete
+from shoal.consul.state.calls import Call, encode_call
+from shoal.consul.state.replica import CALL, ConsulReplica, answered
 from shoal.etcd.messages import pb
+from shoal.etcd.state.replica import EtcdReplica
+from shoal.etcd.state.requests import encode_request
 from shoal.etcd_api import translation
+from shoal.node.state.replica import PENDING
 from shoal.zookeeper.state.replica import ZookeeperReplica
 from shoal.zookeeper.wire.requests import Entry
 from tests.shoal.logs.record import compared
@@ -147,6 +155,42 @@ def test_etcd_builds_a_large_watch_response_in_steps(monkeypatch):
             assert [event.kv.key.decode() for event in next(stream).events] == KEYS
     assert sum(sizes) == 2 * 3 * len(KEYS)
     assert max(sizes) <= 40
+
+
+def test_etcd_encodes_the_deleted_keys_in_steps(monkeypatch):
+    monkeypatch.setattr("shoal.etcd.state.operations._RECORDS_MAX", 16)
+    whole, cut = EtcdReplica(), EtcdReplica()
+    cut.store.state.slice_size, cut.store.sliced = 100, True
+    puts = [("Put", pb.PutRequest(key=key.encode(), value=b"v", lease=7)) for key in KEYS]
+    deletion = "DeleteRange", pb.DeleteRangeRequest(key=b"old/", range_end=b"old0", prev_kv=True)
+
+    for method, message in [("LeaseGrant", pb.LeaseGrantRequest(ID=7, TTL=60)), *puts, deletion]:
+        request = encode_request(method, "", message.SerializeToString())[1:]
+        expected, response = whole.run(request, 0), cut.run(request, 0)
+
+    assert response is PENDING
+    assert [next(cut.remaining) for _ in range(15)]
+    assert cut.finish() == expected
+    assert cut.snapshot() == whole.snapshot()
+
+
+@pytest.mark.parametrize("name", ["keys.tree", "transactions.read", "snapshots.save"])
+def test_consul_responds_to_a_client_agent_in_steps_from_one_state(monkeypatch, name):
+    replica = ConsulReplica()
+    for key in KEYS:
+        replica.store.apply(Put(key, bytes(1000)))
+    steps = [["KV", {"Verb": "get-tree", "Key": "old/"}]]
+    arguments = {"keys.tree": ("old/",), "transactions.read": (steps,)}.get(name, ())
+    call = Call(name, arguments, "", 0.0)
+    expected = answered(lambda: attrs.astuple(replica.read(call)))
+    monkeypatch.setattr("shoal.consul.state.replica._ROWS_MAX", 16)
+
+    steps = replica.querying(CALL + encode_call(call))
+    next(steps)
+    replica.store.apply(DeleteRange("old/"))
+
+    assert complete(steps).result == expected
+    assert len(expected) > 1000 * len(KEYS)
 
 
 def consul_session(server, **fields):

@@ -96,3 +96,25 @@ def test_consul(monkeypatch):
 
         assert all(pool.map(read, range(BURST)))
     check(log)
+
+
+def test_a_read_in_steps_lets_other_reads_pass(monkeypatch):
+    querying = Replica.querying
+
+    def slow(self, data):
+        for _ in range(10 * BURST if b"large" in data else 0):
+            yield time.sleep(TURN / 2)
+        return (yield from querying(self, data))
+
+    async def main(url):
+        async with shoal.connect(url) as client:
+            await client.put("large", b"1")
+            large = asyncio.create_task(client.get("large"))
+            for _ in range(2):
+                assert await client.get("small") is None
+            assert not large.done()
+            assert (await large).value == b"1"
+
+    monkeypatch.setattr(Replica, "querying", slow)
+    with in_process("shoal") as server:
+        asyncio.run(main(f"shoal://{server.address}"))
