@@ -120,6 +120,8 @@ stage_cron() { "$python" -m tests.shoal.examples.cron_rounds --rounds 60; }
 
 stage_soak() { "$python" -m tests.soak; }
 
+stage_large_store() { "$python" -m tests.large_store; }
+
 # The tutorial and the servers on Windows CPython. Wine needs pipes as standard streams.
 stage_wine() {
   once install_wine
