@@ -9,7 +9,7 @@ import pytest
 import shoal
 from memberlist.state import gossip, messages
 from raft.groups.transfers import MoveQueue, SnapshotQueue
-from raft.server import snapshot_sending, window
+from raft.server import progress, snapshot_sending, window
 from raft.testing import GroupChaos
 from shoal.testing.runner.decorator import play
 from tests.memberlist.state_pool import play_transfers
@@ -58,6 +58,7 @@ def remove_the_window(patch):
 def remove_all_flow_control(patch):
     remove_the_window(patch)
     patch.setattr(snapshot_sending, "BACKOFF_MAX", 1)
+    patch.setattr(progress.Progress, "round_before_data", property(lambda _: 0, lambda *_: None))
     patch.setattr(SnapshotQueue, "_has_room", lambda *_: True)
     patch.setattr(MoveQueue, "has_room", lambda *_: True)
 
