@@ -235,7 +235,7 @@ class Unlock(Plain):
     delete: bool = False
 
 
-@attrs.frozen(eq=False, repr=False)
+@attrs.define(eq=False, repr=False)
 class Check(Plain):
     """Compare a key's value or metadata with an expected value. Valid only in a transaction.
 
