@@ -15,7 +15,7 @@ from shoal.coordination.backend import Backend, expect
 #: The longest random delays after successive conflicts, in round trips, because about one attempt
 #: per round trip can succeed. A caller that has waited long retries often, so that it does not
 #: starve. The sequence repeats, which limits the load of many such callers.
-_BACKOFF: Final = (4, 16, 64, 128, 128, 32, *[8] * 16)
+_BACKOFF: Final = (8, 32, 96, 96, 16, *[4] * 24)
 
 #: The seconds to which a round trip is limited, in case it included an outage.
 _ROUND_TRIP_MAX: Final = 0.1
@@ -50,6 +50,6 @@ async def increment(store: Backend, key: str, by: int) -> int:
         round_trip = min(round_trip, now() - began)
         if conflicts:
             longest = round_trip * _BACKOFF[(conflicts - 1) % len(_BACKOFF)]
-            await asyncio.sleep(SystemRandom().uniform(0, longest))
+            await asyncio.sleep(SystemRandom().uniform(longest / 2, longest))
             found = expect(await store.read(Get(key)), GetOk)
         value, conflicts = None if found.entry is None else found.entry.value, conflicts + 1

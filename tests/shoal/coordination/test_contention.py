@@ -91,7 +91,7 @@ def measure(recipe, callers):
             await asyncio.sleep(1)  # Otherwise more operations would begin than end.
             sizes.clear()
             done[:] = [0] * callers
-            began, least = cluster.now, max(1, 20 // callers)
+            began, least = cluster.now, {1: 20, 10: 5, 100: 1}[callers]
             while min(done) < least or cluster.now < began + 2:
                 assert cluster.now < began + 90, f"a caller starves: {done}"
                 assert not any(task.done() and task.result() for task in tasks)
