@@ -27,10 +27,16 @@ from kvstore.commands import (
 )
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd import watches as etcd_watches
-from kvstore.dialects.etcd.messages import DeleteRangeRequest, PutRequest, WatchCreateRequest
+from kvstore.dialects.etcd.messages import (
+    DeleteRangeRequest,
+    PutRequest,
+    TxnRequest,
+    WatchCreateRequest,
+)
 from kvstore.dialects.zookeeper import Zookeeper
 from kvstore.dialects.zookeeper.values import AddWatchMode, CreateMode, CreateRequest
 from kvstore.snapshots.export import BATCH
+from kvstore.snapshots.importing import Importer
 from kvstore.state import history
 from kvstore.state.ordered import OrderedKeys
 from kvstore.steps import complete
@@ -422,3 +428,39 @@ def test_zookeeper_runs_a_large_transaction_in_steps():
 
     assert zookeeper.node("/0") is None
     assert len(complete(steps)) == zookeeper.node("/").stat.numChildren == 300
+
+
+def test_an_etcd_stream_reads_to_the_end_of_a_revision_past_other_keys(monkeypatch):
+    monkeypatch.setattr(etcd_watches, "BATCH_REVISIONS", 1)
+    monkeypatch.setattr(etcd_watches, "PENDING_MAX", 1)
+    monkeypatch.setattr("kvstore.watches.cursor.SCAN", 2)
+    etcd = Etcd()
+    stream = etcd.watch()
+    stream.create(WatchCreateRequest(b"a", b"b"))
+    keys = [b"a1", b"a2", *(b"other%d" % number for number in range(10)), b"a3"]
+
+    etcd.txn(TxnRequest(success=tuple(PutRequest(key, b"") for key in keys)))
+
+    assert [len(response.events) for response in iter(stream.poll, None)] == [0, 3]
+
+
+def test_a_large_deletion_updates_each_quota():
+    store = filled(30)
+    for prefix in ("old/", "old/0001"):
+        store.apply(SetQuota(prefix, max_keys=99))
+
+    store.apply(DeleteRange(start="old/00005", end="old/00018"))
+
+    assert (store.usage("old/"), store.usage("old/0001")) == ((17, 17 * 9), (2, 2 * 9))
+
+
+def test_the_methods_without_steps_complete_their_work():
+    zookeeper = Zookeeper(extended_types=True)
+    zookeeper.open_session(now=0).create("/a", mode=CreateMode.PERSISTENT_WITH_TTL, ttl=10)
+    assert zookeeper.expiry.due(100) == ["/a"]
+
+    with filled(20).view() as view:
+        importer = Importer(view.header)
+        for section, rows in view.batches():
+            importer.add(section, rows)
+    assert len(importer.finish().tree.records) == 21
