@@ -18,6 +18,7 @@ from kvstore.commands import (
     Noop,
     Put,
     SessionOpen,
+    SetQuota,
     Touch,
     Txn,
     Unlock,
@@ -252,6 +253,24 @@ def test_the_session_key_limit_applies_to_the_result_of_a_transaction() -> None:
 
     assert isinstance(refusal.errors[0].refusal, TooLarge)
     assert store.session_keys("s") == ("b",)
+
+
+def test_a_transaction_may_reach_the_session_key_limit_exactly() -> None:
+    store = Store(Config(session_keys_max=2))
+    made(SessionOpen("s"), SessionOpen("t"), Put("a", owner="s"), store=store)
+
+    done(store, Txn((), (Put("b", owner="s"), Put("c", owner="t"))), TxnOk)
+    done(store, Txn((), (Delete("a"), Put("d", owner="s"))), TxnOk)
+    refused(store, Txn((), (Put("e", owner="s"),)), TxnFailed)
+
+    assert store.session_keys("s") == ("b", "d")
+
+
+def test_a_transaction_may_reach_the_quota_exactly() -> None:
+    store = made(SetQuota("", None, 10))
+
+    refused(store, Txn((), (Put("ééé", b"12345"),)), TxnFailed)
+    done(store, Txn((), (Put("ééé", b"1234"),)), TxnOk)
 
 
 def test_a_name_in_a_transaction_holds_the_revision() -> None:
