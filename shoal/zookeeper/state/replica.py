@@ -258,11 +258,18 @@ class ZookeeperReplica(FrontendReplica):
             answer = _HANDLERS[kind](self, now, *fields)
         except Exception as error:  # noqa: BLE001 - an exception would stop every server
             answer = _rejection(error)
-        if type(answer) is GeneratorType:
-            return self._in_steps(self._firing(self._responding(answer)))
-        return self._response(answer)
+        if type(answer) is not GeneratorType:
+            return self._response(answer)
+        try:
+            next(answer)
+        except StopIteration as end:  # most requests end in their first step
+            return self._response(end.value)
+        except Exception as error:  # noqa: BLE001 - as above
+            return self._response(_rejection(error))
+        return self._in_steps(self._firing(self._responding(answer)))
 
     def _responding(self, steps: Steps[object]) -> Steps[bytes]:
+        yield  # the step that `run` has taken
         return self._response((yield from _attempt(steps)))
 
     def _response(self, answer: object) -> bytes:
