@@ -113,10 +113,10 @@ def explained(address: Address, key: bytes | None, timeout: float) -> Iterator[N
     """Convert timeouts, decoding errors and socket errors in the block into `Unreachable`."""
     try:
         yield
-    except TimeoutError:
+    except TimeoutError as error:
         raise Unreachable(
             f"no response from {format_address(address)} within {timeout:g} s"
-        ) from None
+        ) from error
     except DecodeError as error:
         text = f"can't decode the response of {format_address(address)}: {_guess(key)}"
         raise Unreachable(text) from error

@@ -35,7 +35,7 @@ from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.gateways import Gateways
 from shoal.remote.url import Url
 
-#: `START` is the maximum time in seconds to retry a cluster member that refuses connections, and
+#: `START` is the maximum time in seconds to retry a cluster member that does not respond, and
 #: `AGAIN` is the pause in seconds between the attempts.
 START, AGAIN = 10.0, 0.1
 
@@ -53,6 +53,8 @@ CANDIDATES_MAX = 8
 
 #: Seconds for which a new client waits for its other addresses once one has responded.
 ADDRESS_TIMEOUT = 0.5
+
+_TRANSIENT = ConnectionRefusedError, TimeoutError
 
 
 class Listing(NamedTuple):
@@ -118,16 +120,16 @@ class ShoalServers(ShoalBackend, RemoteStore):
     async def open(self) -> None:
         """Fetch the list of servers from an address in the store's URL.
 
-        Refused connections are retried for up to `START` seconds, because the process at that
-        address may still be starting.
+        Refused connections and timeouts are retried for `START` seconds, because the process at
+        that address may be starting or busy.
         """
         self._connection = self._make_client()
         self._connection.why_alone = self._connection.why_replaced = lambda: self._affinity.problem
         now = asyncio.get_running_loop().time
         until = now() + min(START, self._timeout)
         while (errors := await self._discover()) and not self._servers:
-            is_starting = any(isinstance(each.__cause__, ConnectionRefusedError) for each in errors)
-            if now() > until or not is_starting:
+            may_recover = any(isinstance(each.__cause__, _TRANSIENT) for each in errors)
+            if now() > until or not may_recover:
                 raise Unreachable("; ".join(map(str, errors))) from errors[0].__cause__
             await asyncio.sleep(AGAIN)
         self._comparing = self.spawn(self._compare(lambda it: it not in self._tried))

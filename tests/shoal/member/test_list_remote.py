@@ -8,8 +8,10 @@ import pytest
 
 import memberlist
 import shoal
+import shoal.sync
 from shoal.member import list_remote
 from shoal.member.list_remote import list_remote_members
+from tests.support.in_process import in_process
 
 pytestmark = pytest.mark.real_time
 
@@ -47,3 +49,18 @@ def test_a_dropped_request_is_retried_and_not_blamed_on_the_key(monkeypatch, is_
     with pytest.raises(shoal.Unreachable, match=r"the peer is overloaded, or is not a member$"):
         asyncio.run(main())
     assert len(connections) == 3
+
+
+def test_a_new_client_asks_again_after_a_timeout(monkeypatch):
+    exchange, errors = list_remote._exchange, [TimeoutError()]
+
+    async def late(*arguments):
+        if errors:
+            raise errors.pop()
+        return await exchange(*arguments)
+
+    with in_process("shoal") as server:
+        monkeypatch.setattr(list_remote, "_exchange", late)
+        with shoal.sync.connect(f"shoal://{server.address}") as store:
+            assert store.get("key") is None
+    assert not errors
