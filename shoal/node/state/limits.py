@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from attrs import evolve, frozen
 
 from kvstore.commands import Command, Configure, SetQuota
 from kvstore.config import INTEGER_MAX
-from kvstore.store import Store
+
+if TYPE_CHECKING:  # clients import this module, and need no store
+    from kvstore.store import Store
 
 #: The quota of a new cluster, in bytes of keys and values.
 QUOTA: Final = 256 << 20
