@@ -165,7 +165,7 @@ class Downloads:
         # The shortest round trip since a source was alone, and so saw no other source's queue.
         self._base_delay = 0.0
         # A message transport drops a piece that overflows its queue, before any delay shows.
-        self._piece_max = PIECE_MAX
+        self._piece_max = 6 * PIECE_FIRST
 
     def offer(
         self, peer: Node, stamps: Iterable[Stamp], *, is_rumour: bool, is_stream: bool = False
@@ -300,8 +300,11 @@ class Downloads:
         target = max((0.4 if source.may_lack_udp else 0.6) * timeout - base, 0.3 * timeout)
         fitting = int(size * target / max(delay - base, target / 3))
         piece = max(source.piece, fitting) if fitting >= size else min(source.piece, fitting)
+        if size > 2 * max(fitting, PIECE_FIRST):  # The transport has probably resent the piece.
+            self._piece_max = min(self._piece_max, size // 2)
         self._piece_max = min(self._piece_max + PIECE_MIN // 4, PIECE_MAX)
-        source.piece = max(PIECE_MIN, min(piece, self._piece_max))
+        limit = PIECE_MAX if fetched.handshake else self._piece_max
+        source.piece = max(PIECE_MIN, min(piece, limit))
         source.is_congested = piece < 2 * PIECE_MIN
 
     def _store(self, source: _Source, fetch: Fetch, piece: Piece) -> None:

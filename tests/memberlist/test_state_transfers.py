@@ -79,6 +79,18 @@ def test_a_long_path_is_not_taken_for_a_queue(sizes):
     settle(pool, 10.0)
 
 
+def test_pieces_do_not_overflow_the_short_queue_of_a_message_transport():
+    pool = filled(10**6, 0, by_name=True)
+    pool.cluster.conditions(latency=(0.025, 0.025))
+    join(pool)
+    pool.cluster.throttle("new", 8 * RATE, queue_size=1 << 16)
+    before = pool.traffic()
+
+    settle(pool, 5.0)
+
+    assert pool.traffic() - before < 1.3 * 10**6
+
+
 def test_a_slow_owner_serves_few_peers_at_once_and_stays_alive():
     pool = filled(*[0] * 12)
     pool.cluster.throttle("n1", RATE)
