@@ -78,7 +78,7 @@ class Application(Protocol):
     """
 
     def apply(self, index: int, command: bytes, /) -> bytes | None:
-        """Execute a command and return its result. None is equivalent to `b""`."""
+        """Execute a command and return its result of at most 64 MiB. None means `b""`."""
 
     def snapshot(self) -> bytes:
         """Return the application's whole state, serialized as bytes."""
@@ -91,7 +91,7 @@ class ChunkedApplication(Protocol):
     """An `Application` that produces and restores its snapshots in chunks."""
 
     def apply(self, index: int, command: bytes, /) -> bytes | None:
-        """Execute a command and return its result. None is equivalent to `b""`."""
+        """Execute a command and return its result of at most 64 MiB. None means `b""`."""
 
     def snapshot_chunks(self) -> Iterable[bytes]:
         """Yield the application's whole state, serialized as chunks of bytes."""
