@@ -79,11 +79,12 @@ def test_a_long_path_is_not_taken_for_a_queue(sizes):
     settle(pool, 10.0)
 
 
-def test_pieces_do_not_overflow_the_short_queue_of_a_message_transport():
+@pytest.mark.parametrize("queue_size", [20_000, 1 << 16])
+def test_pieces_do_not_overflow_the_short_queue_of_a_message_transport(queue_size):
     pool = filled(10**6, 0, by_name=True)
     pool.cluster.conditions(latency=(0.025, 0.025))
     join(pool)
-    pool.cluster.throttle("new", 8 * RATE, queue_size=1 << 16)
+    pool.cluster.throttle("new", 8 * RATE, queue_size=queue_size)
     before = pool.traffic()
 
     settle(pool, 5.0)
