@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from itertools import chain
-from typing import Final, TypeGuard, TypeVar
+from typing import Any, Final, TypeGuard, TypeVar
 
 import msgpack
 from attrs import frozen
@@ -72,7 +72,8 @@ def read_backup(chunks: Iterator[bytes]) -> tuple[BackupHeader | None, Iterator[
     data = _extend(data, chunks, end)
     match unpack(data[_START:end]):
         case (int(found), int(version), int(index), str(cluster_id), *rest) if found in _FORMATS:
-            members, size = (*rest, None)[:2] if rest else ((), 0)
+            fields: tuple[Any, ...] = (*rest, None) if rest else ((), 0)
+            members, size = fields[:2]
         case _:
             raise ValueError(f"{_DAMAGED}, or was written by a later release")
     if type(size) is not int or size < 0 or not _is_tuple_of(str, members):

@@ -337,7 +337,7 @@ class ReplicatedStateMachine:
                 self._outputs.append(MessageRejected("", "bytes", error.reason))
                 return
         origin = self._origin
-        if origin is not None and origin.is_hidden and getattr(message, "origin", 0):
+        if origin is not None and origin.is_hidden and getattr(message, "origin", None):
             return  # It may come from another cluster. The sender retransmits.
         if origin is not None and origin.is_foreign(message):
             self.raft.stats.reject("another cluster")
