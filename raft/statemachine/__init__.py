@@ -7,7 +7,7 @@ commands, and matches results to requests. The package also serves linearizable 
 promotes and removes servers. See `raft/README.md` for the manual.
 
 >>> from random import Random
->>> from raft.statemachine import InlineStateMachine
+>>> from raft.statemachine import InlineStateMachine, pump
 >>> class Total:
 ...     value = 0
 ...     def apply(self, index, command):
