@@ -73,9 +73,6 @@ def test_any_configured_key_verifies_a_token_and_its_claims_become_attributes() 
     assert known.variables == {"value.nomad_service": "web", "value.deep": "true"}
 
 
-NOW = int(time.time())
-
-
 @pytest.mark.parametrize(
     "changes",
     [
@@ -86,16 +83,18 @@ NOW = int(time.time())
         {"aud": "vault"},
         {"aud": None},
         {"iss": None},
-        {"exp": NOW - 90},
-        {"nbf": NOW + 900},
+        {"exp": -90},
+        {"nbf": 900},
         {"iat": None, "nbf": None, "exp": None},
-        {"iat": NOW - 300, "nbf": None, "exp": None},
-        {"iat": None, "nbf": None, "exp": NOW + 900},
+        {"iat": -300, "nbf": None, "exp": None},
+        {"iat": None, "nbf": None, "exp": 900},
     ],
     ids=range(12),
 )
 def test_a_token_that_breaks_any_rule_is_refused(changes: dict[str, Any]) -> None:
     settings = read_settings(CONFIG | {"BoundIssuer": "nomad"})
+    now = int(time.time())
+    changes = changes | {claim: now + it for claim, it in changes.items() if type(it) is int}
 
     assert verify(token(iss="nomad"), settings.keys, settings)
     with pytest.raises(ConsulError, match="Permission denied"):

@@ -59,10 +59,10 @@ def test_no_acknowledged_command_is_lost_or_changed(tmp_path):
         sales = shop.watch(seller.Shop.all)
         for price in (1, 2):
             for name in SERVERS:
-                assert len(next(sales)) > 10
                 stop(name)
-                if price == 1 or name == "n1":  # the server misses some calls
-                    wait_for_sales("client")
+                if price == 1 or name == "n1":  # Later, the edited command is paused.
+                    wait_for_sales("client")  # the server misses some calls
+                    assert len(next(sales)) > 10
                 start(name, ROOT, price)
                 if price == 1:
                     wait_for_sales(name)
