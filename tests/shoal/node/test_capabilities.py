@@ -118,13 +118,13 @@ def test_version_3_is_not_used_while_an_early_build_is_a_member(tmp_path, monkey
             await usable(True)
             with monkeypatch.context() as patch:
                 patch.setattr(replica, "COMPLETE", "other")
-                async with node("n2", tmp_path, join=[where(one)], expect=1) as early:
+                async with node("n2", tmp_path, join=[where(one)], expect=0) as early:
                     await usable(False)
                     assert not await one._backend.has_store_version(3)
                     await early.put("a", b"1")
                     raft_id = early.machine.store.raft.id
                     assert not one.machine._reconciler._may_vote(raft_id, replaces=False)
-            async with node("n2", tmp_path, join=[where(one)], expect=1):
+            async with node("n2", tmp_path, join=[where(one)], expect=0):
                 await usable(True)
 
     client = None
