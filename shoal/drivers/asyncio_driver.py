@@ -106,6 +106,8 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         for task in self._tasks.values():
             task.cancel()
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
+        for writer in self._writers.values():  # a task that never started ran no `finally`
+            writer.transport.abort()
         await self._server.wait_closed()
         await self._freed.wait()
         for _ in range(ACCEPTING):

@@ -50,6 +50,9 @@ class Client:
     def is_gone(self) -> bool:
         return self._writer.is_closing()
 
+    def abort(self) -> None:
+        self._writer.transport.abort()
+
     def answer(self, asked: Asked, error: str = "", body: dict[str, Any] | None = None) -> None:
         self.session.answer(asked.number, error, body)
         self.flush()
@@ -91,6 +94,7 @@ class RpcServer:
         self._execute = execute
         self._journal = journal
         self._server: asyncio.Server | None = None
+        self._is_closed = False
         self._tasks: set[asyncio.Task[None]] = set()
 
     async def start(self, address: Address) -> Address:
@@ -108,12 +112,18 @@ class RpcServer:
         if self._server is None:
             return
         self._server.close()
+        self._is_closed = True
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
+        for client in self.clients:  # a task that never started ran no `finally`
+            client.abort()
         await self._server.wait_closed()
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if self._is_closed:
+            writer.transport.abort()
+            return
         peer = writer.get_extra_info("peername")
         if peer is None or len(self.clients) >= CLIENTS_MAX:
             self._journal.warn(
