@@ -7,12 +7,12 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from shoal.platforms import physical_memory
+
 
 def memory_limit(root: Path = Path("/")) -> int | None:
     """Return the lowest limit of the process's control groups and the machine; None if unknown."""
-    limits = []
-    with suppress(AttributeError, ValueError, OSError):  # Windows has no `sysconf`
-        limits.append(os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE"))
+    limits = [physical_memory()]
     for file in _limit_files(root):
         with suppress(OSError, ValueError):  # absent, or "max"
             limits.append(int(file.read_bytes()))

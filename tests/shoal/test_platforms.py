@@ -160,7 +160,7 @@ for name in dir(time):
 import shoal.testing, shoal.etcd.serving, shoal.consul.command.agent
 from shoal.command.main import COMMANDS
 for name in COMMANDS:
-    importlib.import_module(f"shoal.command.{name}")
+    importlib.import_module("shoal.command." + name.replace("-", "_"))
 """
 
 
