@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
 from heapq import heapify, heappop, heappush
 
 from kvstore.config import INTEGER_MAX
@@ -21,13 +20,11 @@ class Deadlines:
         table: The deadline of each name, in milliseconds on the store's logical clock.
     """
 
-    def __init__(self, rows: Iterable[tuple[str, int]] = ()) -> None:
+    def __init__(self) -> None:
         self.table: Table[int] = Table()
         # Invariant: every row of the table is in the heap, and the first row of the heap is in the
         # table.
         self._heap: list[tuple[int, str]] = []
-        for name, deadline in rows:
-            self.put(name, deadline)
 
     @property
     def next(self) -> int | None:

@@ -58,7 +58,7 @@ def test_a_message_is_encoded_and_decoded_as_the_field_table_defines(message, cl
     check_decoding(msgpack.unpackb(encode(message)))
 
 
-@pytest.mark.parametrize("trailer", [[], ["cluster"]])
+@pytest.mark.parametrize("trailer", [[], ["cluster"], ["cluster", 7]])
 @pytest.mark.parametrize("message", FREQUENT)
 def test_each_element_is_validated_as_the_field_table_defines(message, trailer):
     elements = msgpack.unpackb(encode(message)) + trailer
