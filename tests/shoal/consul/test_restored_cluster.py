@@ -68,8 +68,9 @@ def test_agents_open_new_sessions_in_a_restored_remote_datacenter():
 
         wait_until(lambda: ask(east, "GET", "/v1/kv/local?dc=dc2&raw") == 1, timeout=120)
         for number, agent in enumerate((client, east)):
-            # The outcome of a write that was first sent to the old cluster is unknown.
-            wait_until(partial(put, agent, f"after{number}?dc=dc2"))
+            # Only the first write can use the old cluster's session, and have an unknown outcome.
+            put(agent, f"after{number}?dc=dc2")
+            assert put(agent, f"after{number}?dc=dc2")
 
         keys = ["after0", "after1", "before0", "before1", "local"]
         assert ask(new, "GET", "/v1/kv/?keys") == keys
