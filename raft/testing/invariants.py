@@ -20,7 +20,13 @@ from typing import Any, TypeAlias
 
 from raft.entries import CONFIGURATION_SIZE, NO_ENTRIES, Entries, Entry, EntryKind, LogIds
 from raft.membership.configuration import Configuration
-from raft.messages import AppendEntriesResponse, Message, RequestVote, RequestVoteResponse
+from raft.messages import (
+    AppendEntries,
+    AppendEntriesResponse,
+    Message,
+    RequestVote,
+    RequestVoteResponse,
+)
 from raft.outputs import Persist, Role
 from raft.server.progress import PROBE
 from raft.stored import Snapshot
@@ -195,6 +201,9 @@ class Invariants:
                     )
         elif kind is AppendEntriesResponse and not message.rejected:  # type: ignore[union-attr]
             self._check_acknowledgement(name, life.disk, machine, message)
+        elif type(message) is AppendEntries:  # a leader may send an entry before it writes it
+            size = max(map(len, message.entries.payloads), default=0)
+            self._largest = max(self._largest, CONFIGURATION_SIZE + size)
 
     def _watch(self, message: Message) -> None:
         """Remember a sent message, to detect later whether the message object was modified.

@@ -16,7 +16,13 @@ from attrs import evolve
 
 from raft import Config, Configuration, Entry, HardState, LogIds, Persist, Role, Snapshot
 from raft.entries import NO_ENTRIES, Entries, EntryKind
-from raft.messages import AppendEntriesResponse, Heartbeat, RequestVote, RequestVoteResponse
+from raft.messages import (
+    AppendEntries,
+    AppendEntriesResponse,
+    Heartbeat,
+    RequestVote,
+    RequestVoteResponse,
+)
 from raft.server.progress import PROBE, REPLICATE
 from raft.status import PeerStatus
 from raft.testing import Disk, InvariantBroken, Invariants
@@ -617,6 +623,18 @@ def test_a_wrong_view_of_a_follower_is_found(view: PeerStatus, match: str) -> No
 
     with breaks("progress", match):
         world.step("a", peers=(view,))
+
+
+def test_an_entry_that_is_sent_before_it_is_written_may_exceed_the_size_limit() -> None:
+    world = World(every=1)
+    world.write("b", entries(1))
+    config = Config(append_size_max=100, inflight_size_max=100)
+    world.send("a", AppendEntries("b", "a", 1, 1, 1, Entries.of([Entry(1, 2, bytes(3000))])))
+    world.step("a", role=Role.LEADER, last_index=2, config=config)
+
+    world.step("a", peers=(peer(inflight=1, inflight_size=3000),))
+    with breaks("progress", "in-flight limits"):
+        world.step("a", peers=(peer(inflight=2, inflight_size=6000),))
 
 
 def test_a_right_view_of_a_follower_is_right() -> None:
