@@ -87,7 +87,8 @@ def sync_data(descriptor: int) -> None:
 
 def _full_sync(descriptor: int) -> bool:
     """Flush the drive's cache, which `fsync` on macOS does not; return False if unsupported."""
-    command = getattr(fcntl, "F_FULLFSYNC", None)
+    # A failing `getattr` on a module formats an error message, which is slow.
+    command = None if fcntl is None else vars(fcntl).get("F_FULLFSYNC")
     if command is None:
         return False
     try:

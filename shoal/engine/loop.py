@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from asyncio.selector_events import BaseSelectorEventLoop
 from typing import Any
 
@@ -25,3 +26,15 @@ class BaseLoop(BaseSelectorEventLoop):
 
 class Loop(BaseLoop, asyncio.SelectorEventLoop):
     """The background I/O thread's event loop."""
+
+    _ssock: socket.socket
+
+    def _read_from_self(self) -> None:
+        """Read the wake-up socket once, where asyncio would read until an exception is raised.
+
+        The selector reports any remaining bytes again. No signal is delivered to this loop.
+        """
+        try:  # noqa: SIM105 - faster than `suppress`
+            self._ssock.recv(4096)
+        except BlockingIOError:
+            pass

@@ -283,8 +283,10 @@ class ThreadEngine:
         """Wake the event loops of the callers whose results are ready."""
         callers, self.answered = self.answered, set()
         for caller in callers:
-            with suppress(RuntimeError):  # the caller's loop is closed
+            try:  # noqa: SIM105 - faster than `suppress`
                 caller.wake()
+            except RuntimeError:  # the caller's loop is closed
+                pass
 
     # --- lifecycle
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
 from queue import SimpleQueue
 from threading import Thread
 from time import perf_counter
@@ -181,8 +180,10 @@ class LogWriter:
 
     def _report(self, function: Callable[..., None], argument: object) -> None:
         """Call a function on the event loop, unless the loop has closed."""
-        with suppress(RuntimeError):
+        try:  # noqa: SIM105 - faster than `suppress`
             self._loop.call_soon_threadsafe(function, argument)
+        except RuntimeError:
+            pass
 
 
 class InlineLogWriter(LogWriter):
