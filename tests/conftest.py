@@ -8,7 +8,6 @@ import argparse
 import gc
 import os
 import shlex
-import signal
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -59,10 +58,6 @@ settings.load_profile("ci" if os.environ.get("CI") else "dev")
 # Processes that tests start run this checkout, as the tests themselves do, whatever is installed.
 ROOT = Path(__file__).resolve().parent.parent
 os.environ["PYTHONPATH"] = str(ROOT)
-
-# Shells have what they run in the background ignore Ctrl-C, and so would the processes of tests.
-if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
-    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # Collecting makes thousands of tests and no garbage: looking for some would take a third longer.
 gc.disable()
