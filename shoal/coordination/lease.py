@@ -64,6 +64,8 @@ USERS_MAX: Final = 1000
 #: fraction, so a client needs only one session for each TTL value.
 _REUSABLE: Final = 0.4
 
+_RESTORED: Final = "the store was restored"
+
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
 _T = TypeVar("_T")
@@ -105,13 +107,20 @@ class Lease:
         reason: The reason to report if the session is lost.
     """
 
-    def __init__(self, store: _Backend, ttl: float, active: dict[Lease, None]) -> None:
+    def __init__(
+        self,
+        store: _Backend,
+        ttl: float,
+        active: dict[Lease, None],
+        releases: dict[asyncio.Timeout, Lease],
+    ) -> None:
         self.id = ""
         self.ttl = ttl
         self.lost = Latch()
         self.reason = "the session could not be renewed within its TTL"
         self._store = store
         self._active = active
+        self._releases = releases
         self._loop = asyncio.get_running_loop()
         self._expiry = self._boot_expiry = -inf
         self._cluster_id = 0
@@ -167,7 +176,7 @@ class Lease:
             self.lose("the session has expired or was closed, or the store was restored")
             return False
         if self._store.cluster_id != self._cluster_id:  # it may own keys that were released since
-            self.lose("the store was restored")
+            self.lose(_RESTORED)
             return False
         if self._users == self._waiters or self.is_alive:  # an expired hold must stay expired
             self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
@@ -327,14 +336,14 @@ class Lease:
         try:
             while self.is_alive:
                 try:
-                    result = await self._store.write(preferred[0] if preferred else cleanup)
+                    result = await self._write_release(preferred[0] if preferred else cleanup)
                 except (NoSpace, Refused) as error:
                     if not preferred:
                         raise
                     is_repeated |= isinstance(error, NoSpace)
                     preferred = preferred[1:]
                     continue
-                except (NoAnswer, OutcomeUnknown):
+                except TimeoutError:  # includes NoAnswer and OutcomeUnknown
                     is_repeated = True
                     await asyncio.sleep(RETRY_PAUSE)
                     continue
@@ -353,6 +362,15 @@ class Lease:
         finally:
             self.remove_user()
         return None
+
+    async def _write_release(self, txn: Txn) -> Result:
+        """Write `txn`; raise `TimeoutError` if `LeasePool.revoke` cancels the write."""
+        async with asyncio.timeout(None) as limit:
+            self._releases[limit] = self
+            try:
+                return await self._store.write(txn)
+            finally:
+                self._releases.pop(limit, None)
 
     async def _remove_late_write(self, key: str, cleanup: Txn) -> None:
         """Poll `key`, and run the transaction `cleanup` to delete the key if this session owns it.
@@ -378,13 +396,14 @@ class LeasePool:
         self._current: dict[tuple[float, bool], Lease] = {}  # by TTL and `has_margin`
         self._opening: dict[tuple[float, bool], asyncio.Task[None]] = {}
         self._active: dict[Lease, None] = {}  # sessions with a renewal task, in a stable order
+        self._releases: dict[asyncio.Timeout, Lease] = {}  # the releases in flight
 
     def create(self, ttl: float) -> Lease:
         """Return a new, unopened session.
 
         This method does not add the session to the shared sessions that `borrow` returns.
         """
-        return Lease(self._store, ttl, self._active)
+        return Lease(self._store, ttl, self._active, self._releases)
 
     async def borrow(self, ttl: float, *, has_margin: bool = False) -> Lease:
         """Return a live, shared session with the TTL `ttl`, opening a session if necessary.
@@ -417,6 +436,16 @@ class LeasePool:
             self._opening.pop((ttl, has_margin), None)
         self._current = {key: each for key, each in self._current.items() if each.is_alive}
         self._current[ttl, has_margin] = session
+
+    def revoke(self) -> None:
+        """Mark all sessions as lost and cancel their releases, because the store was restored.
+
+        A release would otherwise finish a restored job whose effects the restore has undone.
+        """
+        for session in (*self._active, *self._current.values(), *self._releases.values()):
+            session.lose(_RESTORED)
+        while self._releases:
+            self._releases.popitem()[0].reschedule(0)
 
     def end(self, reason: str) -> None:
         """Mark all sessions as lost. They are no longer renewed, and so expire in the store."""

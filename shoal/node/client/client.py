@@ -161,6 +161,8 @@ class StoreClient:
         self.why_alone: Callable[[], str] = str
         # Returns a description if only servers of another cluster are alive, and otherwise "".
         self.why_replaced: Callable[[], str] = str
+        # Called when the client moves to another cluster, before any write can be applied there.
+        self.on_move: Callable[[], None] = lambda: None
         self._size_max = entry_size_max - ENTRY_HEAD_MAX
         self.tracker = LeaderTracker(servers, self._local_id, rng, self.clock)
         self._cluster = cluster
@@ -392,6 +394,7 @@ class StoreClient:
             self._has_moved, self._sessions.open = True, []
             self.tracker.leader = self._local_id
             connections.close()
+            self.on_move()
 
     def _channel(self, server: str) -> Channel | None:
         if server == self._local_id:

@@ -194,6 +194,7 @@ class ShoalBackend(Backend):
         session = f"{name}-{uuid4().hex}"
         command = SessionOpen(session, ttl=life, lock_delay=round(life * LOCK_DELAY), name=name)
         expect(await self.write(command), SessionOk)
+        self._client().on_move = self.sessions.revoke
         return session
 
     async def renew_session(self, session: str) -> bool:

@@ -3,7 +3,7 @@
 import asyncio
 import json
 import shutil
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from itertools import count
 
 import pytest
@@ -98,6 +98,41 @@ def test_a_recovered_copy_in_the_same_pool_does_not_affect_the_original(tmp_path
             assert await store(original, "status", "--json") == 0
             rows = json.loads(capsys.readouterr().out)["servers"]
             assert {it["name"]: it["role"] for it in rows} == {"n1": "leader", "test": "none"}
+
+    play(story)
+
+
+@pytest.mark.parametrize("kind", ["node", "connect"])
+@pytest.mark.parametrize("finished", ["before the move", "after the move"])
+def test_a_job_that_was_taken_before_a_restore_stays_in_the_queue(tmp_path, kind, finished):
+    async def story():
+        async with AsyncExitStack() as stack:
+            start = stack.enter_async_context
+            old = await start(node("n1", tmp_path))
+            at, port = where(old), next(iter(old.machine.servers.values())).server.port
+            app = await start(client(kind, at))
+            queue, taken, finish = app.queue("jobs", ttl=600), asyncio.Event(), asyncio.Event()
+
+            async def work():
+                with suppress(shoal.LockLost):
+                    async with queue.take():
+                        taken.set()
+                        await finish.wait()
+
+            await queue.put(b"job")
+            worker = asyncio.create_task(work())
+            await taken.wait()
+            (tmp_path / "new").mkdir()
+            await restore(old, tmp_path / "new", "n1")
+            await old.close()
+            if finished == "before the move":
+                finish.set()
+            await start(node("n1", tmp_path / "new", bind=at, store_port=port))
+            assert await is_recovered(app)
+            finish.set()
+            await worker
+
+            assert b"job" in [entry.value for entry in await app.list("jobs/")]
 
     play(story)
 
