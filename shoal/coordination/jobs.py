@@ -178,9 +178,12 @@ class JobClaim(Claim):
                 await super().release()
                 return
 
-    def _if_ours(self, *operations: Operation) -> Txn:
+    def _is_ours(self) -> Check:
         assert self.held is not None
-        return Txn((Check(self.held.key, "value", "=", self.key.encode()),), operations)
+        return Check(self.held.key, "value", "=", self.key.encode())
+
+    def _if_ours(self, *operations: Operation) -> Txn:
+        return Txn((self._is_ours(),), operations)
 
     @property
     def _is_finished(self) -> bool:
@@ -190,8 +193,11 @@ class JobClaim(Claim):
         """Return a transaction that deletes the claim, and the job if it is finished."""
         assert self.held is not None
         assert self.job is not None
-        finish = (Delete(self.job.key),) if self._is_finished else ()
-        return self._if_ours(*finish, Delete(self.held.key))
+        release = Delete(self.held.key)
+        if not self._is_finished:
+            return self._if_ours(release)
+        # A restore of PostgreSQL may undo the job's effects. It voids the proof, but not the value.
+        return Txn((self._is_ours(), self.proof()), (Delete(self.job.key), release))
 
     def _preferred(self) -> Sequence[Txn]:
         """Return the transactions that move the job, if the verdict or the policy requires that."""

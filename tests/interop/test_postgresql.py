@@ -563,6 +563,19 @@ def test_marking_a_restore_ends_holds_and_watches(server, schema, store):
     assert command("postgresql", "mark-restored", "--at", server.url("mistyped")).returncode == 1
 
 
+def test_a_job_that_was_taken_before_a_restore_stays_in_the_queue(server, schema):
+    async def story():
+        async with shoal.connect(server.url(schema)) as client:
+            queue = client.queue("jobs", ttl=600)
+            await queue.put(b"job")
+            with pytest.raises(shoal.LockLost):
+                async with queue.take():
+                    await client._backend.mark_restored()
+            assert b"job" in [entry.value for entry in await client.list("jobs/")]
+
+    asyncio.run(story())
+
+
 def test_loading_a_dump_is_detected(server, schema, store):
     store.put("a", b"1")
     source = f"host=127.0.0.1 port={server.port} user=admin dbname=app"
