@@ -39,6 +39,20 @@ async def record(leader, removed):
     await leader.put("key", b"")
 
 
+def test_a_new_leader_reports_no_lag_for_a_server_that_never_responded(tmp_path, capsys):
+    async def story():
+        async with AsyncExitStack() as stack:
+            first, second, _ = await cluster(stack, tmp_path, 3)
+            await until(lambda: not first.machine.store.raft.configuration.learners)
+            await first.close()
+            await second.put("key", b"")
+            await store(second, "status", "--json")
+            servers = json.loads(capsys.readouterr().out)["servers"]
+            assert [each["lag"] for each in servers if each["name"] == first.name] == [None]
+
+    play(story)
+
+
 def test_status_lists_the_servers_and_the_failure_tolerance(tmp_path, capsys):
     async def status(at, condition):
         while True:
