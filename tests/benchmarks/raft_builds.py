@@ -44,6 +44,7 @@ def copy(folder: Path, *, compiled: bool) -> Path:
     unwanted = shutil.ignore_patterns(".*", "__pycache__", "*.so", "*.pyd", "build", "dist")
     shutil.copytree(ROOT, folder, ignore=unwanted)
     if compiled:
+        shutil.copytree(ROOT / ".packaging", folder / ".packaging")
         subprocess.run(
             [sys.executable, "-m", "pip", "wheel", "-q", "--no-deps", "-w", "dist", "."],
             cwd=folder,
