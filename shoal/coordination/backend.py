@@ -121,8 +121,6 @@ class Backend(ABC):
         session_ttl_max: The longest TTL of a session, in seconds.
         small_value_max: The size in bytes up to which a value leaves room for other operations in
             the same request.
-        cluster_id: The cluster that last opened or renewed a session, for a store that keeps
-            restored sessions renewable; otherwise 0.
         sessions: The client's sessions.
         idle_workers: The client's callers that wait for a job.
         metrics: The metrics of the client's recipes.
@@ -135,7 +133,6 @@ class Backend(ABC):
     resolves_writes = True
     session_ttl_max = inf
     small_value_max = 512 << 10
-    cluster_id = 0
 
     def __init__(self, name: str) -> None:
         self.name = name
@@ -217,6 +214,12 @@ class Backend(ABC):
         `is_ticket` can tell a registration from a contender even if their keys look alike.
         """
         return await self.open_session(ttl, name)
+
+    async def detect_restore(self) -> None:  # noqa: B027
+        """Revoke `sessions` if the store was restored.
+
+        Only a backend whose writes can reach a restored store unnoticed needs this method.
+        """
 
     async def wait_queue_above(self, key: str) -> str | None:
         """Return the prefix of a wait queue under which `key` is known to lie, or None."""

@@ -147,7 +147,11 @@ class JobClaim(Claim):
                 f"failed in attempt {slot.attempts + 1} ({self._error!r}), and blocks"
                 " later jobs: pass retry=shoal.RetryPolicy(...) to `queue`",
             )
-        return await super().release()
+        if self._is_finished and self.session.is_alive:
+            with suppress(ShoalError):  # a client that has to reconnect checks again
+                await self.store.detect_restore()
+        was_held = await super().release()
+        return False if was_held is None and self.session.is_revoked else was_held
 
     async def _find_claim(self) -> bool:
         """Adopt the job, if the request whose outcome is unknown has claimed one."""

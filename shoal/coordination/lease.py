@@ -64,8 +64,6 @@ USERS_MAX: Final = 1000
 #: fraction, so a client needs only one session for each TTL value.
 _REUSABLE: Final = 0.4
 
-_RESTORED: Final = "the store was restored"
-
 _CLOCK: Final = getattr(time, "CLOCK_BOOTTIME", getattr(time, "CLOCK_MONOTONIC", None))
 
 _T = TypeVar("_T")
@@ -84,7 +82,6 @@ class _Backend(Protocol):
     """The part of `Backend` that sessions use."""
 
     session_ttl_max: float
-    cluster_id: int
 
     async def read(self, command: Operation) -> Result: ...
     async def write(self, command: Command) -> Result: ...
@@ -105,6 +102,7 @@ class Lease:
         ttl: Seconds from a renewal until the client treats the session as expired.
         lost: Set when the client marks the session as lost, for example after renewals have failed.
         reason: The reason to report if the session is lost.
+        is_revoked: Whether the session was lost because the store was restored.
     """
 
     def __init__(
@@ -118,12 +116,12 @@ class Lease:
         self.ttl = ttl
         self.lost = Latch()
         self.reason = "the session could not be renewed within its TTL"
+        self.is_revoked = False
         self._store = store
         self._active = active
         self._releases = releases
         self._loop = asyncio.get_running_loop()
         self._expiry = self._boot_expiry = -inf
-        self._cluster_id = 0
         self._users = 0
         self._waiters = 0  # the number of users that are still waiting for a hold
         self._is_retired = False
@@ -166,7 +164,6 @@ class Lease:
             self.id = await store.open_session(self.ttl * (1 + MARGIN), name)
         else:
             self.id = await store.open_marked_session(self.ttl, name)
-        self._cluster_id = store.cluster_id
         self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
 
     async def renew(self) -> bool:
@@ -174,9 +171,6 @@ class Lease:
         sent = self._loop.time(), boot_time()
         if not await self._store.renew_session(self.id):
             self.lose("the session has expired or was closed, or the store was restored")
-            return False
-        if self._store.cluster_id != self._cluster_id:  # it may own keys that were released since
-            self.lose(_RESTORED)
             return False
         if self._users == self._waiters or self.is_alive:  # an expired hold must stay expired
             self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
@@ -431,7 +425,7 @@ class LeasePool:
         try:
             await session.open(self._name, has_margin=has_margin)
         except OutcomeUnknown as error:  # an unused session expires without any effect
-            raise NoAnswer(f"no session was opened ({error})", sent=True) from error
+            raise NoAnswer(f"opening a session failed ({error})", sent=True) from error
         finally:
             self._opening.pop((ttl, has_margin), None)
         self._current = {key: each for key, each in self._current.items() if each.is_alive}
@@ -443,7 +437,8 @@ class LeasePool:
         A release would otherwise finish a restored job whose effects the restore has undone.
         """
         for session in (*self._active, *self._current.values(), *self._releases.values()):
-            session.lose(_RESTORED)
+            session.is_revoked = True
+            session.lose("the store was restored")
         while self._releases:
             self._releases.popitem()[0].reschedule(0)
 

@@ -66,6 +66,10 @@ KEEP_ALIVE: Final = Method(
 TIME_TO_LIVE: Final = Method("/etcdserverpb.Lease/LeaseTimeToLive", pb.LeaseTimeToLiveResponse)
 AUTHENTICATE: Final = Method("/etcdserverpb.Auth/Authenticate", pb.AuthenticateResponse)
 
+#: A transaction that needs no permission and changes nothing, but is committed through the Raft
+#: log.
+EMPTY_TXN: Final[bytes] = pb.TxnRequest(success=[{"request_txn": {}}]).SerializeToString()
+
 #: The gRPC metadata that makes an etcd member without a leader reject requests and end watches.
 _REQUIRE_LEADER: Final[Metadata] = (("hasleader", "true"),)
 
@@ -164,6 +168,7 @@ class Endpoints:
             healthy.
         timeout: The timeout in seconds of a request, including all of its retries.
         responses: The number of successful requests.
+        revision: The highest revision that the cluster has reported.
         probe: A cheap linearizable read, which checks that an endpoint has a quorum.
     """
 
@@ -179,6 +184,7 @@ class Endpoints:
         self.link: Link | None = None
         self.timeout = timeout
         self.responses = 0
+        self.revision = 0
         self.probe = pb.RangeRequest(key=prefix + b"shoal", count_only=True).SerializeToString()
         self._store = store
         self._addresses = addresses
@@ -190,6 +196,7 @@ class Endpoints:
         self._next = SystemRandom().randrange(len(addresses))
         self._search: asyncio.Task[Refused | None] | None = None
         self._probe_time = ATTEMPT_TIME
+        self._cluster_id = 0
 
     def describe_errors(self) -> str:
         """Return a message that lists each endpoint's address and most recent error."""
@@ -242,6 +249,7 @@ class Endpoints:
                     await asyncio.sleep(RETRY_PAUSE / 10)
             else:
                 self.responses += 1
+                self.revision = max(self.revision, response.header.revision)
                 return response
         raise NoAnswer(self.describe_errors(), sent=is_sent)
 
@@ -329,13 +337,7 @@ class Endpoints:
         If a user name and password are configured, also log in to the endpoint.
         """
         where = format_address(link.address)
-        try:
-            await link.call(RANGE, self.probe, self._probe_time)
-        except RpcError as error:
-            if self._login is None and is_token_error(error.text):
-                raise Refused(f"etcd at {where} requires a user and a password") from None
-            if not _is_rejection(error, self.probe):
-                raise
+        await self._send_probe(link, RANGE, self.probe)
         if self._login is None:
             return
         user, password = self._login
@@ -355,6 +357,42 @@ class Endpoints:
                 "INTERNAL", "etcd returned an authentication token that is not printable ASCII"
             )
         link.metadata = (*_REQUIRE_LEADER, ("token", token))
+        if not await self._send_probe(link, RANGE, self.probe):
+            await self._send_probe(link, TXN, EMPTY_TXN)
+
+    async def _send_probe(self, link: Link, method: Method, request: bytes) -> bool:
+        """Send a linearizable request; return False if etcd rejects it."""
+        known = self.revision
+        try:
+            response = await link.call(method, request, self._probe_time)
+        except RpcError as error:
+            if self._login is None and is_token_error(error.text):
+                where = format_address(link.address)
+                raise Refused(f"etcd at {where} requires a user and a password") from None
+            if not _is_rejection(error, request):
+                raise
+            return False
+        await self.compare_history(response.header, known)
+        return True
+
+    async def compare_history(self, header: Any, known: int = 0) -> None:
+        """Revoke the client's sessions if a response's header shows that etcd was restored.
+
+        A restored lease stays renewable, but may own keys that were released since the backup.
+
+        Args:
+            header: The header of the response.
+            known: For a linearizable request, the value of `revision` when it was sent.
+        """
+        previous, self._cluster_id = self._cluster_id, header.cluster_id
+        if previous not in {0, header.cluster_id} or header.revision < min(known, self.revision):
+            self.revision = header.revision
+            await move_to_loop()
+            await self._store.run(self._revoke())
+
+    async def _revoke(self) -> None:
+        self._store.sessions.revoke()
+        await asyncio.sleep(0)  # the cancellations must precede the use of a new link
 
     async def check(self) -> None:
         """Probe the current endpoint, and fail over to another endpoint if the probe fails."""

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 from secrets import randbits
 from typing import Any, Final
 
@@ -49,6 +50,9 @@ CONNECT_TIME = 10.0
 #: Seconds between two checks of the current endpoint and of the watches.
 CHECK_INTERVAL: Final = 2.0
 
+#: No restore takes fewer seconds than this, so `detect_restore` needs no more frequent requests.
+RESTORE_TIME_MIN: Final = 0.1
+
 #: The number of keys in the first page of a paginated range read, and the target size of later
 #: pages in bytes.
 FIRST_PAGE, PAGE_BYTES = 256, 4 << 20
@@ -73,10 +77,6 @@ _MARK: Final = "72656769"
 #: registration: both are often named after their lease.
 _CONTENDER_MARK: Final = "686f6c64"
 
-#: A transaction that needs no permission and changes nothing, but is committed through the Raft
-#: log.
-_EMPTY: Final[bytes] = pb.TxnRequest(success=[{"request_txn": {}}]).SerializeToString()
-
 
 class EtcdStore(RemoteStore):
     """A client of an etcd cluster; see `connect` for the arguments.
@@ -98,6 +98,7 @@ class EtcdStore(RemoteStore):
         self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login, namespace.prefix)
         self._stream: WatchStream | None = None
         self._deletion_logs: dict[str, EtcdDeletionLog] = {}
+        self._compared_at = -inf
 
     async def open(self) -> None:
         """Connect to an etcd endpoint that can reach a quorum of its cluster."""
@@ -277,7 +278,19 @@ class EtcdStore(RemoteStore):
         """Send a linearizable request to etcd, and return the header of the response."""
         with suppress(RpcError):
             return (await self._call(endpoints.RANGE, self._endpoints.probe)).header
-        return (await self._checked(endpoints.TXN, _EMPTY)).header
+        return (await self._checked(endpoints.TXN, endpoints.EMPTY_TXN)).header
+
+    async def detect_restore(self) -> None:
+        """Compare etcd's history with the known one, because gRPC reconnects without notice."""
+        if asyncio.get_running_loop().time() - self._compared_at > RESTORE_TIME_MIN:
+            await self._compared_header()
+
+    async def _compared_header(self) -> Any:
+        sent, known = asyncio.get_running_loop().time(), self._endpoints.revision
+        header = await self._header()
+        await self._endpoints.compare_history(header, known)
+        self._compared_at = sent
+        return header
 
     async def _checked(self, method: Method, request: Any) -> Any:
         try:
@@ -335,7 +348,7 @@ class EtcdStore(RemoteStore):
                 if "lease already exists" not in str(error):  # also after a lost response
                     raise
             else:
-                self.cluster_id = response.header.cluster_id
+                await self._endpoints.compare_history(response.header)
                 return int(response.ID)
 
     async def renew_session(self, session: str) -> bool:
@@ -346,9 +359,7 @@ class EtcdStore(RemoteStore):
             if response.TTL <= 0:
                 return False
             # A leader renews leases without a quorum, so a deposed leader may have responded.
-            header = await self._header()
-            if header.raft_term <= response.header.raft_term:
-                self.cluster_id = header.cluster_id
+            if (await self._compared_header()).raft_term <= response.header.raft_term:
                 return True
         raise NoAnswer("the leader changed during every attempt to renew the lease", sent=True)
 

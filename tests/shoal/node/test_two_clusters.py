@@ -3,7 +3,7 @@
 import asyncio
 import json
 import shutil
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from itertools import count
 
 import pytest
@@ -114,10 +114,9 @@ def test_a_job_that_was_taken_before_a_restore_stays_in_the_queue(tmp_path, kind
             queue, taken, finish = app.queue("jobs", ttl=600), asyncio.Event(), asyncio.Event()
 
             async def work():
-                with suppress(shoal.LockLost):
-                    async with queue.take():
-                        taken.set()
-                        await finish.wait()
+                async with queue.take():
+                    taken.set()
+                    await finish.wait()
 
             await queue.put(b"job")
             worker = asyncio.create_task(work())
@@ -130,7 +129,8 @@ def test_a_job_that_was_taken_before_a_restore_stays_in_the_queue(tmp_path, kind
             await start(node("n1", tmp_path / "new", bind=at, store_port=port))
             assert await is_recovered(app)
             finish.set()
-            await worker
+            with pytest.raises(shoal.LockLost):
+                await worker
 
             assert b"job" in [entry.value for entry in await app.list("jobs/")]
 
