@@ -99,9 +99,8 @@ def _server(
     elif id_ == leader:
         role, lag, last_contact = "leader", 0, 0.0
     elif (seen := view.followers.get(id_)) is not None:
-        last_contact = round(seen.silent_for, 3)
         if seen.match:  # 0 until the server has responded to this leader
-            lag = max(0, view.commit_index - seen.match)
+            lag, last_contact = max(0, view.commit_index - seen.match), round(seen.silent_for, 3)
         if not seen.is_reachable:
             problem = problem or "does not respond to the leader"
     return ServerStatus(

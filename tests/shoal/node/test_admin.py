@@ -48,7 +48,8 @@ def test_a_new_leader_reports_no_lag_for_a_server_that_never_responded(tmp_path,
             await second.put("key", b"")
             await store(second, "status", "--json")
             servers = json.loads(capsys.readouterr().out)["servers"]
-            assert [each["lag"] for each in servers if each["name"] == first.name] == [None]
+            (silent,) = [each for each in servers if each["name"] == first.name]
+            assert (silent["lag"], silent["last_contact"]) == (None, None)
 
     play(story)
 
