@@ -126,3 +126,17 @@ def test_a_job_that_was_taken_before_a_restart_is_finished(server, tmp_path, fin
     outcome = interrupt_a_job(server, tmp_path / "backup", finished, lambda: None)
 
     assert outcome == (False, type(None))
+
+
+def test_finishing_a_short_job_takes_one_request(server, monkeypatch):
+    monkeypatch.setattr("shoal.remote.etcd.store.RESTORE_TIME_MIN", 60)
+
+    async def story():
+        async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
+            queue, endpoints = client.queue("jobs", ttl=600), client._backend._endpoints
+            await queue.put(b"job")
+            async with queue.take():
+                before = endpoints.responses
+            return endpoints.responses - before
+
+    assert asyncio.run(story()) == 1

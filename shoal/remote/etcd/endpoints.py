@@ -15,6 +15,7 @@ import logging
 import re
 import time
 from contextlib import suppress
+from math import inf
 from random import SystemRandom
 from typing import Any, Final, NamedTuple
 
@@ -169,6 +170,7 @@ class Endpoints:
         timeout: The timeout in seconds of a request, including all of its retries.
         responses: The number of successful requests.
         revision: The highest revision that the cluster has reported.
+        confirmed_at: The send time of a recent request whose response showed no sign of a restore.
         probe: A cheap linearizable read, which checks that an endpoint has a quorum.
     """
 
@@ -185,6 +187,7 @@ class Endpoints:
         self.timeout = timeout
         self.responses = 0
         self.revision = 0
+        self.confirmed_at = -inf
         self.probe = pb.RangeRequest(key=prefix + b"shoal", count_only=True).SerializeToString()
         self._store = store
         self._addresses = addresses
@@ -248,10 +251,14 @@ class Endpoints:
                 else:
                     await asyncio.sleep(RETRY_PAUSE / 10)
             else:
-                self.responses += 1
-                self.revision = max(self.revision, response.header.revision)
+                self._record(response.header, sent_at=until - left)
                 return response
         raise NoAnswer(self.describe_errors(), sent=is_sent)
+
+    def _record(self, header: Any, sent_at: float) -> None:
+        self.responses += 1
+        if header.cluster_id == self._cluster_id and header.revision >= self.revision:
+            self.revision, self.confirmed_at = header.revision, sent_at
 
     def fail(self, link: Link, error: RpcError) -> None:
         """Handle `error` on the connection `link`: if `link` is still in use, stop using it.

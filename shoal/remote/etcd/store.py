@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from math import inf
 from secrets import randbits
 from typing import Any, Final
 
@@ -50,7 +49,7 @@ CONNECT_TIME = 10.0
 #: Seconds between two checks of the current endpoint and of the watches.
 CHECK_INTERVAL: Final = 2.0
 
-#: No restore takes fewer seconds than this, so `detect_restore` needs no more frequent requests.
+#: No restore takes fewer seconds than this, so `detect_restore` may rely on a response this old.
 RESTORE_TIME_MIN: Final = 0.1
 
 #: The number of keys in the first page of a paginated range read, and the target size of later
@@ -98,7 +97,6 @@ class EtcdStore(RemoteStore):
         self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login, namespace.prefix)
         self._stream: WatchStream | None = None
         self._deletion_logs: dict[str, EtcdDeletionLog] = {}
-        self._compared_at = -inf
 
     async def open(self) -> None:
         """Connect to an etcd endpoint that can reach a quorum of its cluster."""
@@ -282,14 +280,13 @@ class EtcdStore(RemoteStore):
 
     async def detect_restore(self) -> None:
         """Compare etcd's history with the known one, because gRPC reconnects without notice."""
-        if asyncio.get_running_loop().time() - self._compared_at > RESTORE_TIME_MIN:
+        if asyncio.get_running_loop().time() - self._endpoints.confirmed_at > RESTORE_TIME_MIN:
             await self._compared_header()
 
     async def _compared_header(self) -> Any:
-        sent, known = asyncio.get_running_loop().time(), self._endpoints.revision
+        known = self._endpoints.revision
         header = await self._header()
         await self._endpoints.compare_history(header, known)
-        self._compared_at = sent
         return header
 
     async def _checked(self, method: Method, request: Any) -> Any:
