@@ -15,7 +15,7 @@ from attrs import evolve, frozen
 
 import shoal
 from raft import Persist
-from shoal.coordination.lease import RENEWALS
+from shoal.coordination.lease import RENEWALS, LeasePool
 from shoal.node import recovery
 from shoal.node.admin.backup_file import FORMAT, Header
 from shoal.node.cluster import affinity, machine
@@ -221,7 +221,10 @@ class Disaster:
 
 def run(seed, path):
     disaster = Disaster(seed, path)
-    play(disaster.run, seed, [*SERVERS, *CLIENTS, SPARE], planned=[])
+    # A client of 0.4.0 keeps its holds when it moves, so the servers alone must end them too.
+    revoke = LeasePool.revoke if seed % 2 else lambda _: None
+    with patch.object(LeasePool, "revoke", revoke):
+        play(disaster.run, seed, [*SERVERS, *CLIENTS, SPARE], planned=[])
 
 
 def test_no_write_is_lost_when_the_lost_servers_return(seed, tmp_path):
