@@ -115,9 +115,23 @@ def judge(history: History) -> list[str]:
 
 
 def _registers(history: History) -> Iterator[str]:
-    report = check(Registers(), history.registers, allow_empty=True)
-    if report.verdict is not Verdict.LEGAL:
-        yield f"registers: {report}"
+    # The search is exponential in the writes with an unknown outcome. Such a write may never take
+    # effect, so a linearization that omits those that nobody saw is one of the whole history.
+    seen = {each.output for each in history.registers if isinstance(each.input, Read)}
+    seen |= {change.value for watch in history.watches for change in watch}
+    likely = [it for it in history.registers if it.returned is not None or _written(it) in seen]
+    for operations in (likely, history.registers):
+        report = check(Registers(), operations, allow_empty=True)
+        if report.verdict is Verdict.LEGAL:
+            return
+    yield f"registers: {report}"
+
+
+def _written(operation: Operation) -> object:
+    match operation.input:
+        case Write(value) | CompareAndSet(_, value):
+            return value
+    return None
 
 
 def _elements(history: History) -> Iterator[str]:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 import pytest
 from attrs import evolve
 
-from kvstore.testing import Operation, Read, Write
+from kvstore.testing import CompareAndSet, Operation, Read, Write
 from tests.nemesis.faults import FAULTS
 from tests.nemesis.history import Change, Held, History
 from tests.nemesis.hosts import missing
@@ -99,6 +99,17 @@ RIGHT = History(
 
 def test_a_correct_history_has_no_violations() -> None:
     assert judge(RIGHT) == []
+
+
+def test_an_unseen_write_may_explain_a_failed_comparison() -> None:
+    key = "register/a"
+    registers = (
+        Operation("a", Write("first", key), 1, 2, True),
+        Operation("b", Write("unseen", key), 3),
+        Operation("c", CompareAndSet("first", "next", key), 4, 5, False),
+    )
+
+    assert judge(History(registers=registers)) == []
 
 
 @pytest.mark.parametrize("plant", WRONG)
