@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import shutil
 import threading
 from collections.abc import Callable
@@ -21,6 +20,7 @@ from shoal.testing.runner.decorator import play as play_simulated
 from shoal.testing.sim.fault_plan import KINDS, Fault, FaultKind, Start
 from shoal.testing.sim.host import Host
 from shoal.testing.sim.world import World
+from tests.support.full_disk import TOO_MUCH, limit_disk
 from tests.support.nodes import leads, node, play, three, where
 
 pytestmark = pytest.mark.real_time
@@ -145,28 +145,19 @@ def test_a_server_on_a_copied_directory_refuses_to_serve(
 def test_a_server_whose_disk_was_full_comes_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    append, is_full = Directory.append, False
-
-    def write(directory: Directory, name: str, data: bytes) -> None:
-        if is_full:
-            raise OSError(errno.ENOSPC, "No space left on device", name)
-        append(directory, name, data)
-
-    monkeypatch.setattr(Directory, "append", write)
+    full = limit_disk(monkeypatch, Directory)
     monkeypatch.setattr("shoal.node.core.ROOM_INTERVAL", 0.05)
 
     async def story() -> None:
-        nonlocal is_full
         async with node("n1", tmp_path) as one:
             first = await one.put("config", b"v1")
-            is_full = True
             with pytest.raises(shoal.OutcomeUnknown, match="No space left"):
-                await one.put("config", b"v2")
+                await one.put("config", TOO_MUCH)
             await asyncio.sleep(0.2)  # it tries in vain
             with pytest.raises(shoal.NotRunning, match="No space left"):
                 await one.get("config")
 
-            is_full = False
+            full.clear()
             entry = None
             while entry is None:
                 with suppress(shoal.NotRunning):
@@ -182,15 +173,12 @@ def test_a_server_whose_disk_was_full_comes_back(
 def test_a_server_can_be_closed_while_its_disk_is_full(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def full(*_: object) -> None:
-        raise OSError(errno.ENOSPC, "No space left on device")
-
     async def story() -> None:
         async with node("n1", tmp_path) as one:
             await one.put("config", b"v1")
-            monkeypatch.setattr(Directory, "append", full)
+            limit_disk(monkeypatch, Directory)
             with pytest.raises(shoal.OutcomeUnknown):
-                await one.put("config", b"v2")
+                await one.put("config", TOO_MUCH)
 
     play(story)
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import threading
 from contextlib import AsyncExitStack
 from pathlib import Path
@@ -13,6 +12,7 @@ import pytest
 import shoal
 from kvstore import Check, Delete, Put
 from shoal import Node
+from tests.support.full_disk import TOO_MUCH, limit_disk
 from tests.support.nodes import TIMEOUT, leads, node, play, three, where
 
 pytestmark = [pytest.mark.real_time, pytest.mark.slow]
@@ -215,9 +215,6 @@ def test_a_watch_yields_the_current_value_and_then_every_change_once(tmp_path: P
 def test_a_full_disk_ends_a_server_with_one_clear_line(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    def full(name: str, data: object) -> None:
-        raise OSError(errno.ENOSPC, "No space left on device", name)
-
     async def story() -> None:
         async with AsyncExitStack() as stack:
             nodes = await three(stack, tmp_path)
@@ -225,9 +222,8 @@ def test_a_full_disk_ends_a_server_with_one_clear_line(
             victim = next(each for each in nodes if leads(each))
             await victim.put("a", b"2")  # it has a session from now on
             others = [each for each in nodes if each is not victim]
-            victims_disk = victim.core.server.resources.log
-            monkeypatch.setattr(victims_disk._directory, "append", full)
-            waiting = asyncio.create_task(victim.put("b", b"2"))
+            limit_disk(monkeypatch, victim.core.server.resources.log._directory)
+            waiting = asyncio.create_task(victim.put("b", TOO_MUCH))
 
             with pytest.raises(shoal.OutcomeUnknown, match="No space left"):
                 await waiting
