@@ -9,9 +9,13 @@ from math import inf
 import pytest
 
 import shoal
+import shoal.etcd.testing
+from shoal.etcd.snapshots.loading import read_database
+from shoal.etcd.snapshots.saving import write_database
 from shoal.net.addresses import format_address
+from shoal.remote.etcd import endpoints
 from tests.interop.conftest import required
-from tests.interop.servers import ETCD, Etcd, EtcdError
+from tests.interop.servers import ETCD, Etcd, EtcdError, free_address
 
 pytestmark = pytest.mark.interop
 
@@ -19,7 +23,7 @@ pytestmark = pytest.mark.interop
 @pytest.fixture(params=["as etcd stops", "while etcd is down", "afterwards"])
 def finished(request, monkeypatch):
     if request.param == "as etcd stops":  # too soon after the last check for another
-        monkeypatch.setattr("shoal.remote.etcd.store.RESTORE_TIME_MIN", inf)
+        monkeypatch.setattr("shoal.remote.etcd.endpoints.RESTORE_TIME_MIN", inf)
     return request.param
 
 
@@ -38,14 +42,14 @@ def control(server, *words):
     subprocess.run(command, check=True, capture_output=True, timeout=60)
 
 
-def start(server):
+def start(server, command=None):
     def answers():  # the default check needs a user once authentication is enabled
         with suppress(OSError, EtcdError):
             return "leader" in server.call("maintenance/status")
         return False
 
     server.answers = answers
-    server.begin(server.process.args, server.log)
+    server.begin(command or server.process.args, server.log)
 
 
 def restore(server, backup, *flags):
@@ -55,7 +59,29 @@ def restore(server, backup, *flags):
     control(server, "snapshot", "restore", str(backup), *shared, *flags)
 
 
-def interrupt_a_job(server, backup, finished, change, *, effects=1, login=""):
+def restore_with_a_bump(server, backup):
+    """Do what `--bump-revision --mark-compacted` does, which etcd 3.4 lacks."""
+    state = read_database(backup.read_bytes())
+    state.etcd.store.skip_to(state.etcd.revision + 10**9)
+    with backup.open("wb") as file:
+        list(write_database(state, file))
+    restore(server, backup, "--skip-hash-check")
+
+
+def restore_and_overtake(server, backup):
+    """Restore etcd, and pass its old revision before the client can connect."""
+    restore(server, backup)
+    address, command = server.address, server.process.args
+    server.address = free_address()
+    old, new = format_address(address), format_address(server.address)
+    start(server, [word.replace(old, new) for word in command])
+    for _ in range(30):
+        control(server, "put", "other", "value")
+    server.kill()
+    server.address, server.process.args = address, command
+
+
+def interrupt_a_job(server, backup, finished, change, *, effects=1, history=0, login=""):
     """Call `change` while etcd is down; return whether the job remains, and the error's type."""
 
     async def story():
@@ -71,6 +97,8 @@ def interrupt_a_job(server, backup, finished, change, *, effects=1, login=""):
                     taken.set()
                     await finish.wait()
 
+            for _ in range(history):
+                await client.put("app/earlier", b"")
             await queue.put(b"job")
             worker = asyncio.create_task(work())
             await taken.wait()
@@ -122,6 +150,88 @@ def test_a_job_that_was_taken_before_a_restore_stays(server, tmp_path, finished,
     assert outcome == (True, shoal.LockLost)
 
 
+@pytest.mark.parametrize("change", [restore_with_a_bump, restore_and_overtake])
+def test_a_restore_with_the_same_id_and_a_higher_revision_keeps_the_job(
+    server, tmp_path, finished, change
+):
+    backup = tmp_path / "backup"
+
+    outcome = interrupt_a_job(server, backup, finished, lambda: change(server, backup), history=10)
+
+    assert outcome == (True, shoal.LockLost)
+
+
+def test_a_request_after_a_restore_does_not_hide_it(server, tmp_path):
+    async def story():
+        async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
+            queue = client.queue("jobs", ttl=600)
+            await queue.put(b"job")
+            with pytest.raises(shoal.LockLost):
+                async with queue.take():
+                    await replace_etcd(server, tmp_path / "backup")
+                    await client.get("effect")
+            return [entry.value for entry in await client.list("jobs/")]
+
+    assert b"job" in asyncio.run(story())
+
+
+def test_a_renewal_detects_a_restore(server, tmp_path):
+    async def story():
+        async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
+            with pytest.raises(shoal.LockLost, match="restored"):
+                async with client.lock("lock", ttl=18):
+                    await replace_etcd(server, tmp_path / "backup")
+                    await asyncio.sleep(15)
+
+    asyncio.run(story())
+
+
+async def replace_etcd(server, backup):
+    control(server, "snapshot", "save", str(backup))
+    server.kill()
+    await asyncio.to_thread(restore_with_a_bump, server, backup)
+    await asyncio.to_thread(start, server)
+
+
+def test_a_client_warns_once_if_it_may_not_read_the_status(server, monkeypatch, caplog):
+    denied = endpoints.STATUS._replace(path="/etcdserverpb.Maintenance/Absent")
+    monkeypatch.setattr(endpoints, "STATUS", denied)
+    monkeypatch.setattr(endpoints, "RESTORE_TIME_MIN", 0)
+
+    async def story():
+        async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
+            queue = client.queue("jobs", ttl=600)
+            await queue.put(b"job")
+            async with queue.take():
+                pass
+
+    asyncio.run(story())
+
+    assert caplog.text.count("--initial-cluster-token") == 1
+
+
+@pytest.mark.parametrize("kind", ["etcd", "shoal"])
+def test_concurrent_writes_are_not_taken_for_a_restore(server, monkeypatch, kind):
+    monkeypatch.setattr(endpoints, "RESTORE_TIME_MIN", 0)
+
+    async def story(url):
+        async with shoal.connect(url) as client:
+            queue = client.queue("jobs", ttl=600)
+            for _ in range(10):
+                await queue.put(b"job")
+                async with queue.take():
+                    await asyncio.gather(*(client.put(f"key{n}", b"") for n in range(100)))
+            return [entry.value for entry in await client.list("jobs/")]
+
+    if kind == "etcd":
+        left = asyncio.run(story(f"etcd://{format_address(server.address)}"))
+    else:
+        with shoal.etcd.testing.server(servers=3) as own:
+            left = asyncio.run(story(f"etcd://{own.address}"))
+
+    assert b"job" not in left
+
+
 def test_a_job_that_was_taken_before_a_restart_is_finished(server, tmp_path, finished):
     outcome = interrupt_a_job(server, tmp_path / "backup", finished, lambda: None)
 
@@ -129,14 +239,14 @@ def test_a_job_that_was_taken_before_a_restart_is_finished(server, tmp_path, fin
 
 
 def test_finishing_a_short_job_takes_one_request(server, monkeypatch):
-    monkeypatch.setattr("shoal.remote.etcd.store.RESTORE_TIME_MIN", 60)
+    monkeypatch.setattr("shoal.remote.etcd.endpoints.RESTORE_TIME_MIN", 60)
 
     async def story():
         async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
-            queue, endpoints = client.queue("jobs", ttl=600), client._backend._endpoints
+            queue, counter = client.queue("jobs", ttl=600), client._backend._endpoints
             await queue.put(b"job")
             async with queue.take():
-                before = endpoints.responses
-            return endpoints.responses - before
+                before = counter.responses
+            return counter.responses - before
 
     assert asyncio.run(story()) == 1

@@ -47,6 +47,12 @@ LOGIN_TIME: Final = 5.0
 #: The pause in seconds after every endpoint has failed, before the endpoints are tried again.
 RETRY_PAUSE: Final = 0.1
 
+#: No restore takes fewer seconds than this, so none fits between two responses this close.
+RESTORE_TIME_MIN: Final = 0.1
+
+#: The number of statuses that must show a restore, because a proxy may ask a lagging member.
+STATUS_ATTEMPTS: Final = 3
+
 
 class Method(NamedTuple):
     """The gRPC path of an etcd API method, and the protobuf class of the method's responses."""
@@ -66,6 +72,7 @@ KEEP_ALIVE: Final = Method(
 )
 TIME_TO_LIVE: Final = Method("/etcdserverpb.Lease/LeaseTimeToLive", pb.LeaseTimeToLiveResponse)
 AUTHENTICATE: Final = Method("/etcdserverpb.Auth/Authenticate", pb.AuthenticateResponse)
+STATUS: Final = Method("/etcdserverpb.Maintenance/Status", pb.StatusResponse)
 
 #: A transaction that needs no permission and changes nothing, but is committed through the Raft
 #: log.
@@ -170,7 +177,6 @@ class Endpoints:
         timeout: The timeout in seconds of a request, including all of its retries.
         responses: The number of successful requests.
         revision: The highest revision that the cluster has reported.
-        confirmed_at: The send time of a recent request whose response showed no sign of a restore.
         probe: A cheap linearizable read, which checks that an endpoint has a quorum.
     """
 
@@ -187,7 +193,6 @@ class Endpoints:
         self.timeout = timeout
         self.responses = 0
         self.revision = 0
-        self.confirmed_at = -inf
         self.probe = pb.RangeRequest(key=prefix + b"shoal", count_only=True).SerializeToString()
         self._store = store
         self._addresses = addresses
@@ -200,6 +205,9 @@ class Endpoints:
         self._search: asyncio.Task[Refused | None] | None = None
         self._probe_time = ATTEMPT_TIME
         self._cluster_id = 0
+        self._confirmed_at = -inf  # every restore before this time has been detected
+        self._offset: int | None = None  # a lower bound of the Raft index minus the revision
+        self._has_warned = False
 
     def describe_errors(self) -> str:
         """Return a message that lists each endpoint's address and most recent error."""
@@ -251,14 +259,20 @@ class Endpoints:
                 else:
                     await asyncio.sleep(RETRY_PAUSE / 10)
             else:
-                self._record(response.header, sent_at=until - left)
+                self._record(response.header, sent_at=until - left, now=now())
                 return response
         raise NoAnswer(self.describe_errors(), sent=is_sent)
 
-    def _record(self, header: Any, sent_at: float) -> None:
+    def _record(self, header: Any, sent_at: float, now: float) -> None:
         self.responses += 1
         if header.cluster_id == self._cluster_id and header.revision >= self.revision:
-            self.revision, self.confirmed_at = header.revision, sent_at
+            self.revision = header.revision
+            if self.is_confirmed(now):
+                self._confirmed_at = max(self._confirmed_at, sent_at)
+
+    def is_confirmed(self, now: float) -> bool:
+        """Return whether recent responses rule out an undetected restore."""
+        return now - self._confirmed_at <= RESTORE_TIME_MIN
 
     def fail(self, link: Link, error: RpcError) -> None:
         """Handle `error` on the connection `link`: if `link` is still in use, stop using it.
@@ -309,6 +323,7 @@ class Endpoints:
             link = Link(address, self._channel(address))
             try:
                 await self._verify(link)
+                await self._compare_log(link)
             except RpcError as error:
                 self._errors[address] = error.text
                 self._next += 1
@@ -364,11 +379,14 @@ class Endpoints:
                 "INTERNAL", "etcd returned an authentication token that is not printable ASCII"
             )
         link.metadata = (*_REQUIRE_LEADER, ("token", token))
-        if not await self._send_probe(link, RANGE, self.probe):
-            await self._send_probe(link, TXN, EMPTY_TXN)
+        await self._read_header(link)
 
-    async def _send_probe(self, link: Link, method: Method, request: bytes) -> bool:
-        """Send a linearizable request; return False if etcd rejects it."""
+    async def _read_header(self, link: Link) -> Any:
+        header = await self._send_probe(link, RANGE, self.probe)
+        return await self._send_probe(link, TXN, EMPTY_TXN) if header is None else header
+
+    async def _send_probe(self, link: Link, method: Method, request: bytes) -> Any:
+        """Send a linearizable request; return the response's header, or None if it is rejected."""
         known = self.revision
         try:
             response = await link.call(method, request, self._probe_time)
@@ -378,9 +396,9 @@ class Endpoints:
                 raise Refused(f"etcd at {where} requires a user and a password") from None
             if not _is_rejection(error, request):
                 raise
-            return False
+            return None
         await self.compare_history(response.header, known)
-        return True
+        return response.header
 
     async def compare_history(self, header: Any, known: int = 0) -> None:
         """Revoke the client's sessions if a response's header shows that etcd was restored.
@@ -397,7 +415,62 @@ class Endpoints:
             await move_to_loop()
             await self._store.run(self._revoke())
 
+    async def compare_log(self) -> None:
+        """Revoke the client's sessions if the Raft index shows that etcd was restored.
+
+        Call this method on Shoal's background I/O thread, after a linearizable request. If the
+        endpoint fails, the comparison is made before the next endpoint is used.
+        """
+        if (link := self.link) is not None:
+            try:
+                await self._compare_log(link)
+            except RpcError as error:
+                self.fail(link, error)
+            except Refused as refusal:
+                self.fail(link, RpcError("UNAUTHENTICATED", str(refusal)))
+
+    async def _compare_log(self, link: Link) -> None:
+        """Detect a restore that kept the cluster ID and has reached the known revision.
+
+        In etcd, a log entry adds at most one revision, so the Raft index minus the revision never
+        decreases. A restore keeps or bumps the revision, but starts a new log.
+        """
+        started = asyncio.get_running_loop().time()
+        for _ in range(STATUS_ATTEMPTS):
+            status = await self._read_status(link)
+            if status is None or self._offset is None:
+                break
+            if status.raftIndex - status.header.revision >= self._offset:
+                break
+        else:
+            await self._revoke()
+        # Only etcd itself reports free pages. Shoal's servers put many revisions into one entry,
+        # and their restore changes the cluster ID.
+        is_upstream = status is not None and status.raftIndex and status.dbSizeInUse < status.dbSize
+        if is_upstream and self._offset is None:
+            header = await self._read_header(link)  # includes every entry up to the index
+            self._offset = None if header is None else status.raftIndex - header.revision
+        self._confirmed_at = max(self._confirmed_at, started)
+
+    async def _read_status(self, link: Link) -> Any:
+        """Return the member's status, or None if etcd refuses to report it."""
+        try:
+            return await link.call(STATUS, b"", self._probe_time)
+        except RpcError as error:
+            if error.code != "UNIMPLEMENTED" and not _is_rejection(error, b""):
+                raise
+            if not self._has_warned:
+                self._has_warned = True
+                LOGGER.warning(
+                    "%s: cannot read etcd's status (%s), so a restore may go undetected unless it "
+                    "sets a new --initial-cluster-token",
+                    self._store.name,
+                    error.text,
+                )
+            return None
+
     async def _revoke(self) -> None:
+        self._offset = None
         self._store.sessions.revoke()
         await asyncio.sleep(0)  # the cancellations must precede the use of a new link
 

@@ -49,9 +49,6 @@ CONNECT_TIME = 10.0
 #: Seconds between two checks of the current endpoint and of the watches.
 CHECK_INTERVAL: Final = 2.0
 
-#: No restore takes fewer seconds than this, so `detect_restore` may rely on a response this old.
-RESTORE_TIME_MIN: Final = 0.1
-
 #: The number of keys in the first page of a paginated range read, and the target size of later
 #: pages in bytes.
 FIRST_PAGE, PAGE_BYTES = 256, 4 << 20
@@ -280,8 +277,9 @@ class EtcdStore(RemoteStore):
 
     async def detect_restore(self) -> None:
         """Compare etcd's history with the known one, because gRPC reconnects without notice."""
-        if asyncio.get_running_loop().time() - self._endpoints.confirmed_at > RESTORE_TIME_MIN:
+        if not self._endpoints.is_confirmed(asyncio.get_running_loop().time()):
             await self._compared_header()
+            await self.run(self._endpoints.compare_log())
 
     async def _compared_header(self) -> Any:
         known = self._endpoints.revision
@@ -357,6 +355,7 @@ class EtcdStore(RemoteStore):
                 return False
             # A leader renews leases without a quorum, so a deposed leader may have responded.
             if (await self._compared_header()).raft_term <= response.header.raft_term:
+                self.spawn(self._endpoints.compare_log())  # must not delay the renewal
                 return True
         raise NoAnswer("the leader changed during every attempt to renew the lease", sent=True)
 
