@@ -161,15 +161,31 @@ def test_a_restore_with_the_same_id_and_a_higher_revision_keeps_the_job(
     assert outcome == (True, shoal.LockLost)
 
 
+async def restore_unnoticed(client, server, backup):
+    """Restore etcd while the client is paused, so that none of its requests fails."""
+
+    async def block():
+        control(server, "snapshot", "save", str(backup))
+        server.kill()
+        restore_with_a_bump(server, backup)
+        start(server)
+
+    await client._backend.run(block())
+
+
 def test_a_request_after_a_restore_does_not_hide_it(server, tmp_path):
+    async def work(client):
+        queue = client.queue("jobs", ttl=600)
+        await queue.put(b"job")
+        async with queue.take():
+            await restore_unnoticed(client, server, tmp_path / "backup")
+            for _ in range(3):
+                await client.get("effect")
+
     async def story():
         async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
-            queue = client.queue("jobs", ttl=600)
-            await queue.put(b"job")
             with pytest.raises(shoal.LockLost):
-                async with queue.take():
-                    await replace_etcd(server, tmp_path / "backup")
-                    await client.get("effect")
+                await work(client)
             return [entry.value for entry in await client.list("jobs/")]
 
     assert b"job" in asyncio.run(story())
@@ -177,20 +193,13 @@ def test_a_request_after_a_restore_does_not_hide_it(server, tmp_path):
 
 def test_a_renewal_detects_a_restore(server, tmp_path):
     async def story():
-        async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
-            with pytest.raises(shoal.LockLost, match="restored"):
-                async with client.lock("lock", ttl=18):
-                    await replace_etcd(server, tmp_path / "backup")
-                    await asyncio.sleep(15)
+        url = f"etcd://{format_address(server.address)}"
+        async with shoal.connect(url) as client, client.lock("lock", ttl=24):
+            await restore_unnoticed(client, server, tmp_path / "backup")
+            await asyncio.sleep(30)
 
-    asyncio.run(story())
-
-
-async def replace_etcd(server, backup):
-    control(server, "snapshot", "save", str(backup))
-    server.kill()
-    await asyncio.to_thread(restore_with_a_bump, server, backup)
-    await asyncio.to_thread(start, server)
+    with pytest.raises(shoal.LockLost, match="restored"):
+        asyncio.run(story())
 
 
 def test_a_client_warns_once_if_it_may_not_read_the_status(server, monkeypatch, caplog):

@@ -129,6 +129,7 @@ class Link:
         self.address = address
         self.channel = channel
         self.metadata = _REQUIRE_LEADER
+        self.refuses_status = False
 
     async def call(self, method: Method, request: bytes, timeout: float) -> Any:
         """Call a gRPC method without retries, and return the decoded response."""
@@ -267,7 +268,7 @@ class Endpoints:
         self.responses += 1
         if header.cluster_id == self._cluster_id and header.revision >= self.revision:
             self.revision = header.revision
-            if self.is_confirmed(now):
+            if self._offset is None or self.is_confirmed(now):  # a gap needs `compare_log`
                 self._confirmed_at = max(self._confirmed_at, sent_at)
 
     def is_confirmed(self, now: float) -> bool:
@@ -455,10 +456,11 @@ class Endpoints:
     async def _read_status(self, link: Link) -> Any:
         """Return the member's status, or None if etcd refuses to report it."""
         try:
-            return await link.call(STATUS, b"", self._probe_time)
+            return None if link.refuses_status else await link.call(STATUS, b"", self._probe_time)
         except RpcError as error:
             if error.code != "UNIMPLEMENTED" and not _is_rejection(error, b""):
                 raise
+            link.refuses_status = True
             if not self._has_warned:
                 self._has_warned = True
                 LOGGER.warning(
