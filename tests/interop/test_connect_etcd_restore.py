@@ -192,6 +192,8 @@ def test_a_request_after_a_restore_does_not_hide_it(server, tmp_path):
 
 
 def test_a_renewal_detects_a_restore(server, tmp_path):
+    control(server, "defrag")  # the database then has no free pages, like that of Shoal's server
+
     async def story():
         url = f"etcd://{format_address(server.address)}"
         async with shoal.connect(url) as client, client.lock("lock", ttl=24):

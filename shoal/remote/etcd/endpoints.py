@@ -53,6 +53,9 @@ RESTORE_TIME_MIN: Final = 0.1
 #: The number of statuses that must show a restore, because a proxy may ask a lagging member.
 STATUS_ATTEMPTS: Final = 3
 
+#: The size of etcd's database file is a multiple of this number of bytes.
+PAGE_SIZE: Final = 4096
+
 
 class Method(NamedTuple):
     """The gRPC path of an etcd API method, and the protobuf class of the method's responses."""
@@ -208,6 +211,7 @@ class Endpoints:
         self._cluster_id = 0
         self._confirmed_at = -inf  # every restore before this time has been detected
         self._offset: int | None = None  # a lower bound of the Raft index minus the revision
+        self._is_upstream = True
         self._has_warned = False
 
     def describe_errors(self) -> str:
@@ -439,24 +443,26 @@ class Endpoints:
         started = asyncio.get_running_loop().time()
         for _ in range(STATUS_ATTEMPTS):
             status = await self._read_status(link)
-            if status is None or self._offset is None:
-                break
-            if status.raftIndex - status.header.revision >= self._offset:
+            offset = self._offset
+            if not status or offset is None or status.raftIndex - status.header.revision >= offset:
                 break
         else:
             await self._revoke()
-        # Only etcd itself reports free pages. Shoal's servers put many revisions into one entry,
-        # and their restore changes the cluster ID.
-        is_upstream = status is not None and status.raftIndex and status.dbSizeInUse < status.dbSize
-        if is_upstream and self._offset is None:
+        if status and self._offset is None:
             header = await self._read_header(link)  # includes every entry up to the index
             self._offset = None if header is None else status.raftIndex - header.revision
         self._confirmed_at = max(self._confirmed_at, started)
 
     async def _read_status(self, link: Link) -> Any:
-        """Return the member's status, or None if etcd refuses to report it."""
+        """Return the member's status, or None if it is refused or the server is not etcd itself.
+
+        Shoal's servers put many revisions into one entry, and their restore changes the cluster ID.
+        They report etcd's version, but have no database file of whole pages.
+        """
+        if link.refuses_status or not self._is_upstream:
+            return None
         try:
-            return None if link.refuses_status else await link.call(STATUS, b"", self._probe_time)
+            status = await link.call(STATUS, b"", self._probe_time)
         except RpcError as error:
             if error.code != "UNIMPLEMENTED" and not _is_rejection(error, b""):
                 raise
@@ -470,9 +476,13 @@ class Endpoints:
                     error.text,
                 )
             return None
+        if not status.raftIndex or not status.dbSize or status.dbSize % PAGE_SIZE:
+            self._offset, self._is_upstream = None, False
+            return None
+        return status
 
     async def _revoke(self) -> None:
-        self._offset = None
+        self._offset, self._is_upstream = None, True
         self._store.sessions.revoke()
         await asyncio.sleep(0)  # the cancellations must precede the use of a new link
 
