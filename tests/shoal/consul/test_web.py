@@ -61,9 +61,15 @@ def ask(consul: Server, path: str, method: str = "GET", body: bytes | None = Non
 )
 def test_garbage_ends_its_own_connection_only(consul: Server, garbage: bytes) -> None:
     with socket.create_connection((consul.host, consul.port), timeout=60) as client:
-        client.sendall(garbage)
-        client.shutdown(socket.SHUT_WR)
-        answer = client.recv(100)
+        # A server that closes with unread data resets the connection, which fails any later call.
+        with suppress(ConnectionError):
+            client.sendall(garbage)
+        with suppress(OSError):
+            client.shutdown(socket.SHUT_WR)
+        try:
+            answer = client.recv(100)
+        except ConnectionResetError:
+            answer = b""
 
     assert answer == b"" or answer.startswith((b"HTTP/1.1 4", b"HTTP/1.0 4"))
     assert ask(consul, "/v1/status/leader")
