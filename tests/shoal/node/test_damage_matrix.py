@@ -46,9 +46,13 @@ async def record(path, size):
             for key in keys:
                 await servers[0].put(key, b"value")
                 await servers[0].get(key)
+                if key == KEYS[0]:
+                    await until(lambda first=servers[0]: raft_of(first).snapshot)
+                    index = raft_of(servers[0]).last_index
                 if key == KEYS[14]:
                     shutil.copytree(path / "n1", path / "older")
-            await until(lambda first=servers[0]: raft_of(first).snapshot)
+            # The first snapshot may precede every key, and the next is written in the background.
+            await until(lambda first=servers[0], key=index: raft_of(first).snapshot.index >= key)
             if life:
                 # A killed process leaves the files as they are while it runs.
                 await until(lambda: _copy_is_complete(path))
