@@ -37,7 +37,7 @@ def intact(tmp_path_factory):
         async with server:
             for key in KEYS:
                 await server.put(key, b"value")
-            await until(lambda: raft_of(server).snapshot)
+            await until(lambda: (taken := raft_of(server).snapshot) and taken.index > 60)
 
     play(story)
     return path / "n1"
