@@ -181,6 +181,7 @@ class Endpoints:
         timeout: The timeout in seconds of a request, including all of its retries.
         responses: The number of successful requests.
         revision: The highest revision that the cluster has reported.
+        is_upstream: False once the server is known to be another implementation of etcd's API.
         probe: A cheap linearizable read, which checks that an endpoint has a quorum.
     """
 
@@ -197,6 +198,7 @@ class Endpoints:
         self.timeout = timeout
         self.responses = 0
         self.revision = 0
+        self.is_upstream = True
         self.probe = pb.RangeRequest(key=prefix + b"shoal", count_only=True).SerializeToString()
         self._store = store
         self._addresses = addresses
@@ -211,7 +213,6 @@ class Endpoints:
         self._cluster_id = 0
         self._confirmed_at = -inf  # every restore before this time has been detected
         self._offset: int | None = None  # a lower bound of the Raft index minus the revision
-        self._is_upstream = True
         self._has_warned = False
 
     def describe_errors(self) -> str:
@@ -459,7 +460,7 @@ class Endpoints:
         Shoal's servers put many revisions into one entry, and their restore changes the cluster ID.
         They report etcd's version, but have no database file of whole pages.
         """
-        if link.refuses_status or not self._is_upstream:
+        if link.refuses_status or not self.is_upstream:
             return None
         try:
             status = await link.call(STATUS, b"", self._probe_time)
@@ -477,12 +478,12 @@ class Endpoints:
                 )
             return None
         if not status.raftIndex or not status.dbSize or status.dbSize % PAGE_SIZE:
-            self._offset, self._is_upstream = None, False
+            self._offset, self.is_upstream = None, False
             return None
         return status
 
     async def _revoke(self) -> None:
-        self._offset, self._is_upstream = None, True
+        self._offset, self.is_upstream = None, True
         self._store.sessions.revoke()
         await asyncio.sleep(0)  # the cancellations must precede the use of a new link
 

@@ -38,6 +38,7 @@ from shoal.remote.etcd import endpoints, requests, results
 from shoal.remote.etcd.deletions import EtcdDeletionLog
 from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.etcd.endpoints import Endpoints, Method
+from shoal.remote.etcd.marking import MarkingWriter
 from shoal.remote.etcd.namespace import Namespace
 from shoal.remote.etcd.transport import RpcError
 from shoal.remote.etcd.watches import Subscription, WatchStream
@@ -92,6 +93,7 @@ class EtcdStore(RemoteStore):
         self.runs_inline = dialer.is_thread_safe
         self._namespace = namespace = Namespace(url.path)
         self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login, namespace.prefix)
+        self._writer = MarkingWriter(self, partial(self._call, is_repeatable=False))
         self._stream: WatchStream | None = None
         self._deletion_logs: dict[str, EtcdDeletionLog] = {}
 
@@ -163,7 +165,7 @@ class EtcdStore(RemoteStore):
         try:
             if isinstance(command, Put) and _is_plain(command):
                 request = requests.put_request(command, {})
-                response = await self._call(endpoints.PUT, request, is_repeatable=False)
+                response = await self._writer.write(endpoints.PUT, request, command)
                 return results.put_result(command, 0, response, response.header.revision)
             if isinstance(command, Get | Range | Count):
                 request = requests.range_request(command, stale=stale)
@@ -172,7 +174,7 @@ class EtcdStore(RemoteStore):
             if isinstance(command, Delete | DeleteRange) and not requests.guarded([command]):
                 # Above its quota, etcd 3.4 refuses every transaction, but not a plain deletion.
                 request = requests.delete_request(command)
-                response = await self._call(endpoints.DELETE, request, is_repeatable=False)
+                response = await self._writer.write(endpoints.DELETE, request, command)
                 return results.delete_result(response)
             if isinstance(command, Keys):
                 return await self._keys(command, stale)
@@ -193,7 +195,10 @@ class EtcdStore(RemoteStore):
                 builder.leases[ttl] = await self._grant(ttl, _MARK)
         for _ in range(ATTEMPTS):
             request, is_nested = builder.request(txn)
-            response = await self._call(endpoints.TXN, request, is_repeatable=_only_reads(txn))
+            if _only_reads(txn):
+                response = await self._call(endpoints.TXN, request)
+            else:
+                response = await self._writer.write(endpoints.TXN, request, txn)
             reader = results.TxnReader(builder.leases, response.header.revision)
             if is_nested:
                 response = response.responses[0].response_txn
@@ -274,6 +279,10 @@ class EtcdStore(RemoteStore):
         with suppress(RpcError):
             return (await self._call(endpoints.RANGE, self._endpoints.probe)).header
         return (await self._checked(endpoints.TXN, endpoints.EMPTY_TXN)).header
+
+    @property
+    def needs_markers(self) -> bool:
+        return self._endpoints.is_upstream
 
     async def detect_restore(self) -> None:
         """Compare etcd's history with the known one, because gRPC reconnects without notice."""

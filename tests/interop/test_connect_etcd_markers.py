@@ -1,0 +1,211 @@
+"""Writes that a worker makes during a job, on a real etcd whose restore leaves no other sign."""
+
+import asyncio
+from contextlib import AsyncExitStack
+
+import pytest
+
+import shoal
+from kvstore.commands import Txn
+from shoal import txn
+from shoal.coordination.markers import Marker
+from shoal.net.addresses import format_address
+from shoal.remote.etcd import endpoints
+from tests.interop.test_connect_etcd_restore import (
+    control,
+    finished,  # noqa: F401 - a fixture
+    interrupt_a_job,
+    restore_with_a_bump,
+    server,  # noqa: F401 - a fixture
+    start,
+)
+
+pytestmark = pytest.mark.interop
+
+# ruff: noqa: F811 - the imported fixtures
+
+
+@pytest.fixture(autouse=True)
+def refused_status(monkeypatch):
+    absent = endpoints.STATUS._replace(path="/etcdserverpb.Maintenance/Absent")
+    monkeypatch.setattr(endpoints, "STATUS", absent)
+
+
+def run(server, story):
+    async def main():
+        async with shoal.connect(f"etcd://{format_address(server.address)}/app") as client:
+            return await story(client, client.queue("jobs", ttl=600))
+
+    return asyncio.run(main())
+
+
+async def keys(client):
+    return [entry.key for entry in await client.list("jobs/")]
+
+
+def test_a_job_stays_however_the_restore_interrupts_it(server, tmp_path, finished):
+    backup = tmp_path / "backup"
+
+    outcome = interrupt_a_job(server, backup, finished, lambda: restore_with_a_bump(server, backup))
+
+    assert outcome == (True, shoal.LockLost)
+
+
+WRITES = {
+    "put": lambda client: client.put("effect", b"new"),
+    "delete": lambda client: client.delete("effect"),
+    "otherwise": lambda client: client.transact(
+        when=[txn.missing("effect")], otherwise=[txn.put("effect", b"new")]
+    ),
+    "at the limit": lambda client: client.transact(*(txn.put(f"e{n}", b"") for n in range(128))),
+    "another job": lambda client: client.queue("jobs").put(b"next"),
+}
+
+
+@pytest.mark.parametrize("write", WRITES)
+def test_later_writes_do_not_conceal_an_undone_one(server, tmp_path, write):
+    backup = tmp_path / "backup"
+
+    async def restore():  # blocks the client, so that none of its requests fails
+        server.kill()
+        restore_with_a_bump(server, backup)
+        start(server)
+
+    async def work(client, queue):
+        async with queue.take():
+            await client.put("effect", b"old")
+            control(server, "snapshot", "save", str(backup))
+            await WRITES[write](client)
+            await client._backend.run(restore())
+            await client.get("effect")
+            for _ in range(3):
+                await client.put("later", b"")
+
+    async def story(client, queue):
+        await queue.put(b"job")
+        with pytest.raises(shoal.LockLost):
+            await work(client, queue)
+        async with queue.take(timeout=0) as job:
+            await client.put("effect", b"new")
+        return job.value, await keys(client)
+
+    assert run(server, story) == (b"job", [])
+
+
+def test_a_write_has_the_same_result_during_a_job(server):
+    async def writes(client, key):
+        first = await client.put(key, b"1")
+        second = await client.put(key, b"2", if_revision=first.mod_revision)
+        assert (second.version, second.mod_revision) == (2, (await client.get(key)).mod_revision)
+        with pytest.raises(shoal.Conflict):
+            await client.put(key, b"3", if_revision=first.mod_revision)
+        missed = await client.transact(txn.delete(key), when=[txn.missing(key)])
+        both = await client.transact(txn.put(key, b"4"), txn.get(key))
+        deleted = await client.delete(key), await client.delete(key)
+        return first.version, missed, len(both.results), both.results[1].entry.value, deleted
+
+    async def story(client, queue):
+        await queue.put(b"job")
+        async with queue.take():
+            during = await writes(client, "a")
+        return during, await writes(client, "b")
+
+    during, after = run(server, story)
+
+    assert during == after
+
+
+@pytest.mark.parametrize("ending", ["finish", "dead_letter"])
+def test_concurrent_jobs_run_once_and_leave_no_marker(server, ending):
+    async def story(client, queue):
+        async def work():
+            for _ in range(5):
+                async with queue.take() as job:
+                    await asyncio.gather(*(client.put(f"{job.id}/{n}", b"") for n in range(5)))
+                    if ending == "dead_letter":
+                        job.dead_letter("no")
+
+        await queue.put_many([b"job"] * 40)
+        await asyncio.gather(*(work() for _ in range(8)))
+        return {key.split("/")[1] for key in await keys(client)}
+
+    assert run(server, story) == (set() if ending == "finish" else {"jobs.dead", "jobs.errors"})
+
+
+def test_a_write_that_outlasts_the_job_leaves_no_marker(server):
+    async def story(client, queue):
+        writer, may_send = client._backend._writer, asyncio.Event()
+        send = writer._send
+
+        async def delayed(method, request):
+            writer._send = send
+            await may_send.wait()
+            return await send(method, request)
+
+        await queue.put(b"job")
+        async with queue.take():
+            writer._send = delayed
+            late = asyncio.create_task(client.put("late", b""))
+            while writer._send is delayed:  # noqa: ASYNC110
+                await asyncio.sleep(0.01)
+        may_send.set()
+        await late
+        return await keys(client)
+
+    assert run(server, story) == []
+
+
+def test_a_job_that_writes_takes_no_further_request(server, monkeypatch):
+    monkeypatch.setattr(endpoints, "RESTORE_TIME_MIN", 60)
+
+    async def story(client, queue):
+        counter = client._backend._endpoints
+        await queue.put(b"job")
+        async with queue.take():
+            before = counter.responses
+            await client.put("effect", b"")
+        return counter.responses - before
+
+    assert run(server, story) == 2
+
+
+def test_jobs_of_several_sessions_are_finished(server):
+    async def story(client, _):
+        async with AsyncExitStack() as stack:
+            for ttl in (500, 600):
+                queue = client.queue("jobs", ttl=ttl)
+                await queue.put(b"job")
+                await stack.enter_async_context(queue.take())
+                await client.transact(txn.put("effect", b""))
+        return await keys(client)
+
+    assert run(server, story) == []
+
+
+def test_a_marker_that_etcd_refuses_is_reported_once(server, monkeypatch, caplog):
+    def oversized(self):
+        return Txn(then=(txn.put(self.key, bytes(1_600_000)),))
+
+    monkeypatch.setattr(Marker, "update", oversized)
+
+    async def story(client, queue):
+        await queue.put(b"job")
+        async with queue.take():
+            versions = [(await client.put("effect", b"")).version for _ in range(2)]
+        return versions, await keys(client)
+
+    assert run(server, story) == ([1, 2], [])
+    assert caplog.text.count("cannot write 'jobs/jobs.written/") == 1
+
+
+@pytest.mark.parametrize(
+    ("versions", "is_broken"),
+    [([3, 1, 2], False), ([1, 2, 2], True), ([3, 1, 1], True), ([1, None], True), ([2**40], True)],
+)
+def test_a_repeated_version_breaks_a_marker(versions, is_broken):
+    marker = Marker("", "")
+
+    for version in versions:
+        marker.record(version)
+
+    assert marker.is_broken == is_broken
