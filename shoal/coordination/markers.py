@@ -17,9 +17,13 @@ from kvstore.commands import Check, Delete, Put, Txn
 #: The most versions that one response may skip, which bounds the memory for them.
 GAP_MAX: Final = 100_000
 
+#: Each queue has its own marker, so that deleting it affects no other. Beyond this many markers in
+#: one session, queues share them, which bounds the cost of a write.
+MARKERS_MAX: Final = 8
+
 
 class Marker:
-    """The marker that the jobs of one session share. Any thread may record a write.
+    """A marker that jobs of one session share. Any thread may record a write.
 
     Attributes:
         claims: The prefixes of the jobs' claims. Claims and releases are not effects of a job.
@@ -45,8 +49,10 @@ class Marker:
             return Check(self.key, "version", "<", 0)
         return Check(self.key, "version", ">=", self._version)
 
-    def update(self) -> Txn:
-        return Txn((self.proof(),), (Put(self.key, b"", owner=self.session),))
+    def update(self) -> Put | Txn:
+        """Return the increment. The first is not nested, so that etcd 3.4 checks its permission."""
+        put = Put(self.key, b"", owner=self.session)
+        return Txn((self.proof(),), (put,)) if self._version else put
 
     def record(self, version: int | None) -> None:
         """Record the version that `update` wrote, or None if its condition was false."""
@@ -76,7 +82,9 @@ class Markers:
 
     def join(self, session: str, prefix: str, claims: str) -> Marker:
         """Return the marker for a job that was just claimed; a new key begins with `prefix`."""
-        marker = next((it for it in self.open if it.session == session and not it.is_broken), None)
+        usable = [each for each in self.open if each.session == session and not each.is_broken]
+        shared = usable[0] if len(usable) >= MARKERS_MAX else None
+        marker = next((each for each in usable if claims in each.claims), shared)
         if marker is None:
             marker = Marker(prefix, session)
             self.open += (marker,)

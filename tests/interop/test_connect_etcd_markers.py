@@ -6,23 +6,24 @@ from contextlib import AsyncExitStack
 import pytest
 
 import shoal
-from kvstore.commands import Txn
 from shoal import txn
-from shoal.coordination.markers import Marker
+from shoal.coordination.markers import MARKERS_MAX, Marker
 from shoal.net.addresses import format_address
 from shoal.remote.etcd import endpoints
-from tests.interop.test_connect_etcd_restore import (
+from tests.interop.etcd_restores import (
     control,
-    finished,  # noqa: F401 - a fixture
     interrupt_a_job,
     restore_with_a_bump,
-    server,  # noqa: F401 - a fixture
+    run_etcd,
     start,
 )
 
 pytestmark = pytest.mark.interop
 
-# ruff: noqa: F811 - the imported fixtures
+
+@pytest.fixture
+def server(tmp_path, monkeypatch):
+    yield from run_etcd(tmp_path, monkeypatch)
 
 
 @pytest.fixture(autouse=True)
@@ -31,9 +32,9 @@ def refused_status(monkeypatch):
     monkeypatch.setattr(endpoints, "STATUS", absent)
 
 
-def run(server, story):
+def run(server, story, login=""):
     async def main():
-        async with shoal.connect(f"etcd://{format_address(server.address)}/app") as client:
+        async with shoal.connect(f"etcd://{login}{format_address(server.address)}/app") as client:
             return await story(client, client.queue("jobs", ttl=600))
 
     return asyncio.run(main())
@@ -43,6 +44,7 @@ async def keys(client):
     return [entry.key for entry in await client.list("jobs/")]
 
 
+@pytest.mark.parametrize("finished", ["while etcd is down", "afterwards"])
 def test_a_job_stays_however_the_restore_interrupts_it(server, tmp_path, finished):
     backup = tmp_path / "backup"
 
@@ -182,20 +184,50 @@ def test_jobs_of_several_sessions_are_finished(server):
     assert run(server, story) == []
 
 
-def test_a_marker_that_etcd_refuses_is_reported_once(server, monkeypatch, caplog):
-    def oversized(self):
-        return Txn(then=(txn.put(self.key, bytes(1_600_000)),))
-
-    monkeypatch.setattr(Marker, "update", oversized)
+def test_a_marker_without_permission_is_reported_once(server, caplog):
+    for line in "user add root:r", "user add app:a", "role add app", "user grant-role app app":
+        control(server, *line.split())
+    for bounds in ("app/", "app/jobs/jobs.written/"), ("app/jobs/jobs.written0", "app0"):
+        control(server, "role", "grant-permission", "app", "readwrite", *bounds)
+    control(server, "auth", "enable")
 
     async def story(client, queue):
         await queue.put(b"job")
         async with queue.take():
             versions = [(await client.put("effect", b"")).version for _ in range(2)]
-        return versions, await keys(client)
+        return versions, await queue.size()
 
-    assert run(server, story) == ([1, 2], [])
+    assert run(server, story, "app:a@") == ([1, 2], 0)
     assert caplog.text.count("cannot write 'jobs/jobs.written/") == 1
+
+
+def test_deleting_a_queue_does_not_affect_the_job_of_another(server):
+    async def story(client, queue):
+        other = client.queue("other", ttl=600)
+        await queue.put(b"job")
+        await other.put(b"job")
+        async with AsyncExitStack() as stack:
+            async with other.take():
+                await stack.enter_async_context(queue.take())
+                await client.put("effect", b"")
+            await client.delete_all("other/")
+        return await keys(client)
+
+    assert run(server, story) == []
+
+
+def test_the_markers_of_many_queues_are_bounded(server):
+    async def story(client, _):
+        async with AsyncExitStack() as stack:
+            for number in range(MARKERS_MAX + 3):
+                queue = client.queue(f"jobs/q{number}", ttl=600)
+                await queue.put(b"job")
+                await stack.enter_async_context(queue.take())
+            await client.put("effect", b"")
+            during = sum("jobs.written" in key for key in await keys(client))
+        return during, await keys(client)
+
+    assert run(server, story) == (MARKERS_MAX, [])
 
 
 @pytest.mark.parametrize(

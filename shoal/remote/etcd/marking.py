@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from kvstore.commands import Delete, Put
+from kvstore.commands import Delete, Put, Txn
 from shoal.coordination.backend import Backend
 from shoal.coordination.errors import NoSpace
 from shoal.coordination.markers import Marker
@@ -39,8 +39,8 @@ class MarkingWriter:
         except RpcError:  # the updates may have exceeded one of etcd's limits
             pass
         except NoSpace:
-            if method is not DELETE:  # which etcd accepts above its quota
-                raise
+            if any(isinstance(each, Put) for each in requests.walk(command)):
+                raise  # etcd accepts only deletions above its quota
         response = await self._send(method, request)
         for marker in markers:
             await self._update_separately(marker)
@@ -53,21 +53,17 @@ class MarkingWriter:
         else:
             txn.success.add(**{"request_put" if method is PUT else "request_delete_range": request})
         for marker in markers:
-            update = requests.TxnBuilder().build(marker.update())
+            update = requests.TxnBuilder().build(Txn(then=(marker.update(),))).success
             for branch in (txn.success, txn.failure) if txn.compare else (txn.success,):
-                branch.add(request_txn=update)
+                branch.extend(update)
         try:
             response = await self._send(TXN, txn)
         except (ShoalError, asyncio.CancelledError):
             for marker in markers:
                 marker.is_written = True
             raise
-        updates = [each.response_txn for each in response.responses[-len(markers) :]]
-        for marker, update in zip(markers, updates, strict=False):
-            version = (
-                update.responses[0].response_put.prev_kv.version + 1 if update.succeeded else 0
-            )
-            marker.record(version or None)
+        for marker, update in zip(markers, response.responses[-len(markers) :], strict=False):
+            marker.record(version := _written_version(update))
             if version == 1 and not marker.is_open:  # the last job may have ended first
                 with suppress(RpcError, ShoalError):
                     await self._send(DELETE, requests.delete_request(Delete(marker.key)))
@@ -93,6 +89,11 @@ class MarkingWriter:
                     marker.key,
                     error.text,
                 )
+
+
+def _written_version(update: Any) -> int | None:
+    puts = update.response_txn.responses if update.HasField("response_txn") else [update]
+    return puts[0].response_put.prev_kv.version + 1 if puts else None
 
 
 def _changes_a_claim(command: object, markers: Sequence[Marker]) -> bool:
