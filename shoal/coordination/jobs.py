@@ -70,6 +70,7 @@ class JobClaim(Claim):
         self._outcome: tuple[int, str] | None = None  # the log message for a move
         self._is_dead = False
         self._marker: Marker | None = None
+        self._deletes_marker = False
 
     async def acquire(self, on_wait: OnWait) -> bool:
         """Claim the first available job; see `Claim.acquire`."""
@@ -151,7 +152,6 @@ class JobClaim(Claim):
                 f"failed in attempt {slot.attempts + 1} ({self._error!r}), and blocks"
                 " later jobs: pass retry=shoal.RetryPolicy(...) to `queue`",
             )
-        was_held = None
         try:
             if self._is_finished and self.session.is_alive:
                 with suppress(ShoalError):  # a client that has to reconnect checks again
@@ -160,22 +160,22 @@ class JobClaim(Claim):
                 self.store.markers.close(self._marker)  # `cleanup` then deletes it
             was_held = await super().release()
         finally:
-            unused = self._leave_marker(is_deleted=bool(was_held) and self._is_finished)
-        if unused and self.session.is_alive:
-            self.session.add_user()
-            await self.session.release(unused[0].key, Txn(then=unused), is_in_doubt=False)
+            unused = self._leave_marker()
+        if unused is not None and self.session.is_alive and not (was_held and self._deletes_marker):
+            with suppress(ShoalError):  # the key also ends with the session
+                await self.store.write(Delete(unused))
         return False if was_held is None and self.session.is_revoked else was_held
 
-    def _leave_marker(self, *, is_deleted: bool) -> tuple[Delete, ...]:
-        """Return the marker's deletion if that is still needed."""
+    def _leave_marker(self) -> str | None:
+        """Return the marker's key if it may exist and no other job uses it."""
         marker, self._marker = self._marker, None
         if marker is None:
-            return ()
+            return None
         marker.jobs -= 1
-        if marker.jobs or (is_deleted and not marker.is_open):
-            return ()
+        if marker.jobs:
+            return None
         self.store.markers.close(marker)
-        return marker.deletion()
+        return marker.key if marker.is_written or marker.is_in_doubt else None
 
     async def _find_claim(self) -> bool:
         """Adopt the job, if the request whose outcome is unknown has claimed one."""
@@ -224,9 +224,12 @@ class JobClaim(Claim):
         release = Delete(self.held.key)
         if not self._is_finished:
             return self._if_ours(release)
-        if (marker := self._marker) is not None and marker.is_written:
+        if (marker := self._marker) is not None and (marker.is_written or marker.is_broken):
             finish = Txn((self.proof(), marker.proof()), (Delete(self.job.key),))
-            return self._if_ours(finish, release, *(() if marker.is_open else marker.deletion()))
+            if marker.is_open:
+                return self._if_ours(finish, release)
+            self._deletes_marker = True
+            return self._if_ours(finish, release, Delete(marker.key))
         # A restore of PostgreSQL may undo the job's effects. It voids the proof, but not the value.
         return Txn((self._is_ours(), self.proof()), (Delete(self.job.key), release))
 

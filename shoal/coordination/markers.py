@@ -12,7 +12,7 @@ import threading
 from typing import Final
 from uuid import uuid4
 
-from kvstore.commands import Check, Delete, Put, Txn
+from kvstore.commands import Check, Put, Txn
 
 #: The most versions that one response may skip, which bounds the memory for them.
 GAP_MAX: Final = 100_000
@@ -30,7 +30,8 @@ class Marker:
         jobs: The number of jobs that use the marker.
         is_open: Whether writes update the marker.
         is_broken: Whether an acknowledged write may have been undone.
-        is_written: Whether the key may exist.
+        is_written: Whether the store has acknowledged an update.
+        is_in_doubt: Whether the outcome of an update is unknown.
     """
 
     def __init__(self, prefix: str, session: str) -> None:
@@ -38,7 +39,7 @@ class Marker:
         self.claims: set[str] = set()
         self.jobs = 0
         self.is_open = True
-        self.is_broken = self.is_written = False
+        self.is_broken = self.is_written = self.is_in_doubt = False
         self._version = 0
         self._skipped: set[int] = set()  # the lower versions that no response has reported
         self._lock = threading.Lock()
@@ -65,9 +66,6 @@ class Marker:
                 self._skipped.remove(version)
             else:  # a version repeats if a write was in flight throughout the restore
                 self.is_broken = True
-
-    def deletion(self) -> tuple[Delete, ...]:
-        return (Delete(self.key),) if self.is_written else ()
 
 
 class Markers:

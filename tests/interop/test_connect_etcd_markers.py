@@ -194,6 +194,7 @@ def test_a_marker_without_permission_is_reported_once(server, caplog):
     async def story(client, queue):
         await queue.put(b"job")
         async with queue.take():
+            client._backend.markers.open[0].is_in_doubt = True  # as after a cancelled write
             versions = [(await client.put("effect", b"")).version for _ in range(2)]
         return versions, await queue.size()
 

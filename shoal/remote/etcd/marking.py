@@ -60,7 +60,7 @@ class MarkingWriter:
             response = await self._send(TXN, txn)
         except (ShoalError, asyncio.CancelledError):
             for marker in markers:
-                marker.is_written = True
+                marker.is_in_doubt = True
             raise
         for marker, update in zip(markers, response.responses[-len(markers) :], strict=False):
             marker.record(version := _written_version(update))
