@@ -111,7 +111,7 @@ class JobClaim(Claim):
         if self.slot is not None and is_exhausted(self._retry, self.slot.attempts):
             raise TicketLost  # the release moves the job to the dead-letter queue
         if self.slot is not None and store.needs_markers:
-            self._marker = store.markers.join(session.id, self._keys.written, self._keys.claims)
+            self._marker = store.markers.join(session.id, self._keys.claims)
         return self.slot is not None
 
     def _read_result(self, request: asyncio.Task[Result]) -> None:
@@ -175,7 +175,7 @@ class JobClaim(Claim):
         if marker.jobs:
             return None
         self.store.markers.close(marker)
-        return marker.key if marker.is_written or marker.is_in_doubt else None
+        return marker.key if marker.is_written else None
 
     async def _find_claim(self) -> bool:
         """Adopt the job, if the request whose outcome is unknown has claimed one."""

@@ -30,16 +30,16 @@ class Marker:
         jobs: The number of jobs that use the marker.
         is_open: Whether writes update the marker.
         is_broken: Whether an acknowledged write may have been undone.
-        is_written: Whether the store has acknowledged an update.
-        is_in_doubt: Whether the outcome of an update is unknown.
+        is_written: Whether the key may exist.
     """
 
-    def __init__(self, prefix: str, session: str) -> None:
-        self.key, self.session = prefix + uuid4().hex, session
+    def __init__(self, claims: str, session: str) -> None:
+        self.key = f"{claims}markers/{uuid4().hex}"  # every worker has permission for this prefix
+        self.session = session
         self.claims: set[str] = set()
         self.jobs = 0
         self.is_open = True
-        self.is_broken = self.is_written = self.is_in_doubt = False
+        self.is_broken = self.is_written = False
         self._version = 0
         self._skipped: set[int] = set()  # the lower versions that no response has reported
         self._lock = threading.Lock()
@@ -50,10 +50,8 @@ class Marker:
             return Check(self.key, "version", "<", 0)
         return Check(self.key, "version", ">=", self._version)
 
-    def update(self) -> Put | Txn:
-        """Return the increment. The first is not nested, so that etcd 3.4 checks its permission."""
-        put = Put(self.key, b"", owner=self.session)
-        return Txn((self.proof(),), (put,)) if self._version else put
+    def update(self) -> Txn:
+        return Txn((self.proof(),), (Put(self.key, b"", owner=self.session),))
 
     def record(self, version: int | None) -> None:
         """Record the version that `update` wrote, or None if its condition was false."""
@@ -78,13 +76,13 @@ class Markers:
     def __init__(self) -> None:
         self.open: tuple[Marker, ...] = ()
 
-    def join(self, session: str, prefix: str, claims: str) -> Marker:
-        """Return the marker for a job that was just claimed; a new key begins with `prefix`."""
+    def join(self, session: str, claims: str) -> Marker:
+        """Return the marker for a job that was just claimed under the prefix `claims`."""
         usable = [each for each in self.open if each.session == session and not each.is_broken]
         shared = usable[0] if len(usable) >= MARKERS_MAX else None
         marker = next((each for each in usable if claims in each.claims), shared)
         if marker is None:
-            marker = Marker(prefix, session)
+            marker = Marker(claims, session)
             self.open += (marker,)
         marker.jobs += 1
         marker.claims.add(claims)

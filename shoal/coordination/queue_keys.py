@@ -8,8 +8,8 @@
 | `jobs.errors/ID` | JSON: the dead job's `attempts`, last `error` and `failed_at` time |
 | `jobs.added/HASH` | the ID of the job with a deduplication key; empty if version 0.4 added it |
 | `jobs.nested/marker` | empty; a nested queue's keys may lie between the jobs |
-| `jobs.written/UUID` | empty; its version counts a worker's writes; see `markers` |
 | `claims/ID` | the ticket of the worker whose session owns this key |
+| `claims/markers/UUID` | empty; its version counts a worker's writes; see `markers` |
 
 A job's key holds only the application's value, so a job of the maximum size can be moved. Each
 claim increments that key's version, which added to `ATTEMPTS` counts the attempts. A due job is
@@ -60,7 +60,6 @@ class QueueKeys:
         self.ready, self.claims = f"{name}/jobs/", f"{name}/claims/"
         self.delayed, self.added = f"{name}/jobs.delayed/", f"{name}/jobs.added/"
         self.dead, self.errors = f"{name}/jobs.dead/", f"{name}/jobs.errors/"
-        self.written = f"{name}/jobs.written/"
 
     def outer_markers(self) -> list[str]:
         """Return the markers of the queues between whose jobs this queue's keys may lie.

@@ -184,22 +184,22 @@ def test_jobs_of_several_sessions_are_finished(server):
     assert run(server, story) == []
 
 
-def test_a_marker_without_permission_is_reported_once(server, caplog):
+def test_a_marker_needs_no_permission_beyond_that_for_claims(server):
     for line in "user add root:r", "user add app:a", "role add app", "user grant-role app app":
         control(server, *line.split())
-    for bounds in ("app/", "app/jobs/jobs.written/"), ("app/jobs/jobs.written0", "app0"):
-        control(server, "role", "grant-permission", "app", "readwrite", *bounds)
+    for name in "effect", "shoal", "jobs/jobs/", "jobs/jobs.delayed/", "jobs/claims/":
+        control(server, "role", "grant-permission", "app", "--prefix", "readwrite", f"app/{name}")
     control(server, "auth", "enable")
 
     async def story(client, queue):
         await queue.put(b"job")
         async with queue.take():
-            client._backend.markers.open[0].is_in_doubt = True  # as after a cancelled write
-            versions = [(await client.put("effect", b"")).version for _ in range(2)]
-        return versions, await queue.size()
+            for _ in range(2):
+                await client.put("effect", b"")
+            (marker,) = await client.list("jobs/claims/markers/")
+        return marker.version, await client.list("jobs/claims/"), await client.list("jobs/jobs/")
 
-    assert run(server, story, "app:a@") == ([1, 2], 0)
-    assert caplog.text.count("cannot write 'jobs/jobs.written/") == 1
+    assert run(server, story, "app:a@") == (2, [], [])
 
 
 def test_deleting_a_queue_does_not_affect_the_job_of_another(server):
@@ -225,7 +225,7 @@ def test_the_markers_of_many_queues_are_bounded(server):
                 await queue.put(b"job")
                 await stack.enter_async_context(queue.take())
             await client.put("effect", b"")
-            during = sum("jobs.written" in key for key in await keys(client))
+            during = sum("/markers/" in key for key in await keys(client))
         return during, await keys(client)
 
     assert run(server, story) == (MARKERS_MAX, [])

@@ -8,7 +8,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from typing import Any
 
-from kvstore.commands import Delete, Put, Txn
+from kvstore.commands import Delete, Put
 from shoal.coordination.backend import Backend
 from shoal.coordination.errors import NoSpace
 from shoal.coordination.markers import Marker
@@ -53,14 +53,14 @@ class MarkingWriter:
         else:
             txn.success.add(**{"request_put" if method is PUT else "request_delete_range": request})
         for marker in markers:
-            update = requests.TxnBuilder().build(Txn(then=(marker.update(),))).success
+            update = requests.TxnBuilder().build(marker.update())
             for branch in (txn.success, txn.failure) if txn.compare else (txn.success,):
-                branch.extend(update)
+                branch.add(request_txn=update)
         try:
             response = await self._send(TXN, txn)
         except (ShoalError, asyncio.CancelledError):
             for marker in markers:
-                marker.is_in_doubt = True
+                marker.is_written = True
             raise
         for marker, update in zip(markers, response.responses[-len(markers) :], strict=False):
             marker.record(version := _written_version(update))
@@ -92,7 +92,7 @@ class MarkingWriter:
 
 
 def _written_version(update: Any) -> int | None:
-    puts = update.response_txn.responses if update.HasField("response_txn") else [update]
+    puts = update.response_txn.responses
     return puts[0].response_put.prev_kv.version + 1 if puts else None
 
 
