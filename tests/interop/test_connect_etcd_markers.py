@@ -1,7 +1,8 @@
 """Writes that a worker makes during a job, on a real etcd whose restore leaves no other sign."""
 
 import asyncio
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
+from functools import partial
 
 import pytest
 
@@ -13,6 +14,7 @@ from shoal.remote.etcd import endpoints
 from tests.interop.etcd_restores import (
     control,
     interrupt_a_job,
+    restore_and_overtake,
     restore_with_a_bump,
     run_etcd,
     start,
@@ -92,6 +94,42 @@ def test_later_writes_do_not_conceal_an_undone_one(server, tmp_path, write):
         return job.value, await keys(client)
 
     assert run(server, story) == (b"job", [])
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+@pytest.mark.parametrize("operation", [partial(txn.put, value=b"new"), txn.delete])
+def test_an_outage_between_a_write_at_the_limit_and_its_marker(
+    server, tmp_path, operation, is_restored
+):
+    backup, names = tmp_path / "backup", [f"effect{number}" for number in range(128)]
+
+    def interrupt():
+        server.kill()
+        if is_restored:
+            restore_and_overtake(server, backup)
+        start(server)
+
+    async def story(client, queue):
+        writer = client._backend._writer
+        send = writer._send
+
+        async def send_and_pause(method, request):
+            response = await send(method, request)  # raises for the marked request
+            writer._send = send
+            interrupt()
+            return response
+
+        await client.transact(*(txn.put(name, b"old") for name in names))
+        await queue.put(b"job")
+        with suppress(shoal.LockLost):
+            async with queue.take():
+                control(server, "snapshot", "save", str(backup))
+                writer._send = send_and_pause
+                await client.transact(*map(operation, names))
+        assert writer._send is send
+        return await queue.size()
+
+    assert run(server, story) == int(is_restored)
 
 
 def test_a_write_has_the_same_result_during_a_job(server):

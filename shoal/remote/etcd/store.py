@@ -93,7 +93,7 @@ class EtcdStore(RemoteStore):
         self.runs_inline = dialer.is_thread_safe
         self._namespace = namespace = Namespace(url.path)
         self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login, namespace.prefix)
-        self._writer = MarkingWriter(self, partial(self._call, is_repeatable=False))
+        self._writer = MarkingWriter(self, self._call)
         self._stream: WatchStream | None = None
         self._deletion_logs: dict[str, EtcdDeletionLog] = {}
 
