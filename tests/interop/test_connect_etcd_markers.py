@@ -11,6 +11,7 @@ from shoal import txn
 from shoal.coordination.markers import MARKERS_MAX, Marker
 from shoal.net.addresses import format_address
 from shoal.remote.etcd import endpoints
+from shoal.remote.etcd.transport import RpcError
 from tests.interop.etcd_restores import (
     control,
     interrupt_a_job,
@@ -130,6 +131,30 @@ def test_an_outage_between_a_write_at_the_limit_and_its_marker(
         return await queue.size()
 
     assert run(server, story) == int(is_restored)
+
+
+@pytest.mark.parametrize("event", ["compaction", "overwrite"])
+def test_a_write_at_the_limit_is_verified_after_a_failover(server, monkeypatch, event):
+    call, transactions = endpoints.Link.call, []
+
+    async def fail_the_update(link, method, request, timeout):
+        transactions.append(method is endpoints.TXN)
+        if method is endpoints.TXN and sum(transactions) == 3:  # marked, plain, and the update
+            control(server, "put", "app/effect0" if event == "overwrite" else "other", "value")
+            if event == "compaction":
+                control(server, "compact", server.call("maintenance/status")["header"]["revision"])
+            raise RpcError("UNAVAILABLE", "etcdserver: leader changed")
+        return await call(link, method, request, timeout)
+
+    async def story(client, queue):
+        await queue.put(b"job")
+        async with queue.take():
+            monkeypatch.setattr(endpoints.Link, "call", fail_the_update)
+            await client.transact(*(txn.put(f"effect{number}", b"") for number in range(128)))
+            assert sum(transactions) == 4
+        return await keys(client)
+
+    assert run(server, story) == []
 
 
 def test_a_write_has_the_same_result_during_a_job(server):

@@ -104,9 +104,12 @@ class MarkingWriter:
 
     async def _is_in_history(self, change: Any, revision: int) -> bool:
         if change.HasField("request_put"):
-            read = pb.RangeRequest(key=change.request_put.key, revision=revision, keys_only=True)
-            found = await self._call(RANGE, read)
-            return any(each.mod_revision == revision for each in found.kvs)
+            for at in 0, revision:  # the current state first, because it cannot be compacted
+                read = pb.RangeRequest(key=change.request_put.key, revision=at, keys_only=True)
+                found = await self._call(RANGE, read)
+                if any(each.mod_revision == revision for each in found.kvs):
+                    return True
+            return False
         delete, counts = change.request_delete_range, []
         for at in revision - 1, revision:
             read = pb.RangeRequest(
