@@ -143,3 +143,6 @@ def test_a_jobs_service_is_found_and_its_template_rendered(tmp_path: Path) -> No
             until(lambda: ask(page) == b"green")
             ask(f"{url}/job/web?purge=true", "DELETE")
             until(lambda: not found())
+            # An agent that stops before the task's executor has exited leaves it running.
+            threads = Path(f"/proc/{process.pid}/task")
+            until(lambda: not any(each.read_text() for each in threads.glob("*/children")))
