@@ -125,6 +125,8 @@ class MemberLogger(Journal):
                 )
             case NodeRefused(node, reason):
                 self.complain(node.name, reason, f"{node.name} was rejected as a member: {reason}")
+            case StreamRejected(_, source, "left"):
+                self.log(logging.DEBUG, f"aborted a stream with {format_address(source)} to leave")
             case StreamRejected(_, source, "unreachable" | "timeout" | "closed" as reason):
                 # The peer is a failed member or a seed. Other log lines report both cases at a
                 # higher level.

@@ -67,6 +67,8 @@ def narrate(event: object, journal: Journal) -> None:  # noqa: C901, PLR0912 - a
             journal.debug("memberlist", f"health score {previous} -> {score}: {cause}")
         case NodeRefused(node, reason):
             journal.warn("memberlist", f"ignoring {node.name}: {reason}")
+        case StreamRejected(_, source, "left"):
+            journal.debug("memberlist", f"aborted a stream with {source[0]}:{source[1]} to leave")
         case PacketRejected(source, reason, detail) | StreamRejected(_, source, reason, detail):
             journal.error("memberlist", f"{reason}: {detail} from={source[0]}:{source[1]}")
         case MergeRefused(source, reason):

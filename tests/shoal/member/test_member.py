@@ -10,6 +10,7 @@ import threading
 from collections.abc import Awaitable
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -20,6 +21,8 @@ from shoal.member import seeds
 from shoal.member.log_messages import MemberLogger
 from shoal.member.member import Member
 from shoal.net import local_address as host
+from shoal.serf.journal import Journal
+from shoal.serf.narration import narrate
 from tests.support.members import member, names, next_of, where
 from tests.support.nodes import LIMITS, QUICK, play
 from tests.support.ports import free_port
@@ -524,6 +527,31 @@ def test_a_restarted_member_gets_no_address_warning(caplog: pytest.LogCaptureFix
     assert warning.startswith(
         "b: no member can reach this member at its advertised address 10.0.0.5:7946"
     )
+
+
+def test_leaving_with_an_open_stream_logs_no_warning(caplog):
+    async def story():
+        async with member("a") as a:
+            _, writer = await asyncio.open_connection(*a.address)
+            writer.write(b"\x06")  # the first byte of a push/pull
+            async with member("b", join=[where(a)]):  # `a` accepts connections in order
+                pass
+        writer.close()
+
+    with caplog.at_level(logging.DEBUG, "shoal"):
+        play(story)
+
+    (record,) = (each for each in caplog.records if each.message.startswith("a: aborted"))
+    assert record.levelno == logging.DEBUG
+    assert all(each.levelno < logging.WARNING for each in caplog.records)
+
+
+def test_the_serf_agent_logs_no_error_for_a_stream_that_its_leave_ends():
+    journal = Mock(Journal)
+
+    narrate(memberlist.StreamRejected(1, ("10.0.0.5", 7946), "left", ""), journal)
+
+    assert [call[0] for call in journal.method_calls] == ["debug"]
 
 
 def test_a_rejected_serf_message_causes_one_warning_per_host(
