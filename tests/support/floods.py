@@ -122,7 +122,7 @@ CLIENTS = {
 
 
 def flood(kind, address, callers, size):
-    """Write from many threads, and print each write's latency, until the process is killed."""
+    """Write from many threads, and print when each write began and ended, until killed."""
     value, numbers = os.urandom(size), count()
     with CLIENTS[kind](address, holds=False) as put:
 
@@ -131,7 +131,7 @@ def flood(kind, address, callers, size):
                 began = time.monotonic()
                 with suppress(Exception):  # a flooding client may time out
                     put(f"flood/{next(numbers) % 8}", b"%f" % began + value)
-                    os.write(1, b"%f\n" % (time.monotonic() - began))
+                    os.write(1, b"%f %f\n" % (began, time.monotonic()))
 
         for _ in range(callers):
             threading.Thread(target=write, daemon=True).start()
@@ -139,7 +139,7 @@ def flood(kind, address, callers, size):
 
 
 def measure(kind, seconds, callers=96, size=500_000):
-    """Return the latencies of the bystander's writes, and of the writes of two flooding clients."""
+    """Return the start and end times of the bystander's writes, and of two flooding clients'."""
     options = {"session_ttl_min": 1} if kind == "consul" else {}
     with run_server(kind, 3, options) as cluster, ExitStack() as stack:
         first, second, _ = (each.address for each in cluster.servers)
@@ -157,11 +157,11 @@ def measure(kind, seconds, callers=96, size=500_000):
         small, end = [], time.monotonic() + seconds
         while (began := time.monotonic()) < end:
             put("small", b"%f" % began)
-            small.append(time.monotonic() - began)
+            small.append((began, time.monotonic()))
             time.sleep(0.05)
         for process in floods:
             process.kill()
-        return small, [[*map(float, process.stdout)] for process in floods]
+        return small, [[(*map(float, line.split()),) for line in it.stdout] for it in floods]
 
 
 if __name__ == "__main__":
