@@ -122,16 +122,17 @@ CLIENTS = {
 
 
 def flood(kind, address, callers, size):
-    """Write from many threads, and print when each write began and ended, until killed."""
+    """Write from many threads, and print each write's start, end and success, until killed."""
     value, numbers = os.urandom(size), count()
     with CLIENTS[kind](address, holds=False) as put:
 
         def write():
             while True:
-                began = time.monotonic()
+                began, is_done = time.monotonic(), False
                 with suppress(Exception):  # a flooding client may time out
                     put(f"flood/{next(numbers) % 8}", b"%f" % began + value)
-                    os.write(1, b"%f %f\n" % (began, time.monotonic()))
+                    is_done = True
+                os.write(1, b"%f %f %d\n" % (began, time.monotonic(), is_done))
 
         for _ in range(callers):
             threading.Thread(target=write, daemon=True).start()
@@ -139,7 +140,7 @@ def flood(kind, address, callers, size):
 
 
 def measure(kind, seconds, callers=96, size=500_000):
-    """Return the start and end times of the bystander's writes, and of two flooding clients'."""
+    """Return the start and end of the bystander's writes, and the output of two `flood` calls."""
     options = {"session_ttl_min": 1} if kind == "consul" else {}
     with run_server(kind, 3, options) as cluster, ExitStack() as stack:
         first, second, _ = (each.address for each in cluster.servers)
