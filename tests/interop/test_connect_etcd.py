@@ -192,6 +192,38 @@ def test_a_write_whose_response_is_lost_is_not_repeated(etcd, monkeypatch):
     asyncio.run(main())
 
 
+def test_a_large_write_on_a_slow_link_outlasts_the_failed_probes(etcd, monkeypatch, caplog):
+    monkeypatch.setattr("shoal.remote.etcd.endpoints.WRITE_TIME", 0.5)
+    monkeypatch.setattr("shoal.remote.etcd.store.CHECK_INTERVAL", 0.1)
+    value = bytes(1_000_000)
+
+    async def pipe(reader, writer):
+        sent = 0
+        with closing(writer), suppress(OSError):
+            while data := await reader.read(1 << 16):
+                if sent < 10_000 <= sent + len(data):
+                    await asyncio.sleep(4)
+                sent += len(data)
+                writer.write(data)
+
+    async def serve(reader, writer):
+        back, forth = await asyncio.open_connection(*etcd.address)
+        await asyncio.gather(pipe(reader, forth), pipe(back, writer))
+
+    def write(address):  # not on the main thread, so that the probes share the connection
+        with shoal.sync.connect(f"etcd://{address}", timeout=60) as store:
+            assert store.put("slow", value).version == 1
+
+    async def main():
+        async with await asyncio.start_server(serve, "127.0.0.1") as proxy:
+            await asyncio.to_thread(write, format_address(proxy.sockets[0].getsockname()))
+
+    with caplog.at_level("INFO", "shoal.remote"):
+        asyncio.run(main())
+
+    assert "Deadline Exceeded" in caplog.text
+
+
 def test_an_unreachable_endpoint_is_skipped_or_named(url):
     nobody = free_place()
     with shoal.sync.connect(f"{url},{nobody}") as store:

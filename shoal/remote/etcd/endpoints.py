@@ -41,6 +41,9 @@ ATTEMPT_TIME: Final = 1.0
 #: seconds.
 WRITE_TIME: Final = 10.0
 
+#: Each write also gets the time to send its request at this many bytes per second (128 kbit/s).
+SEND_RATE_MIN: Final = 16_000
+
 #: The timeout in seconds for password authentication.
 LOGIN_TIME: Final = 5.0
 
@@ -210,6 +213,7 @@ class Endpoints:
         self._next = SystemRandom().randrange(len(addresses))
         self._search: asyncio.Task[Refused | None] | None = None
         self._probe_time = ATTEMPT_TIME
+        self._longest_attempt = WRITE_TIME  # how long a failed channel may have calls in flight
         self._cluster_id = 0
         self._confirmed_at = -inf  # every restore before this time has been detected
         self._offset: int | None = None  # a lower bound of the Raft index minus the revision
@@ -233,13 +237,14 @@ class Endpoints:
         """
         now = time.monotonic if is_inline() else asyncio.get_running_loop().time
         until, is_sent, has_failed = now() + self.timeout, False, False
-        limit = ATTEMPT_TIME if is_repeatable else WRITE_TIME
+        limit = ATTEMPT_TIME if is_repeatable else WRITE_TIME + len(request) // SEND_RATE_MIN
         while (left := until - now()) > 0:
             self._store.check_running()
             if (link := self.link) is None:
                 await move_to_loop()
                 await self._store.run(self.connect(left))
                 continue
+            self._longest_attempt = max(self._longest_attempt, limit)
             try:
                 attempt = link.call(method, request, min(left, limit))
                 # The main thread has its own connection, which no probe has verified.
@@ -355,7 +360,7 @@ class Endpoints:
         return channel
 
     async def _close_later(self, channel: Channel) -> None:
-        await asyncio.sleep(WRITE_TIME)
+        await asyncio.sleep(self._longest_attempt)
         self._failed.pop(channel, None)
         channel.close()
 
