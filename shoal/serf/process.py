@@ -55,7 +55,6 @@ class Process:
             except OSError as error:
                 raise CannotStart(f"Error starting RPC listener: {error}") from None
             self._introduce()
-            await self._join()
             return await self._live()
         except CannotStart as error:
             say(str(error))
@@ -81,7 +80,17 @@ class Process:
 
     # --- joining -----------------------------------------------------------------------------
 
+    @property
+    def _is_leaving(self) -> bool:
+        return self._service.machine.events.is_leaving
+
     async def _join(self) -> None:
+        await self._start_join()
+        if not self._is_leaving:
+            say("Log data will now stream in as it occurs:\n")
+            await self._retry_join()
+
+    async def _start_join(self) -> None:
         """Join the cluster through the addresses given with `-join`.
 
         Raises:
@@ -91,9 +100,10 @@ class Process:
             replay = self.options.replay_on_join
             say(f"Joining cluster...(replay: {str(replay).lower()})")
             contacted, failures = await self._service.join(seeds, replay=replay)
-            if not contacted:
+            if contacted:
+                print(f"    Join completed. Synced with {contacted} initial agents", flush=True)
+            elif not self._is_leaving:
                 raise CannotStart(list_errors(failures))
-            print(f"    Join completed. Synced with {contacted} initial agents", flush=True)
 
     async def _retry_join(self) -> None:
         """Join through the addresses given with `-retry-join`, retrying until a member responds.
@@ -105,11 +115,12 @@ class Process:
         options, journal = self.options, self.journal
         seeds = list(filter(None, options.retry_join))
         attempts = 0
-        while seeds:
+        while seeds and not self._is_leaving:
             replay = options.replay_on_join
             contacted, failures = await self._service.join(seeds, replay=replay)
             if contacted:
                 journal.info("agent", f"Join completed. Synced with {contacted} initial agents")
+            if contacted or self._is_leaving:
                 return
             attempts += 1
             if 0 < options.retry_max_attempts < attempts:
@@ -121,13 +132,12 @@ class Process:
     # --- living ------------------------------------------------------------------------------
 
     async def _live(self) -> int:
-        """Handle signals until the agent stops; return the exit code.
+        """Join the cluster, and handle signals until the agent stops; return the exit code.
 
         SIGHUP reloads the configuration. Any other handled signal stops the agent.
         """
-        say("Log data will now stream in as it occurs:\n")
         over = asyncio.ensure_future(self._service.over.wait())
-        joining = asyncio.ensure_future(self._retry_join())
+        joining = asyncio.ensure_future(self._join())
         try:
             while True:
                 heard = asyncio.ensure_future(self._signals.get())
