@@ -389,7 +389,8 @@ class AddressUnreachable:
     refutation (for the first refutation, since startup).
 
     If the advertised address is wrong, call `Memberlist.update_address`. A firewall or a missing
-    port mapping causes the same event.
+    port mapping causes the same event. A restart can cause it once, if peers consider the member
+    dead.
 
     Attributes:
         address: This member's advertised address.

@@ -40,7 +40,7 @@ OWN_ADDRESS = "that is ourselves"
 
 
 class CannotJoin(ShoalError):
-    """No cluster was found at any of the given addresses.
+    """The join failed at every given address.
 
     Attributes:
         reasons: The reason for each failure, keyed by the address that was tried.
@@ -49,7 +49,9 @@ class CannotJoin(ShoalError):
     def __init__(self, reasons: dict[str, str]) -> None:
         listed = "; ".join(f"{place}: {reason}" for place, reason in reasons.items())
         super().__init__(
-            f"found no cluster ({listed}): is a member running there, with the same key?"
+            f"this member left before the join finished ({listed})"
+            if "left" in reasons.values()
+            else f"found no cluster ({listed}): is a member running there, with the same key?"
         )
         self.reasons = reasons
 

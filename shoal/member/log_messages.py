@@ -32,6 +32,7 @@ from shoal.net.addresses import format_address
 from shoal.parsing.text import printable
 from shoal.serf.agent import WrongPool
 from shoal.serf.journal import Journal
+from shoal.serf.narration import describe_rejection
 
 #: The maximum number of (host, reason) pairs that are remembered to suppress repeated warnings.
 COMPLAINTS_MAX = 256
@@ -65,7 +66,6 @@ class MemberLogger(Journal):
         self._name = printable(name)
         self._logger = logger
         self._complaints: dict[tuple[str, str], None] = {}
-        self._was_gone = False
 
     def log(self, level: int, text: str) -> None:
         """Write one line; characters that can't be printed are escaped."""
@@ -110,15 +110,9 @@ class MemberLogger(Journal):
                 text = f"{probe.node} is reachable by TCP only: UDP packets are being dropped"
                 self.complain(probe.node, "udp", text)
             case AddressUnreachable(address):
-                # One refutation is normal after a restart, because peers still consider this member
-                # dead.
-                if self._was_gone:
-                    where = format_address(address)
-                    text = f"no member can reach this member at its advertised address {where}"
-                    self.complain(
-                        "", "address", f"{text}: does the firewall allow UDP and TCP to it?"
-                    )
-                self._was_gone = True
+                where = format_address(address)
+                text = f"no member can reach this member at its advertised address {where}"
+                self.complain("", "address", f"{text}: does the firewall allow UDP and TCP to it?")
             case AccusationRefuted(accuser, claim):
                 self.log(
                     logging.INFO, f"refuted a {claim} message about this member from {accuser}"
@@ -133,7 +127,7 @@ class MemberLogger(Journal):
                 text = f"state exchange with {format_address(source)} failed: {reason}"
                 self.complain(source[0], reason, text, logging.INFO)
             case PacketRejected(source, reason, detail) | StreamRejected(_, source, reason, detail):
-                why = detail if detail.startswith(reason) else f"{reason} {detail}".rstrip()
+                why = describe_rejection(reason, detail)
                 self.complain(
                     source[0], reason, f"dropped a message from {format_address(source)}: {why}"
                 )
@@ -147,7 +141,8 @@ class MemberLogger(Journal):
                 self.complain("", reason, f"did not join the cluster: {reason}")
             case PayloadRejected(source, reason, detail):
                 sender = source[0] if isinstance(source, tuple) else str(source)
-                self.complain(sender, reason, f"dropped a Serf message: {reason} {detail}")
+                why = describe_rejection(reason, detail)
+                self.complain(sender, reason, f"dropped a Serf message: {why}")
             case NameConflictSeen(name, address, other):
                 first, second = format_address(address), format_address(other)
                 text = f"{first} and {second} both use the name {name}"

@@ -39,6 +39,11 @@ WORDS = {
 }
 
 
+def describe_rejection(reason: str, detail: str) -> str:
+    """Join the two fields of a rejection. `detail` may be empty, or begin with `reason`."""
+    return detail if detail.startswith(reason) else ": ".join(filter(None, (reason, detail)))
+
+
 def narrate(event: object, journal: Journal) -> None:  # noqa: C901, PLR0912 - a table
     """Write the log line for a `SerfAgent` event; ignore event types that have no log line."""
     match event:
@@ -70,7 +75,8 @@ def narrate(event: object, journal: Journal) -> None:  # noqa: C901, PLR0912 - a
         case StreamRejected(_, source, "left"):
             journal.debug("memberlist", f"aborted a stream with {source[0]}:{source[1]} to leave")
         case PacketRejected(source, reason, detail) | StreamRejected(_, source, reason, detail):
-            journal.error("memberlist", f"{reason}: {detail} from={source[0]}:{source[1]}")
+            why = describe_rejection(reason, detail)
+            journal.error("memberlist", f"{why} from={source[0]}:{source[1]}")
         case MergeRefused(source, reason):
             journal.error("memberlist", f"merge refused: {reason} from={source[0]}:{source[1]}")
         case StateRefused(name, setting, size, limit):
@@ -85,6 +91,6 @@ def narrate(event: object, journal: Journal) -> None:  # noqa: C901, PLR0912 - a
             text = f"{verdict} in name conflict resolution [{ours} / {votes}]"
             (journal.info if kept else journal.error)("serf", text)
         case PayloadRejected(source, reason, detail):
-            journal.warn("serf", f"{reason}: {detail} from={source}")
+            journal.warn("serf", f"{describe_rejection(reason, detail)} from={source}")
         case NotSent(payload, reason):
             journal.warn("serf", f"could not send {len(payload)} bytes: {reason}")

@@ -12,7 +12,7 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 import serfevents
-from memberlist import Address, JoinFinished, PingCompleted
+from memberlist import Address, AddressUnreachable, JoinFinished, PingCompleted
 from serfevents import Left, Remember
 from shoal.drivers.asyncio_driver import Driver
 from shoal.serf.agent import SerfAgent
@@ -36,6 +36,7 @@ class Running:
         self._outputs: deque[object] = deque()
         self._joins: dict[int, asyncio.Future[JoinFinished]] = {}
         self._left = asyncio.Event()
+        self._seemed_unreachable = False
 
     def _running(self) -> Driver[SerfAgent]:
         """Return the asyncio driver that runs the `SerfAgent`, which must have been started."""
@@ -87,6 +88,7 @@ class Running:
             if driver is not None:
                 await driver.close()
         finally:
+            self._seemed_unreachable = False
             if snapshot is not None:
                 snapshot.close()
 
@@ -100,8 +102,13 @@ class Running:
 
         The `PingCompleted` event of a periodic probe is not queued. The event is frequent, and the
         state machine has already used it, for example to update the network coordinates.
+
+        The first `AddressUnreachable` after each start is dropped: a restart also causes one.
         """
         if type(output) is PingCompleted and output.ping is None:
+            return
+        if type(output) is AddressUnreachable and not self._seemed_unreachable:
+            self._seemed_unreachable = True
             return
         if not self._outputs:
             asyncio.get_running_loop().call_soon(self._handle_outputs)

@@ -13,6 +13,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from attrs import evolve
 
 import memberlist
 import serfevents
@@ -508,25 +509,48 @@ def test_a_cancelled_call_is_forgotten() -> None:
 
 @pytest.mark.slow
 def test_a_restarted_member_gets_no_address_warning(caplog: pytest.LogCaptureFixture) -> None:
-    """One report of its failure is expected; only repeated reports mean it is unreachable."""
-
     async def story() -> None:
         async with member("a") as a:
-            for _ in range(2):
-                async with member("b", join=[where(a)]):
-                    pass
+            b = member("b", bind=f"127.0.0.1:{free_port()}", join=[where(a)])
+            for _ in range(4):
+                async with b:
+                    await a.wait_for(2)
 
     with caplog.at_level(logging.WARNING, "shoal"):
         play(story)
-        assert caplog.messages == []
 
-        narrator = MemberLogger("b", logging.getLogger("shoal.member"))
-        for _ in range(3):
-            narrator.narrate(memberlist.AddressUnreachable(("10.0.0.5", 7946), "a"))
-    (warning,) = caplog.messages
-    assert warning.startswith(
-        "b: no member can reach this member at its advertised address 10.0.0.5:7946"
-    )
+    assert caplog.messages == []
+
+
+@pytest.mark.slow
+def test_a_member_that_is_unreachable_at_its_address_gets_a_warning(caplog):
+    nowhere, profile = f"127.0.0.1:{free_port()}", evolve(QUICK, push_pull_interval=0.5)
+    warning = f"b: no member can reach this member at its advertised address {nowhere}"
+
+    async def story():
+        async with (
+            member("a") as a,
+            member("b", advertise=nowhere, join=[where(a)], profile=profile),
+        ):
+            await until(lambda: warning in caplog.text)
+
+    with caplog.at_level(logging.WARNING, "shoal"):
+        play(story)
+
+
+def test_a_join_that_a_leave_aborts_does_not_blame_the_seed():
+    async def story():
+        accepted = asyncio.Queue()
+        seed = await asyncio.start_server(lambda _, out: accepted.put_nowait(out), "127.0.0.1")
+        async with seed:
+            async with member("a") as a:
+                joining = asyncio.ensure_future(a.join([seed.sockets[0].getsockname()]))
+                writer = await accepted.get()
+            writer.close()
+        with pytest.raises(shoal.CannotJoin, match=r"^this member left before the join finished"):
+            await joining
+
+    play(story)
 
 
 def test_leaving_with_an_open_stream_logs_no_warning(caplog):
@@ -552,6 +576,22 @@ def test_the_serf_agent_logs_no_error_for_a_stream_that_its_leave_ends():
     narrate(memberlist.StreamRejected(1, ("10.0.0.5", 7946), "left", ""), journal)
 
     assert [call[0] for call in journal.method_calls] == ["debug"]
+
+
+@pytest.mark.parametrize(
+    ("detail", "text"),
+    [
+        ("", "malformed"),
+        ("too short", "malformed: too short"),
+        ("malformed: too short", "malformed: too short"),
+    ],
+)
+def test_the_serf_agent_logs_the_reason_for_a_rejection_once(detail, text):
+    journal = Mock(Journal)
+
+    narrate(memberlist.StreamRejected(1, ("10.0.0.5", 7946), "malformed", detail), journal)
+
+    journal.error.assert_called_once_with("memberlist", f"{text} from=10.0.0.5:7946")
 
 
 def test_a_rejected_serf_message_causes_one_warning_per_host(

@@ -237,6 +237,46 @@ def test_a_second_signal_ends_a_leave_that_takes_long(start: Any) -> None:
     one.signal(signal.SIGCONT)
 
 
+@pytest.mark.parametrize("flag", ["-join", "-retry-join"])
+def test_an_interrupt_aborts_a_stalled_join_without_an_error(start, flag):
+    with socket.create_server(("127.0.0.1", 0)) as seed:
+        seed.settimeout(TIMEOUT)
+        agent = start(f"{flag}=127.0.0.1:{seed.getsockname()[1]}", "-profile=wan", ready=False)
+        with seed.accept()[0]:
+            agent.signal(signal.SIGINT)
+
+            assert agent.end() == 0
+
+    assert "Gracefully shutting down" in agent.said
+    assert "Failed to join" not in agent.said
+
+
+def test_no_join_is_retried_during_a_leave(start):
+    with socket.create_server(("127.0.0.1", 0)) as seed:
+        one = start("-node=one")
+        flags = f"-retry-join=127.0.0.1:{seed.getsockname()[1]}", "-retry-interval=1s"
+        two = start("-node=two", f"-join={one.address}", *flags)
+    two.wait_for("Join failed")
+    client = RpcClient(two.rpc)
+    client.ask("leave")
+    client.close()
+
+    assert two.end() == 0
+    assert "joining: " not in two.said.partition("requesting graceful leave")[2]
+
+
+def test_a_restarted_agent_gets_no_address_warning(start):
+    one = start("-node=one", "-profile=wan")  # remembers a member that left for longest
+    flags = "-node=two", f"-bind={free_place()}", f"-join={one.address}"
+    for _ in range(2):
+        two = start(*flags)
+        two.signal(signal.SIGINT)
+        assert two.end() == 0
+
+    assert "Refuting a" in two.said
+    assert "unreachable" not in two.said
+
+
 def test_signals_leave_only_if_they_should(start: Any, tmp_path: Path) -> None:
     file = tmp_path / "config.json"
     file.write_text(json.dumps({"leave_on_terminate": True, "skip_leave_on_interrupt": True}))
