@@ -41,8 +41,8 @@ ATTEMPT_TIME: Final = 1.0
 #: seconds.
 WRITE_TIME: Final = 10.0
 
-#: Each write also gets the time to send its request at this many bytes per second (128 kbit/s).
-SEND_RATE_MIN: Final = 16_000
+#: A write of this many bytes or more has only the client's timeout, because the link may be slow.
+LARGE_WRITE: Final = 16_000
 
 #: The timeout in seconds for password authentication.
 LOGIN_TIME: Final = 5.0
@@ -209,11 +209,11 @@ class Endpoints:
         self._login = login
         self._channels: dict[Address, Channel] = {}
         self._failed: dict[Channel, None] = {}  # to be replaced, but may still have calls in flight
+        self._long_calls: list[Channel] = []  # of the calls in flight that may exceed `WRITE_TIME`
         self._errors: dict[Address, str] = {}
         self._next = SystemRandom().randrange(len(addresses))
         self._search: asyncio.Task[Refused | None] | None = None
         self._probe_time = ATTEMPT_TIME
-        self._longest_attempt = WRITE_TIME  # how long a failed channel may have calls in flight
         self._cluster_id = 0
         self._confirmed_at = -inf  # every restore before this time has been detected
         self._offset: int | None = None  # a lower bound of the Raft index minus the revision
@@ -237,16 +237,20 @@ class Endpoints:
         """
         now = time.monotonic if is_inline() else asyncio.get_running_loop().time
         until, is_sent, has_failed = now() + self.timeout, False, False
-        limit = ATTEMPT_TIME if is_repeatable else WRITE_TIME + len(request) // SEND_RATE_MIN
+        write_time = WRITE_TIME if len(request) < LARGE_WRITE else self.timeout
+        limit = ATTEMPT_TIME if is_repeatable else write_time
         while (left := until - now()) > 0:
             self._store.check_running()
             if (link := self.link) is None:
                 await move_to_loop()
                 await self._store.run(self.connect(left))
                 continue
-            self._longest_attempt = max(self._longest_attempt, limit)
             try:
-                attempt = link.call(method, request, min(left, limit))
+                attempt = (
+                    self._call_long(link, method, request, min(left, limit))
+                    if limit > WRITE_TIME
+                    else link.call(method, request, min(left, limit))
+                )
                 # The main thread has its own connection, which no probe has verified.
                 response = await (self._store.run(attempt) if has_failed else attempt)
             except RpcError as error:
@@ -273,6 +277,14 @@ class Endpoints:
                 self._record(response.header, sent_at=until - left, now=now())
                 return response
         raise NoAnswer(self.describe_errors(), sent=is_sent)
+
+    async def _call_long(self, link: Link, method: Method, request: bytes, timeout: float) -> Any:
+        """Keep the channel open during a call, even if a probe times out behind its data."""
+        self._long_calls.append(link.channel)
+        try:
+            return await link.call(method, request, timeout)
+        finally:
+            self._long_calls.remove(link.channel)
 
     def _record(self, header: Any, sent_at: float, now: float) -> None:
         self.responses += 1
@@ -360,7 +372,9 @@ class Endpoints:
         return channel
 
     async def _close_later(self, channel: Channel) -> None:
-        await asyncio.sleep(self._longest_attempt)
+        await asyncio.sleep(WRITE_TIME)
+        while channel in self._long_calls:  # noqa: ASYNC110 - the calls may run on other threads
+            await asyncio.sleep(WRITE_TIME)
         self._failed.pop(channel, None)
         channel.close()
 
