@@ -234,6 +234,7 @@ class AsyncCaller:
             raise
         finally:
             self._calls.remove(call)
+            call.handle = None  # holds the connection open, and a traceback may outlive the call
         try:
             return read_response(call.operations)
         except RpcError:

@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from types import SimpleNamespace
 
 import grpc
@@ -224,6 +225,30 @@ def test_closing_the_channel_fails_a_queued_call_as_unsent(server):
 
     assert asyncio.run(main()) == [("CANCELLED", True), ("CANCELLED", False)]
     assert server.requests == [b"hang"]
+
+
+def test_an_error_does_not_keep_a_closed_channel_connected(server):
+    async def pipe(reader, writer):
+        with closing(writer), suppress(OSError):
+            while data := await reader.read(1 << 16):
+                writer.write(data)
+
+    async def main():
+        disconnected = asyncio.Event()
+
+        async def serve(reader, writer):
+            back, forth = await asyncio.open_connection(*server.address)
+            await asyncio.gather(pipe(reader, forth), pipe(back, writer))
+            disconnected.set()
+
+        async with await asyncio.start_server(serve, "127.0.0.1") as proxy:
+            channel = GrpcChannel(proxy.sockets[0].getsockname(), None)
+            error = await failure(call_async(channel, b"reject"))
+            channel.close()
+            await asyncio.wait_for(disconnected.wait(), 10)
+        assert error.code == "NOT_FOUND"
+
+    asyncio.run(main())
 
 
 def test_a_changed_batch_function_selects_the_public_api(monkeypatch):
