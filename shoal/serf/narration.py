@@ -91,6 +91,7 @@ def narrate(event: object, journal: Journal) -> None:  # noqa: C901, PLR0912 - a
             text = f"{verdict} in name conflict resolution [{ours} / {votes}]"
             (journal.info if kept else journal.error)("serf", text)
         case PayloadRejected(source, reason, detail):
-            journal.warn("serf", f"{describe_rejection(reason, detail)} from={source}")
+            sender = f"{source[0]}:{source[1]}" if isinstance(source, tuple) else source
+            journal.warn("serf", f"{describe_rejection(reason, detail)} from={sender}")
         case NotSent(payload, reason):
             journal.warn("serf", f"could not send {len(payload)} bytes: {reason}")

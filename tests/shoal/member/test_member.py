@@ -594,6 +594,14 @@ def test_the_serf_agent_logs_the_reason_for_a_rejection_once(detail, text):
     journal.error.assert_called_once_with("memberlist", f"{text} from=10.0.0.5:7946")
 
 
+def test_the_serf_agent_logs_the_sender_of_a_rejected_message_as_host_and_port():
+    journal = Mock(Journal)
+
+    narrate(serfevents.PayloadRejected(("10.0.0.5", 7946), "malformed", ""), journal)
+
+    journal.warn.assert_called_once_with("serf", "malformed from=10.0.0.5:7946")
+
+
 def test_a_rejected_serf_message_causes_one_warning_per_host(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
