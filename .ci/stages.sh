@@ -78,7 +78,11 @@ stage_hypothesis() {
 stage_peers() {
   need_peers "${all_peers[@]}"
   need_consul
-  $pytest -n 4 --dist loadfile -m interop --ignore=tests/interop/programs --durations=10
+  # A flood uses every core, so other tests would delay its renewals beyond their short TTL.
+  local floods=tests/shoal/frontend/test_floods.py
+  $pytest -n 1 -m interop "$floods"
+  $pytest -n 4 --dist loadfile -m interop --ignore=tests/interop/programs --ignore="$floods" \
+    --durations=10
 }
 
 stage_programs() {
