@@ -43,7 +43,7 @@ from shoal.node.client.request import (
 )
 from shoal.node.client.watch_failover import NO_HISTORY, find_history
 from shoal.node.cluster.server_tag import ServerInfo
-from shoal.node.state.versions import VERSIONS, usable_version
+from shoal.node.state.versions import VERSIONS
 from shoal.node.wire.batches import BYTES_MAX, COMMAND_BYTES_MAX, COMMANDS_MAX, Batching
 from shoal.node.wire.framing import ENTRY_BYTES_MAX, ENTRY_HEAD_MAX
 from shoal.node.wire.messages import RequestKind
@@ -200,10 +200,7 @@ class StoreClient:
 
         The value is 0 for servers of Shoal 0.4. Any thread may read it.
         """
-        versions = [
-            usable_version(each.store_version, with_early_build=not each.has_batches)
-            for each in self._connections.statements
-        ]
+        versions = [each.store_version for each in self._connections.statements]
         if self._local is not None:
             versions.append(self._local.server.store_version)
         return max(versions, default=None)

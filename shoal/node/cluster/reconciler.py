@@ -21,7 +21,6 @@ from shoal.node.cluster.removals import is_removed
 from shoal.node.cluster.roster import Roster
 from shoal.node.cluster.server_tag import ServerInfo
 from shoal.node.state.replicated_store import ReplicatedStore
-from shoal.node.state.versions import is_early_build
 
 
 class Reconciler:
@@ -88,8 +87,6 @@ class Reconciler:
 
     def _may_vote(self, server: str, *, replaces: bool) -> bool:
         replica = self._store.replica
-        if is_early_build(replica.control.ranges.get(server, {})):
-            return False
         is_supported = replica.control.supports(server, replica.name)
         return is_supported and replica.may_vote(server, replaces=replaces)
 

@@ -198,8 +198,8 @@ class StoreServer:
 
     @property
     def store_version(self) -> int:
-        """The store version whose requests clients may send."""
-        return self._store.replica.usable_version
+        """The active store version."""
+        return self._store.replica.version
 
     @property
     def cluster(self) -> str:
@@ -422,7 +422,7 @@ class StoreServer:
             self._send_outputs()
             if self._log_writer.pending:
                 self.schedule_flush()
-        if self._store.replica.usable_version != self._stated.store_version:
+        if self._store.replica.version != self._stated.store_version:
             self._restate()
         self._wake_by(self._store.next_timeout())
         if self._conditions:

@@ -55,7 +55,7 @@ from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0
 from shoal.errors import ShoalError
 from shoal.node.state.cached_responses import LARGE, completed, shortened
 from shoal.node.state.digests import PendingDigest
-from shoal.node.state.versions import COMPLETE, is_early_build, upgraded, usable_version
+from shoal.node.state.versions import COMPLETE, upgraded
 from shoal.node.state.versions import VERSIONS as VERSIONS  # noqa: PLC0414
 from shoal.node.wire.batches import RESULT_BYTES, decode_batch, encode_batch
 from shoal.node.wire.responses import Answer, Done, Gone, Opened, Oversized, Refused
@@ -114,7 +114,6 @@ class Replica(SessionState):
         index: The index of the last applied entry.
         version: The store version in force.
         rules: What that version means.
-        usable_version: The store version to state to clients.
         pending_digest: The digest that the last check has started, until it is complete.
         remaining: The steps that the last entry has left in a `sliced` store, or None. They must
             run before the next entry. Their result, unless None, is the entry's real response.
@@ -131,7 +130,6 @@ class Replica(SessionState):
         "remaining",
         "rules",
         "store",
-        "usable_version",
         "version",
     )
 
@@ -153,7 +151,7 @@ class Replica(SessionState):
     def __init__(self) -> None:
         super().__init__({STORE: (min(VERSIONS), max(VERSIONS)), COMPLETE: (1, 1)})
         self.store = Store()
-        self.version = self.usable_version = 1
+        self.version = 1
         self.rules = VERSIONS[1]
         self.digested.add(STORE)
         self.pending_digest: PendingDigest | None = None
@@ -244,8 +242,6 @@ class Replica(SessionState):
         super().adopt(control)
         self.version = control.version(STORE)
         self.rules = VERSIONS[self.version]
-        is_mixed = any(map(is_early_build, control.ranges.values()))
-        self.usable_version = usable_version(self.version, with_early_build=is_mixed)
 
     def upgrade(self, name: str, version: int) -> None:  # noqa: ARG002 - for subclasses
         if name == STORE:

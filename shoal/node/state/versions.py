@@ -76,19 +76,9 @@ INITIAL: Final = 1
 #: The store versions that this release supports.
 VERSIONS: Final = {1: _V1, 2: _V2, 3: _V3}
 
-#: Early builds of 0.5 publish support for version 3, but would skip its batches and newer commands.
-#: All other servers that support it also publish a range with this name, which is never activated.
+#: A range that every server publishes, and that is never activated. Shoal 0.5.0 does not promote a
+#: server that lacks it, nor use version 3 beside one.
 COMPLETE: Final = "store.complete"
-
-
-def is_early_build(ranges: Mapping[str, tuple[int, int]]) -> bool:
-    """Return whether the server that has published `ranges` knows only a part of version 3."""
-    return COMPLETE not in ranges and VERSIONS.get(ranges.get("store", (1, 1))[1]) is _V3
-
-
-def usable_version(active: int, *, with_early_build: bool) -> int:
-    """Return the store version whose requests clients may send."""
-    return min(active, 2) if with_early_build else active
 
 
 def upgraded(config: Config, version: int, *, with_defaults: bool) -> Config:

@@ -32,7 +32,7 @@ class Capabilities(NamedTuple):
         requests: The values of `RequestKind` that the sender knows.
         store_version: The store version that is active on a server; 0 if it is not stated.
         cluster: A server's cluster ID; "" if it has none or does not state it.
-        has_batches: Whether the sender knows batches, which early builds of 0.5 do not.
+        has_batches: Read only by Shoal 0.5.0, whose clients need it to use store version 3.
     """
 
     feature_level: int = 3

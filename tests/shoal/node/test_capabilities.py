@@ -26,6 +26,7 @@ from shoal.node.wire.capabilities import (
     OWN,
     UNSTATED,
     decode_capabilities,
+    encode_capabilities,
     encode_greeting,
 )
 from shoal.node.wire.connection import FramedConnection
@@ -106,41 +107,9 @@ def test_a_client_learns_of_an_activation_without_asking(tmp_path, monkeypatch):
     play(story)
 
 
-@pytest.mark.slow
-def test_version_3_is_not_used_while_an_early_build_is_a_member(tmp_path, monkeypatch):
-    async def usable(expected):
-        while await client._backend.has_store_version(3) != expected:  # noqa: ASYNC110
-            await asyncio.sleep(0.01)
-
-    async def story():
-        nonlocal client
-        async with node("n1", tmp_path) as one, shoal.connect(f"shoal://{where(one)}") as client:
-            await usable(True)
-            with monkeypatch.context() as patch:
-                patch.setattr(replica, "COMPLETE", "other")
-                async with node("n2", tmp_path, join=[where(one)], expect=0) as early:
-                    await usable(False)
-                    assert not await one._backend.has_store_version(3)
-                    await early.put("a", b"1")
-                    raft_id = early.machine.store.raft.id
-                    assert not one.machine._reconciler._may_vote(raft_id, replaces=False)
-            async with node("n2", tmp_path, join=[where(one)], expect=0):
-                await usable(True)
-
-    client = None
-    play(story)
-
-
-def test_the_statement_of_an_early_build_counts_as_version_2(tmp_path, monkeypatch):
-    monkeypatch.setattr(server, "OWN", OWN._replace(has_batches=False))
-
-    async def story():
-        async with node("n1", tmp_path) as one, shoal.connect(f"shoal://{where(one)}") as client:
-            await client.put("a", b"1")
-            assert await one._backend.has_store_version(3)
-            assert not await client._backend.has_store_version(3)
-
-    play(story)
+def test_a_server_publishes_what_0_5_0_needs_to_use_version_3():
+    assert replica.Replica().supported["store.complete"] == (1, 1)
+    assert msgpack.unpackb(encode_capabilities(OWN))["has_batches"] is True
 
 
 def test_a_new_kind_of_request_reaches_its_handler(tmp_path, monkeypatch):
