@@ -1,30 +1,16 @@
-"""Stores a server's bootstrap state in two files next to the server's log.
-
-The bootstrap state contains the server's ID, its cluster ID and its bootstrap promises. A promise
-names the servers with which this server has agreed to form a new cluster.
-
-Each change appends a record to the file `cluster` and then to `cluster.copy`. A server normally
-advertises a new bootstrap state through gossip only after both writes, so that a crash does not
-lose an advertised state. (A call to `NodeMachine.set_tags` can advertise the state earlier.) A
-record that was only partly written stays in the file, and is skipped when the file is read. If one
-file is damaged, outdated or missing, it is repaired from the other file.
-
-Like the log, the files are accessed through `Files`, so that tests can simulate crashes.
-"""
+"""Stores a server's bootstrap state in the files `cluster` and `cluster.copy`, next to its log."""
 
 from __future__ import annotations
 
 from typing import Final
-from zlib import crc32
 
 import msgpack
 
 from raft.wal.files import Files
+from raft.wal.record_file import RecordFile
 from shoal.node.cluster.bootstrap import BootstrapState, Promise
 
 NAME: Final = "cluster"
-_NAMES: Final = (NAME, "cluster.copy")
-_HEAD: Final = 8
 
 
 class BootstrapFile:
@@ -48,32 +34,17 @@ class BootstrapFile:
     """
 
     def __init__(self, files: Files, name: str, log_id: bytes) -> None:
-        self._files = files
-        copies = [_read(files, each) for each in _NAMES]
-        history = _newest(*copies)
-        for file, states in zip(_NAMES, copies, strict=True):
-            if history:
-                # Sync even if nothing is appended, because data from a killed process may be
-                # readable but not yet durable.
-                self._append(file, [] if states[-1:] == history[-1:] else history)
-        self.was_there = bool(history) and history[-1].id.endswith(id_suffix(log_id))
-        if self.was_there:
-            self.memory = history[-1]
-        else:
+        self._file = RecordFile(files, NAME)
+        data = self._file.load()
+        self.memory = BootstrapState("") if data is None else decode_bootstrap_state(data)
+        self.was_there = self.memory.id.endswith(id_suffix(log_id))
+        if not self.was_there:
             self.write(BootstrapState(f"{name}{id_suffix(log_id)}"))
 
     def write(self, memory: BootstrapState) -> None:
-        """Durably append the bootstrap state `memory` to the files `cluster` and `cluster.copy`."""
-        for file in _NAMES:
-            self._append(file, [memory])
+        """Make `memory` durable."""
+        self._file.save(encode_bootstrap_state(memory))
         self.memory = memory
-
-    def _append(self, file: str, states: list[BootstrapState]) -> None:
-        for body in map(encode_bootstrap_state, states):
-            head = crc32(body).to_bytes(4, "big") + len(body).to_bytes(4, "big")
-            self._files.append(file, head + body)
-        self._files.sync(file)
-        self._files.sync_directory()
 
 
 def id_suffix(log_id: bytes) -> str:
@@ -83,8 +54,8 @@ def id_suffix(log_id: bytes) -> str:
 
 def read_bootstrap_state(files: Files) -> BootstrapState | None:
     """Return the latest persisted bootstrap state, or None, without modifying the files."""
-    history = _newest(*(_read(files, each) for each in _NAMES))
-    return history[-1] if history else None
+    data = RecordFile(files, NAME).peek()
+    return None if data is None else decode_bootstrap_state(data)
 
 
 def encode_bootstrap_state(memory: BootstrapState) -> bytes:
@@ -102,33 +73,3 @@ def decode_bootstrap_state(data: bytes) -> BootstrapState:
     """Decode a server's bootstrap state. The caller must already have verified the checksum."""
     id_, promises, cluster, founds = msgpack.unpackb(data, use_list=False)
     return BootstrapState(id_, tuple(Promise(*promise) for promise in promises), cluster, founds)
-
-
-def _newest(first: list[BootstrapState], copy: list[BootstrapState]) -> list[BootstrapState]:
-    """Return the bootstrap states of the more up-to-date file, without duplicates.
-
-    `first` and `copy` are the states in the files `cluster` and `cluster.copy`. Duplicates carry no
-    information: a server writes a state twice only when it repairs one file from the other.
-    """
-    return list(dict.fromkeys(copy if not first or first[-1] in copy else first))
-
-
-def _read(files: Files, name: str) -> list[BootstrapState]:
-    """Return the `BootstrapState` records in the file `name`, oldest first.
-
-    A record with an invalid checksum is skipped.
-    """
-    data = files.read(name) if name in files.names() else b""
-    at, states = 0, []
-    while at + _HEAD < len(data):
-        begin = at + _HEAD
-        end = begin + int.from_bytes(data[at + 4 : begin], "big")
-        if (
-            begin < end <= len(data)
-            and crc32(data[begin:end]).to_bytes(4, "big") == data[at : at + 4]
-        ):
-            states.append(decode_bootstrap_state(data[begin:end]))
-            at = end
-        else:
-            at += 1
-    return states
