@@ -46,7 +46,6 @@ from shoal.coordination.errors import Conflict, QuotaExceeded, StoreRefused, Wat
 from shoal.coordination.free_keys import FreeKeys
 from shoal.coordination.idle import IdleWorkers
 from shoal.coordination.lease import LeasePool
-from shoal.coordination.markers import Markers
 from shoal.coordination.metrics import QUEUES_MAX, RecipeMetrics
 from shoal.errors import Refused
 
@@ -123,7 +122,6 @@ class Backend(ABC):
         small_value_max: The size in bytes up to which a value leaves room for other operations in
             the same request.
         sessions: The client's sessions.
-        markers: The markers of the jobs that the client holds; see `needs_markers`.
         idle_workers: The client's callers that wait for a job.
         metrics: The metrics of the client's recipes.
         bare_locks: The names of some locks whose key held no stored value at the last attempt.
@@ -139,7 +137,6 @@ class Backend(ABC):
     def __init__(self, name: str) -> None:
         self.name = name
         self.sessions = LeasePool(self, name)
-        self.markers = Markers()
         self.idle_workers = IdleWorkers(self)
         self.metrics = RecipeMetrics()
         self.bare_locks: set[str] = set()
@@ -217,11 +214,6 @@ class Backend(ABC):
         `is_ticket` can tell a registration from a contender even if their keys look alike.
         """
         return await self.open_session(ttl, name)
-
-    @property
-    def needs_markers(self) -> bool:
-        """Whether a claim can outlast a restore. If so, `write` must update the open `markers`."""
-        return False
 
     async def detect_restore(self) -> None:  # noqa: B027
         """Revoke `sessions` if the store was restored.

@@ -20,7 +20,6 @@ from shoal.coordination.claim import Claim, OnWait, TicketLost
 from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
 from shoal.coordination.free_keys import Listing, name_of
 from shoal.coordination.lease import RENEWALS, RETRY_PAUSE, Lease
-from shoal.coordination.markers import Marker
 from shoal.coordination.queue_keys import QueueKeys, Slot, due_in
 from shoal.coordination.retry import RetryPolicy, backoff, is_exhausted
 from shoal.errors import ShoalError
@@ -69,8 +68,6 @@ class JobClaim(Claim):
         self._request: asyncio.Task[Result] | None = None  # until its outcome is known
         self._outcome: tuple[int, str] | None = None  # the log message for a move
         self._is_dead = False
-        self._marker: Marker | None = None
-        self._deletes_marker = False
 
     async def acquire(self, on_wait: OnWait) -> bool:
         """Claim the first available job; see `Claim.acquire`."""
@@ -110,8 +107,6 @@ class JobClaim(Claim):
             raise TicketLost from error
         if self.slot is not None and is_exhausted(self._retry, self.slot.attempts):
             raise TicketLost  # the release moves the job to the dead-letter queue
-        if self.slot is not None and store.needs_markers:
-            self._marker = store.markers.join(session.id, self._keys.claims)
         return self.slot is not None
 
     def _read_result(self, request: asyncio.Task[Result]) -> None:
@@ -152,30 +147,11 @@ class JobClaim(Claim):
                 f"failed in attempt {slot.attempts + 1} ({self._error!r}), and blocks"
                 " later jobs: pass retry=shoal.RetryPolicy(...) to `queue`",
             )
-        try:
-            if self._is_finished and self.session.is_alive:
-                with suppress(ShoalError):  # a client that has to reconnect checks again
-                    await self.store.detect_restore()
-            if self._marker is not None and self._marker.jobs == 1:
-                self.store.markers.close(self._marker)  # `cleanup` then deletes it
-            was_held = await super().release()
-        finally:
-            unused = self._leave_marker()
-        if unused is not None and self.session.is_alive and not (was_held and self._deletes_marker):
-            with suppress(ShoalError):  # the key also ends with the session
-                await self.store.write(Delete(unused))
+        if self._is_finished and self.session.is_alive:
+            with suppress(ShoalError):  # a client that has to reconnect checks again
+                await self.store.detect_restore()
+        was_held = await super().release()
         return False if was_held is None and self.session.is_revoked else was_held
-
-    def _leave_marker(self) -> str | None:
-        """Return the marker's key if it may exist and no other job uses it."""
-        marker, self._marker = self._marker, None
-        if marker is None:
-            return None
-        marker.jobs -= 1
-        if marker.jobs:
-            return None
-        self.store.markers.close(marker)
-        return marker.key if marker.is_written else None
 
     async def _find_claim(self) -> bool:
         """Adopt the job, if the request whose outcome is unknown has claimed one."""
@@ -224,12 +200,6 @@ class JobClaim(Claim):
         release = Delete(self.held.key)
         if not self._is_finished:
             return self._if_ours(release)
-        if (marker := self._marker) is not None and (marker.is_written or marker.is_broken):
-            finish = Txn((self.proof(), marker.proof()), (Delete(self.job.key),))
-            if marker.is_open:
-                return self._if_ours(finish, release)
-            self._deletes_marker = True
-            return self._if_ours(finish, release, Delete(marker.key))
         # A restore of PostgreSQL may undo the job's effects. It voids the proof, but not the value.
         return Txn((self._is_ours(), self.proof()), (Delete(self.job.key), release))
 
@@ -288,10 +258,6 @@ class JobClaim(Claim):
         if not result.branch:
             return False
         first = result.results[0]
-        if self._is_finished and self._marker and isinstance(first, TxnOk) and not first.branch:
-            self._marker.is_broken = True
-            self._log(logging.WARNING, "runs again, because a restore may have undone its writes")
-            return False
         is_moved = isinstance(first, TxnOk) and first.branch
         if is_moved and self._outcome is not None:
             self._log(*self._outcome)

@@ -9,11 +9,11 @@
 | `jobs.added/HASH` | the ID of the job with a deduplication key; empty if version 0.4 added it |
 | `jobs.nested/marker` | empty; a nested queue's keys may lie between the jobs |
 | `claims/ID` | the ticket of the worker whose session owns this key |
-| `claims/markers/UUID` | empty; its version counts a worker's writes; see `markers` |
 
 A job's key holds only the application's value, so a job of the maximum size can be moved. Each
 claim increments that key's version, which added to `ATTEMPTS` counts the attempts. A due job is
-claimed where it is. Keys of any other form belong to nested queues.
+claimed where it is. Keys of any other form belong to nested queues, or to workers of version 0.5,
+which write `claims/markers/UUID`.
 """
 
 from __future__ import annotations

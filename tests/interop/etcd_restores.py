@@ -51,12 +51,12 @@ def restore_with_a_bump(server, backup):
     state.etcd.store.skip_to(state.etcd.revision + 10**9)
     with backup.open("wb") as file:
         list(write_database(state, file))
-    restore(server, backup, "--skip-hash-check")
+    restore(server, backup, "--skip-hash-check", "--initial-cluster-token=new")
 
 
 def restore_and_overtake(server, backup):
     """Restore etcd, and pass its old revision before the client can connect."""
-    restore(server, backup)
+    restore(server, backup, "--initial-cluster-token=new")
     address, command = server.address, server.process.args
     server.address = free_address()
     old, new = format_address(address), format_address(server.address)

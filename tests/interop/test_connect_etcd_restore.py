@@ -8,7 +8,6 @@ import pytest
 import shoal
 import shoal.etcd.testing
 from shoal.net.addresses import format_address
-from shoal.remote.etcd import endpoints
 from tests.interop.etcd_restores import (
     control,
     interrupt_a_job,
@@ -25,7 +24,7 @@ pytestmark = pytest.mark.interop
 @pytest.fixture(params=["as etcd stops", "while etcd is down", "afterwards"])
 def finished(request, monkeypatch):
     if request.param == "as etcd stops":  # too soon after the last check for another
-        monkeypatch.setattr("shoal.remote.etcd.endpoints.RESTORE_TIME_MIN", inf)
+        monkeypatch.setattr("shoal.remote.etcd.store.RESTORE_TIME_MIN", inf)
     return request.param
 
 
@@ -64,7 +63,7 @@ def test_a_job_that_was_taken_before_a_restore_stays(server, tmp_path, finished,
 
 
 @pytest.mark.parametrize("change", [restore_with_a_bump, restore_and_overtake])
-def test_a_restore_with_the_same_id_and_a_higher_revision_keeps_the_job(
+def test_a_restore_with_a_new_token_and_a_higher_revision_keeps_the_job(
     server, tmp_path, finished, change
 ):
     backup = tmp_path / "backup"
@@ -105,8 +104,6 @@ def test_a_request_after_a_restore_does_not_hide_it(server, tmp_path):
 
 
 def test_a_renewal_detects_a_restore(server, tmp_path):
-    control(server, "defrag")  # the database then has no free pages, like that of Shoal's server
-
     async def story():
         url = f"etcd://{format_address(server.address)}"
         async with shoal.connect(url) as client, client.lock("lock", ttl=24):
@@ -117,26 +114,9 @@ def test_a_renewal_detects_a_restore(server, tmp_path):
         asyncio.run(story())
 
 
-def test_a_client_warns_once_if_it_may_not_read_the_status(server, monkeypatch, caplog):
-    denied = endpoints.STATUS._replace(path="/etcdserverpb.Maintenance/Absent")
-    monkeypatch.setattr(endpoints, "STATUS", denied)
-    monkeypatch.setattr(endpoints, "RESTORE_TIME_MIN", 0)
-
-    async def story():
-        async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
-            queue = client.queue("jobs", ttl=600)
-            await queue.put(b"job")
-            async with queue.take():
-                pass
-
-    asyncio.run(story())
-
-    assert caplog.text.count("--initial-cluster-token") == 1
-
-
 @pytest.mark.parametrize("kind", ["etcd", "shoal"])
 def test_concurrent_writes_are_not_taken_for_a_restore(server, monkeypatch, kind):
-    monkeypatch.setattr(endpoints, "RESTORE_TIME_MIN", 0)
+    monkeypatch.setattr("shoal.remote.etcd.store.RESTORE_TIME_MIN", 0)
 
     async def story(url):
         async with shoal.connect(url) as client:
@@ -163,7 +143,7 @@ def test_a_job_that_was_taken_before_a_restart_is_finished(server, tmp_path, fin
 
 
 def test_finishing_a_short_job_takes_one_request(server, monkeypatch):
-    monkeypatch.setattr("shoal.remote.etcd.endpoints.RESTORE_TIME_MIN", 60)
+    monkeypatch.setattr("shoal.remote.etcd.store.RESTORE_TIME_MIN", 60)
 
     async def story():
         async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
@@ -174,3 +154,28 @@ def test_finishing_a_short_job_takes_one_request(server, monkeypatch):
             return counter.responses - before
 
     assert asyncio.run(story()) == 1
+
+
+def test_a_write_during_a_job_changes_only_its_key(server):
+    async def story():
+        async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
+            await client.queue("jobs").put(b"job")
+            async with client.queue("jobs", ttl=600).take():
+                before = await client.list("")
+                await client.put("effect", b"")
+                return [entry.key for entry in await client.list("") if entry not in before]
+
+    assert asyncio.run(story()) == ["effect"]
+
+
+def test_the_markers_of_an_older_worker_are_no_claims(server):
+    async def story():
+        async with shoal.connect(f"etcd://{format_address(server.address)}") as client:
+            queue = client.queue("jobs", ttl=600)
+            for name in (await queue.put(b"job"), *range(20)):
+                await client.put(f"jobs/claims/markers/{name}", b"")
+            sample = await client._backend.run(queue._keys.sample(client._backend))
+            async with queue.take(timeout=0) as job:
+                return job.value, sample[0]["taken"], await queue.size()
+
+    assert asyncio.run(story()) == (b"job", 0, 1)

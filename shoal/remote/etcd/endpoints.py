@@ -50,15 +50,6 @@ LOGIN_TIME: Final = 5.0
 #: The pause in seconds after every endpoint has failed, before the endpoints are tried again.
 RETRY_PAUSE: Final = 0.1
 
-#: No restore takes fewer seconds than this, so none fits between two responses this close.
-RESTORE_TIME_MIN: Final = 0.1
-
-#: The number of statuses that must show a restore, because a proxy may ask a lagging member.
-STATUS_ATTEMPTS: Final = 3
-
-#: The size of etcd's database file is a multiple of this number of bytes.
-PAGE_SIZE: Final = 4096
-
 
 class Method(NamedTuple):
     """The gRPC path of an etcd API method, and the protobuf class of the method's responses."""
@@ -78,7 +69,6 @@ KEEP_ALIVE: Final = Method(
 )
 TIME_TO_LIVE: Final = Method("/etcdserverpb.Lease/LeaseTimeToLive", pb.LeaseTimeToLiveResponse)
 AUTHENTICATE: Final = Method("/etcdserverpb.Auth/Authenticate", pb.AuthenticateResponse)
-STATUS: Final = Method("/etcdserverpb.Maintenance/Status", pb.StatusResponse)
 
 #: A transaction that needs no permission and changes nothing, but is committed through the Raft
 #: log.
@@ -135,7 +125,6 @@ class Link:
         self.address = address
         self.channel = channel
         self.metadata = _REQUIRE_LEADER
-        self.refuses_status = False
 
     async def call(self, method: Method, request: bytes, timeout: float) -> Any:
         """Call a gRPC method without retries, and return the decoded response."""
@@ -184,7 +173,7 @@ class Endpoints:
         timeout: The timeout in seconds of a request, including all of its retries.
         responses: The number of successful requests.
         revision: The highest revision that the cluster has reported.
-        is_upstream: False once the server is known to be another implementation of etcd's API.
+        confirmed_at: The send time of a recent request whose response showed no sign of a restore.
         probe: A cheap linearizable read, which checks that an endpoint has a quorum.
     """
 
@@ -201,7 +190,7 @@ class Endpoints:
         self.timeout = timeout
         self.responses = 0
         self.revision = 0
-        self.is_upstream = True
+        self.confirmed_at = -inf
         self.probe = pb.RangeRequest(key=prefix + b"shoal", count_only=True).SerializeToString()
         self._store = store
         self._addresses = addresses
@@ -215,9 +204,6 @@ class Endpoints:
         self._search: asyncio.Task[Refused | None] | None = None
         self._probe_time = ATTEMPT_TIME
         self._cluster_id = 0
-        self._confirmed_at = -inf  # every restore before this time has been detected
-        self._offset: int | None = None  # a lower bound of the Raft index minus the revision
-        self._has_warned = False
 
     def describe_errors(self) -> str:
         """Return a message that lists each endpoint's address and most recent error."""
@@ -274,7 +260,7 @@ class Endpoints:
                 else:
                     await asyncio.sleep(RETRY_PAUSE / 10)
             else:
-                self._record(response.header, sent_at=until - left, now=now())
+                self._record(response.header, sent_at=until - left)
                 return response
         raise NoAnswer(self.describe_errors(), sent=is_sent)
 
@@ -286,16 +272,10 @@ class Endpoints:
         finally:
             self._long_calls.remove(link.channel)
 
-    def _record(self, header: Any, sent_at: float, now: float) -> None:
+    def _record(self, header: Any, sent_at: float) -> None:
         self.responses += 1
         if header.cluster_id == self._cluster_id and header.revision >= self.revision:
-            self.revision = header.revision
-            if self._offset is None or self.is_confirmed(now):  # a gap needs `compare_log`
-                self._confirmed_at = max(self._confirmed_at, sent_at)
-
-    def is_confirmed(self, now: float) -> bool:
-        """Return whether recent responses rule out an undetected restore."""
-        return now - self._confirmed_at <= RESTORE_TIME_MIN
+            self.revision, self.confirmed_at = header.revision, sent_at
 
     def fail(self, link: Link, error: RpcError) -> None:
         """Handle `error` on the connection `link`: if `link` is still in use, stop using it.
@@ -346,7 +326,6 @@ class Endpoints:
             link = Link(address, self._channel(address))
             try:
                 await self._verify(link)
-                await self._compare_log(link)
             except RpcError as error:
                 self._errors[address] = error.text
                 self._next += 1
@@ -404,14 +383,11 @@ class Endpoints:
                 "INTERNAL", "etcd returned an authentication token that is not printable ASCII"
             )
         link.metadata = (*_REQUIRE_LEADER, ("token", token))
-        await self._read_header(link)
+        if not await self._send_probe(link, RANGE, self.probe):
+            await self._send_probe(link, TXN, EMPTY_TXN)
 
-    async def _read_header(self, link: Link) -> Any:
-        header = await self._send_probe(link, RANGE, self.probe)
-        return await self._send_probe(link, TXN, EMPTY_TXN) if header is None else header
-
-    async def _send_probe(self, link: Link, method: Method, request: bytes) -> Any:
-        """Send a linearizable request; return the response's header, or None if it is rejected."""
+    async def _send_probe(self, link: Link, method: Method, request: bytes) -> bool:
+        """Send a linearizable request; return False if etcd rejects it."""
         known = self.revision
         try:
             response = await link.call(method, request, self._probe_time)
@@ -421,9 +397,9 @@ class Endpoints:
                 raise Refused(f"etcd at {where} requires a user and a password") from None
             if not _is_rejection(error, request):
                 raise
-            return None
+            return False
         await self.compare_history(response.header, known)
-        return response.header
+        return True
 
     async def compare_history(self, header: Any, known: int = 0) -> None:
         """Revoke the client's sessions if a response's header shows that etcd was restored.
@@ -440,69 +416,7 @@ class Endpoints:
             await move_to_loop()
             await self._store.run(self._revoke())
 
-    async def compare_log(self) -> None:
-        """Revoke the client's sessions if the Raft index shows that etcd was restored.
-
-        Call this method on Shoal's background I/O thread, after a linearizable request. If the
-        endpoint fails, the comparison is made before the next endpoint is used.
-        """
-        if (link := self.link) is not None:
-            try:
-                await self._compare_log(link)
-            except RpcError as error:
-                self.fail(link, error)
-            except Refused as refusal:
-                self.fail(link, RpcError("UNAUTHENTICATED", str(refusal)))
-
-    async def _compare_log(self, link: Link) -> None:
-        """Detect a restore that kept the cluster ID and has reached the known revision.
-
-        In etcd, a log entry adds at most one revision, so the Raft index minus the revision never
-        decreases. A restore keeps or bumps the revision, but starts a new log.
-        """
-        started = asyncio.get_running_loop().time()
-        for _ in range(STATUS_ATTEMPTS):
-            status = await self._read_status(link)
-            offset = self._offset
-            if not status or offset is None or status.raftIndex - status.header.revision >= offset:
-                break
-        else:
-            await self._revoke()
-        if status and self._offset is None:
-            header = await self._read_header(link)  # includes every entry up to the index
-            self._offset = None if header is None else status.raftIndex - header.revision
-        self._confirmed_at = max(self._confirmed_at, started)
-
-    async def _read_status(self, link: Link) -> Any:
-        """Return the member's status, or None if it is refused or the server is not etcd itself.
-
-        Shoal's servers put many revisions into one entry, and their restore changes the cluster ID.
-        They report etcd's version, but have no database file of whole pages.
-        """
-        if link.refuses_status or not self.is_upstream:
-            return None
-        try:
-            status = await link.call(STATUS, b"", self._probe_time)
-        except RpcError as error:
-            if error.code != "UNIMPLEMENTED" and not _is_rejection(error, b""):
-                raise
-            link.refuses_status = True
-            if not self._has_warned:
-                self._has_warned = True
-                LOGGER.warning(
-                    "%s: cannot read etcd's status (%s), so a restore may go undetected unless it "
-                    "sets a new --initial-cluster-token",
-                    self._store.name,
-                    error.text,
-                )
-            return None
-        if not status.raftIndex or not status.dbSize or status.dbSize % PAGE_SIZE:
-            self._offset, self.is_upstream = None, False
-            return None
-        return status
-
     async def _revoke(self) -> None:
-        self._offset, self.is_upstream = None, True
         self._store.sessions.revoke()
         await asyncio.sleep(0)  # the cancellations must precede the use of a new link
 

@@ -38,7 +38,6 @@ from shoal.remote.etcd import endpoints, requests, results
 from shoal.remote.etcd.deletions import EtcdDeletionLog
 from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.etcd.endpoints import Endpoints, Method
-from shoal.remote.etcd.marking import MarkingWriter
 from shoal.remote.etcd.namespace import Namespace
 from shoal.remote.etcd.transport import RpcError
 from shoal.remote.etcd.watches import Subscription, WatchStream
@@ -49,6 +48,9 @@ CONNECT_TIME = 10.0
 
 #: Seconds between two checks of the current endpoint and of the watches.
 CHECK_INTERVAL: Final = 2.0
+
+#: No restore takes fewer seconds than this, so `detect_restore` may rely on a response this old.
+RESTORE_TIME_MIN: Final = 0.1
 
 #: The number of keys in the first page of a paginated range read, and the target size of later
 #: pages in bytes.
@@ -93,7 +95,6 @@ class EtcdStore(RemoteStore):
         self.runs_inline = dialer.is_thread_safe
         self._namespace = namespace = Namespace(url.path)
         self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login, namespace.prefix)
-        self._writer = MarkingWriter(self, self._call)
         self._stream: WatchStream | None = None
         self._deletion_logs: dict[str, EtcdDeletionLog] = {}
 
@@ -165,7 +166,7 @@ class EtcdStore(RemoteStore):
         try:
             if isinstance(command, Put) and _is_plain(command):
                 request = requests.put_request(command, {})
-                response = await self._writer.write(endpoints.PUT, request, command)
+                response = await self._call(endpoints.PUT, request, is_repeatable=False)
                 return results.put_result(command, 0, response, response.header.revision)
             if isinstance(command, Get | Range | Count):
                 request = requests.range_request(command, stale=stale)
@@ -174,7 +175,7 @@ class EtcdStore(RemoteStore):
             if isinstance(command, Delete | DeleteRange) and not requests.guarded([command]):
                 # Above its quota, etcd 3.4 refuses every transaction, but not a plain deletion.
                 request = requests.delete_request(command)
-                response = await self._writer.write(endpoints.DELETE, request, command)
+                response = await self._call(endpoints.DELETE, request, is_repeatable=False)
                 return results.delete_result(response)
             if isinstance(command, Keys):
                 return await self._keys(command, stale)
@@ -195,10 +196,7 @@ class EtcdStore(RemoteStore):
                 builder.leases[ttl] = await self._grant(ttl, _MARK)
         for _ in range(ATTEMPTS):
             request, is_nested = builder.request(txn)
-            if _only_reads(txn):
-                response = await self._call(endpoints.TXN, request)
-            else:
-                response = await self._writer.write(endpoints.TXN, request, txn)
+            response = await self._call(endpoints.TXN, request, is_repeatable=_only_reads(txn))
             reader = results.TxnReader(builder.leases, response.header.revision)
             if is_nested:
                 response = response.responses[0].response_txn
@@ -280,15 +278,10 @@ class EtcdStore(RemoteStore):
             return (await self._call(endpoints.RANGE, self._endpoints.probe)).header
         return (await self._checked(endpoints.TXN, endpoints.EMPTY_TXN)).header
 
-    @property
-    def needs_markers(self) -> bool:
-        return self._endpoints.is_upstream
-
     async def detect_restore(self) -> None:
         """Compare etcd's history with the known one, because gRPC reconnects without notice."""
-        if not self._endpoints.is_confirmed(asyncio.get_running_loop().time()):
+        if asyncio.get_running_loop().time() - self._endpoints.confirmed_at > RESTORE_TIME_MIN:
             await self._compared_header()
-            await self.run(self._endpoints.compare_log())
 
     async def _compared_header(self) -> Any:
         known = self._endpoints.revision
@@ -364,7 +357,6 @@ class EtcdStore(RemoteStore):
                 return False
             # A leader renews leases without a quorum, so a deposed leader may have responded.
             if (await self._compared_header()).raft_term <= response.header.raft_term:
-                self.spawn(self._endpoints.compare_log())  # must not delay the renewal
                 return True
         raise NoAnswer("the leader changed during every attempt to renew the lease", sent=True)
 

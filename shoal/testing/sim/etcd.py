@@ -18,7 +18,6 @@ from typing import Any, Final
 from kvstore.dialects.etcd import Etcd
 from kvstore.dialects.etcd.messages import EtcdError, RangeRequest
 from shoal.etcd_api import pb, translation
-from shoal.remote.etcd.endpoints import STATUS
 from shoal.remote.etcd.transport import Metadata, RpcError
 from shoal.testing.sim.host import Host
 from shoal.testing.sim.network import RETRANSMISSION
@@ -339,8 +338,6 @@ class SimulatedChannel:
     async def call(self, path: str, request: bytes, metadata: Metadata, timeout: float) -> bytes:
         """Make a unary gRPC call, and return the serialised response or raise `RpcError`."""
         del metadata
-        if path == STATUS.path:  # it serves only to detect restores, which are not simulated
-            return b""
         outcome: asyncio.Future[bytes | RpcError] = asyncio.get_running_loop().create_future()
 
         def receive(message: bytes | RpcError) -> None:
