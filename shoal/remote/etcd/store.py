@@ -38,6 +38,7 @@ from shoal.remote.etcd import endpoints, requests, results
 from shoal.remote.etcd.deletions import EtcdDeletionLog
 from shoal.remote.etcd.dialer import Dialer
 from shoal.remote.etcd.endpoints import Endpoints, Method
+from shoal.remote.etcd.first_pages import FirstPages
 from shoal.remote.etcd.namespace import Namespace
 from shoal.remote.etcd.transport import RpcError
 from shoal.remote.etcd.watches import Subscription, WatchStream
@@ -95,6 +96,7 @@ class EtcdStore(RemoteStore):
         self.runs_inline = dialer.is_thread_safe
         self._namespace = namespace = Namespace(url.path)
         self._endpoints = Endpoints(self, url.addresses, dialer, timeout, login, namespace.prefix)
+        self._first_pages = FirstPages(self.read)
         self._stream: WatchStream | None = None
         self._deletion_logs: dict[str, EtcdDeletionLog] = {}
 
@@ -267,6 +269,12 @@ class EtcdStore(RemoteStore):
             used = sum(len(each[0]) + len(each[1]) + 32 for each in found.records)
             size = max(1, min(8 * size, size * PAGE_BYTES // used))
             selection = evolve(selection, after=found.next, revision=found.revision)
+
+    async def select_many(
+        self, selections: Sequence[Range]
+    ) -> tuple[Sequence[Sequence[Entry]], int]:
+        pages = await self._first_pages.read(selections)
+        return [page.entries for page in pages], pages[0].revision
 
     async def revision(self) -> int:
         """Return the current revision, even if the etcd user has no read permission."""
