@@ -20,7 +20,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from typing import Any, Protocol
+from typing import Any, ClassVar, Protocol
 
 from attrs import define, frozen
 
@@ -59,6 +59,45 @@ class Restart:
     def happen(self, cluster: Any) -> None:
         """Restart the process."""
         cluster.restart(self.name)
+
+
+@frozen
+class Reboot(Restart):
+    """A step that restarts `name` with a clock that shows `clock` seconds and runs at `rate`."""
+
+    clock: float
+    rate: float = 1.0
+
+    def happen(self, cluster: Any) -> None:
+        """Restart the process with the new clock."""
+        cluster.set_clock(self.name, self.rate)
+        cluster.restart(self.name, clock=self.clock)
+
+
+@frozen
+class Conditions:
+    """A step that sets the probabilities that a message is lost, duplicated and reordered."""
+
+    loss: float = 0.0
+    duplication: float = 0.0
+    reordering: float = 0.0
+    pace: ClassVar[float] = 0.0
+
+    def happen(self, cluster: Any) -> None:
+        """Set the conditions of all links."""
+        cluster.conditions(loss=self.loss, duplication=self.duplication, reordering=self.reordering)
+
+
+@frozen
+class Overlap:
+    """A step after which the next `steps` steps begin only `gap` seconds apart."""
+
+    steps: int = 2
+    gap: float = 0.0
+    pace: ClassVar[float] = 0.0
+
+    def happen(self, cluster: Any) -> None:
+        """Do nothing, because `Run` sets the pace."""
 
 
 @frozen
@@ -193,7 +232,7 @@ class Asked:
 class Run:
     """Runs a scenario's steps on a cluster, and records the responses to client calls.
 
-    Any event that has the attributes `request` and `answer` counts as a response. A response
+    An event with the attributes `request` and either `answer` or `result` is a response. It
     matches a call if both are on the same node and the response's `request` equals the request
     number that the call returned. A call that returns None gets no response. Responses are read
     from `cluster.trace`, so do not create the cluster with `trace=False`.
@@ -216,6 +255,7 @@ class Run:
         self.asked: list[Asked] = []
         self._refusals = tuple(refusals)
         self._pace = pace
+        self._gaps: list[float] = []
         self._seen = len(cluster.trace)
         self._waiting: dict[tuple[str, Any], Asked] = {}
 
@@ -238,7 +278,9 @@ class Run:
                 self.asked.append(asked)
                 if number is not None:
                     self._waiting[step.name, number] = asked
-        self.cluster.run(getattr(step, "pace", self._pace))
+        self.cluster.run(getattr(step, "pace", self._gaps.pop() if self._gaps else self._pace))
+        if isinstance(step, Overlap):
+            self._gaps = [step.gap] * (step.steps - 1)
         self.hear()
 
     def hear(self) -> None:
@@ -248,10 +290,11 @@ class Run:
         """
         trace = self.cluster.trace
         for time, name, event in trace[self._seen :]:
-            if hasattr(event, "request") and hasattr(event, "answer"):
+            field = "answer" if hasattr(event, "answer") else "result"
+            if hasattr(event, "request") and hasattr(event, field):
                 asked = self._waiting.pop((name, event.request), None)
                 if asked is not None:
-                    asked.returned, asked.answer = time, event.answer
+                    asked.returned, asked.answer = time, getattr(event, field)
         self._seen = len(trace)
 
 

@@ -330,13 +330,21 @@ class Cluster(Network):
         self.expect(name, running=True)
         self.machines[name].fuse = outputs
 
-    def restart(self, name: str, *, config: Config | None = None) -> None:
-        """Restart a server from its disk. A running server is crashed first."""
+    def restart(
+        self, name: str, *, config: Config | None = None, clock: float | None = None
+    ) -> None:
+        """Restart a server from its disk. A running server is crashed first.
+
+        `clock` sets the time on the server's clock, as a reboot of its host does.
+        """
         self.expect(name)
         if name in self.machines:
             self.crash(name)
         if config is not None:
             self._configs[name] = config
+        if clock is not None:
+            rate, self._clocks[name] = self._clocks[name].rate, Clock(clock - self.now)
+            self._clocks[name].set_rate(rate, self.now)
         self._begin(name)
 
     def set_clock(self, name: str, rate: float) -> None:
