@@ -43,6 +43,7 @@ from raft.status import Status, peer_statuses
 from raft.stored import NOTHING_STORED, Snapshot, SnapshotData, SnapshotFile, Stored
 
 FOLLOWER, LEADER = Role.FOLLOWER, Role.LEADER
+DEFAULT_CONFIG = Config()
 
 
 class Raft:
@@ -103,7 +104,7 @@ class Raft:
     def __init__(
         self,
         id: str,  # noqa: A002  # the standard name
-        config: Config,
+        config: Config = DEFAULT_CONFIG,
         *,
         rng: Random,
         now: float,

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
-from raft.groups.groups import Groups
 from raft.groups.outputs import GroupOutput, Output, SendFrame
 from raft.outputs import PersistGroups
 from raft.statemachine.outputs import RequestCompleted, RequestFailed, Task
+
+if TYPE_CHECKING:
+    from raft.groups.groups import Groups
 
 
 class Storage(Protocol):

@@ -13,6 +13,7 @@ from raft.codec import DecodeError, decode_batch
 from raft.groups.batches import Batches
 from raft.groups.bootstrap import Bootstrap, check_generation, marks_omitted_version
 from raft.groups.budget import LogBudget
+from raft.groups.driver import pump
 from raft.groups.group import STORING, Group, M
 from raft.groups.identity import check_host, host_of
 from raft.groups.inbox import Inbox
@@ -74,7 +75,7 @@ class Groups(Generic[M]):
 
     Args:
         host: This host's name, to which peers send frames.
-        storage: The storage to which the driver writes each `PersistGroups`.
+        storage: The storage to which `pump` or the driver writes each `PersistGroups`.
         make: Called as `make(group, server_id, stored, now)` to build a replica's state machine,
             with a new application. It must not bootstrap the state machine. If it raises for a
             stored or an invited replica, `ReplicaFailed` follows.
@@ -390,6 +391,17 @@ class Groups(Generic[M]):
             self._replicas.remove(replica, replica.view, self._clock(now))
 
     # --- outputs
+
+    def pump(
+        self,
+        now: float,
+        send: Callable[[str, bytes], object],
+        *,
+        handle: Callable[[Output], object] | None = None,
+    ) -> list[RequestCompleted | RequestFailed]:
+        """Call `raft.groups.pump` with the constructor's `storage`."""
+        self._check_managed()
+        return pump(self, now, send, self._replicas.storage, handle=handle)
 
     def poll(self) -> Output | None:
         """Return the next output, or None if there is no output.

@@ -107,7 +107,7 @@ class Replicas(Generic[M]):
 
     def open(self, host: str, storage: GroupStorage, make: Make[M], now: float) -> None:
         """Make the host a managed one: load the records, and start the stored replicas."""
-        self.host, self.is_managed, self._make, self._storage = host, True, make, storage
+        self.host, self.is_managed, self._make, self.storage = host, True, make, storage
         self.fences.host = host
         records = {name: Record.decode(data) for name, data in all_records(storage).items()}
         for record in records.values():
@@ -211,6 +211,8 @@ class Replicas(Generic[M]):
     def _checked(self, machine: Any) -> Raft:
         raft: Raft = getattr(machine, "raft", machine)
         check_type(raft, Raft, "machine")
+        if getattr(machine, "_own_storage", None) is not None:
+            raise ValueError("a host's groups share one storage: pass `stored`, not `storage`")
         if self._needs_quiescence and not raft.config.quiescence:
             raise ValueError(
                 "idle_timeout needs quiescence: use Config(quiescence=True), or "
@@ -243,10 +245,10 @@ class Replicas(Generic[M]):
         try:
             if self.fences[name]:
                 self._check_not_fenced(name, View.stored(server, Stored(), record))
-            stored = stored or self._storage.stored(name)
+            stored = stored or self.storage.stored(name)
             machine = self._make(name, server, stored, now)
         except Exception as error:  # noqa: BLE001  # The host's other groups must run.
-            view = View.stored(server, stored or unverified(self._storage, name), record)
+            view = View.stored(server, stored or unverified(self.storage, name), record)
             self.stopped[name] = Stopped(name, server, record, view, FAILED, error)
             self._batches.outputs.append(ReplicaFailed(name, server, error))
         else:
@@ -322,7 +324,7 @@ class Replicas(Generic[M]):
         self, bootstrap: Bootstrap, request: Request, invited: Group[M] | None, now: float
     ) -> None:
         name, server = bootstrap.group, bootstrap.replica(self.host)
-        files = self._storage.snapshots(name) if self._storage.is_streaming else None
+        files = self.storage.snapshots(name) if self.storage.is_streaming else None
         vote = HardState(invited.raft.term, invited.raft.voted_for) if invited else HardState()
         stored, cluster_id = bootstrap.stored(vote, files)
         predecessors, is_accepted = self._predecessors(bootstrap), False
@@ -383,7 +385,7 @@ class Replicas(Generic[M]):
 
     def invite(self, invite: Invite, now: float) -> None:
         """Start an empty replica. The host's current one, if any, must be its predecessor."""
-        name, stored = invite.group, Stored(streaming=self._storage.is_streaming)
+        name, stored = invite.group, Stored(streaming=self.storage.is_streaming)
         predecessors = invite.predecessors[:HISTORY_MAX]
         record = Record(invite.to, invite.cluster_id, invite.source, (), predecessors)
         record = evolve(record, backup_hosts=invite.backup_hosts, origin=invite.origin)

@@ -31,6 +31,7 @@ from typing import TYPE_CHECKING
 
 from raft.outputs import DigestMismatch, Halted, VersionActivated
 from raft.statemachine.control import Control
+from raft.statemachine.driver import pump
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,
@@ -45,11 +46,12 @@ from raft.statemachine.outputs import (
 from raft.statemachine.settings import Settings
 
 if TYPE_CHECKING:
-    from raft.statemachine.applier import Application, Applier, ChunkedApplication
-    from raft.statemachine.driver import pump
+    from raft.statemachine.application import AnyApplication, Application, ChunkedApplication
+    from raft.statemachine.applier import Applier
     from raft.statemachine.inline import InlineStateMachine
 
 __all__ = [
+    "AnyApplication",
     "Application",
     "Applier",
     "Apply",
@@ -73,12 +75,12 @@ __all__ = [
 
 
 def _load(name: str) -> object:
-    """Load on first use what a program with its own replica and driver does not need."""
+    """Load on first use what a program with its own replica does not need."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from raft.statemachine import applier, driver, inline  # noqa: PLC0415
+    from raft.statemachine import application, inline  # noqa: PLC0415
 
-    return (vars(applier) | vars(driver) | vars(inline))[name]
+    return (vars(application) | vars(inline))[name]
 
 
 def __dir__() -> list[str]:

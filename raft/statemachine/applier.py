@@ -5,18 +5,19 @@ Each such unit of work is a `Task`: an `Apply`, `Query`, `TakeSnapshot` or `Rest
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from contextlib import suppress
 from hashlib import blake2b
 from inspect import signature
 from itertools import chain
-from typing import Any, Final, Protocol, cast
+from typing import Any, Final, cast
 
 from attrs import evolve
 
 from raft.entries import NO_ENTRIES, Entries
 from raft.membership.configuration import Configuration
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
+from raft.statemachine.application import AnyApplication
 from raft.statemachine.backups import BackupHeader, write_backup
 from raft.statemachine.checkpoints import Checkpoints
 from raft.statemachine.control import CHECK, CONTROL, INITIAL_STATE, Control, check_range, unpack
@@ -38,66 +39,6 @@ from raft.wal.streaming import SnapshotFiles
 
 #: The snapshots of equal states in memory may differ by this many bytes, but at most a quarter.
 _SIZE_SLACK: Final = 64
-
-
-class Application(Protocol):
-    """The user's application, which holds the replicated state.
-
-    The same commands must produce the same state and the same results on every server.
-
-    Optional methods:
-
-    - `query(query: bytes) -> Any` evaluates a query and must not change the state.
-    - `save_checkpoint(checkpoint: bytes) -> None` and `load_checkpoint() -> bytes | None` are
-      required if the application stores its own state durably. A checkpoint is an opaque value that
-      contains the applied index and the Raft client sessions, which are used to detect retries.
-      `save_checkpoint` must commit the checkpoint in one transaction with all of the application's
-      changes since the previous checkpoint. `load_checkpoint` returns the last committed
-      checkpoint, or None. A checkpoint that does not belong to the log raises `raft.StoredInvalid`.
-    - `append_checkpoint(increment: bytes) -> None` replaces most calls of `save_checkpoint`, and
-      must commit in the same way. An increment's size does not depend on the number of idle
-      clients. `load_checkpoint` must return the last checkpoint that was passed to
-      `save_checkpoint`, concatenated with the later increments in order.
-    - `snapshot_chunks() -> Iterable[bytes]` and `restore_chunks(chunks: Iterator[bytes]) -> None`
-      replace `snapshot` and `restore` for a state that is larger than memory. Such a state also
-      needs a `raft.wal.StreamingStorage`; otherwise the chunks are joined in memory.
-      `restore_chunks` may receive the data split differently than `snapshot_chunks` yielded it.
-      If the file of a streamed snapshot is damaged, the iterator `chunks` raises an exception
-      before yielding its last chunk.
-    - The attribute `supported_versions = (lowest, highest)` declares the behaviours that this code
-      implements. `apply` then takes a third argument: the version in force at its entry. A cluster
-      starts at version 1, and activates a higher one once every member supports it.
-    - With `supported_versions`, the methods that take or restore a snapshot may have a parameter
-      `version`. It receives the version in force at the snapshot, whose format the data must have,
-      because servers that support no later version restore it.
-    - `upgrade(version: int) -> None` migrates the state when `version` is activated. It is called
-      once for each version, in order, and only if `supported_versions` is declared.
-    - `state_digest() -> bytes` returns a value that is equal on servers with equal states, in every
-      release that supports the version in force. A server whose digest differs from that of an
-      agreeing majority fails all requests; see `DigestMismatch`.
-    """
-
-    def apply(self, index: int, command: bytes, /) -> bytes | None:
-        """Execute a command and return its result of at most 64 MiB. None means `b""`."""
-
-    def snapshot(self) -> bytes:
-        """Return the application's whole state, serialized as bytes."""
-
-    def restore(self, data: bytes, /) -> None:
-        """Replace the whole state with a snapshot that `snapshot` returned."""
-
-
-class ChunkedApplication(Protocol):
-    """An `Application` that produces and restores its snapshots in chunks."""
-
-    def apply(self, index: int, command: bytes, /) -> bytes | None:
-        """Execute a command and return its result of at most 64 MiB. None means `b""`."""
-
-    def snapshot_chunks(self) -> Iterable[bytes]:
-        """Yield the application's whole state, serialized as chunks of bytes."""
-
-    def restore_chunks(self, chunks: Iterator[bytes], /) -> None:
-        """Replace the whole state with a snapshot that `snapshot_chunks` yielded."""
 
 
 class Applier(SessionState):
@@ -135,9 +76,7 @@ class Applier(SessionState):
 
     records_origin = True
 
-    def __init__(
-        self, application: Application | ChunkedApplication, snapshots: SnapshotFiles | None = None
-    ) -> None:
+    def __init__(self, application: AnyApplication, snapshots: SnapshotFiles | None = None) -> None:
         declared = getattr(application, "supported_versions", None)
         super().__init__(
             None if declared is None else {self.name: check_range(declared, "supported_versions")}

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from raft.codec import encode
 from raft.outputs import Persist, SendMessage
-from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed, Task
+from raft.stored import NOTHING_STORED, Stored
+
+if TYPE_CHECKING:
+    from raft.statemachine.machine import ReplicatedStateMachine
 
 
 class Storage(Protocol):
@@ -16,6 +19,27 @@ class Storage(Protocol):
 
     def write(self, persists: list[Persist], /) -> object:
         """Write the `Persist`s in order; they must be durable when this returns."""
+
+
+class LoadableStorage(Storage, Protocol):
+    """A `Storage` from which a server also starts."""
+
+    def load(self) -> Stored:
+        """Return the stored state, including every completed write."""
+
+
+def load(storage: LoadableStorage | None, stored: Stored) -> Stored:
+    """Return the state from which a server starts, given these two arguments."""
+    if storage is None:
+        return stored
+    if stored is not NOTHING_STORED:
+        raise ValueError("pass `storage` or `stored`, not both")
+    if not (hasattr(storage, "load") and hasattr(storage, "write")):
+        raise TypeError(
+            "storage must have the methods `load` and `write`, as a `LogDirectory` or a"
+            f" `WalStorage` has, but {type(storage).__name__} does not"
+        )
+    return storage.load()
 
 
 def pump(
@@ -50,7 +74,9 @@ def pump(
 
     Raises:
         TypeError: The server emitted a task, and there is no `handle`.
+        ValueError: The server was constructed with another `storage`.
     """
+    _check_storage(server, storage)
     outcomes: list[RequestCompleted | RequestFailed] = []
     server.handle_timeout(now)
     while True:
@@ -74,3 +100,9 @@ def pump(
         if storage is not None:
             storage.write(persists)
         server.persisted(persists[-1].seq, now)
+
+
+def _check_storage(server: ReplicatedStateMachine, storage: Storage | None) -> None:
+    own = getattr(server, "_own_storage", None)
+    if own is not None and own is not storage:
+        raise ValueError("the server was given another storage: call `server.pump(now, send)`")

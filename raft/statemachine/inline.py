@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
+from random import Random
 from typing import Any
 
 from raft.arguments import check_stored
+from raft.config import Config
+from raft.membership.configuration import Configuration
 from raft.outputs import SnapshotChunkRequested
-from raft.statemachine.applier import Application, Applier, ChunkedApplication
+from raft.raft import DEFAULT_CONFIG
+from raft.statemachine.application import AnyApplication
+from raft.statemachine.applier import Applier
+from raft.statemachine.driver import LoadableStorage, load
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import Apply, Output, Query, Restore, TakeSnapshot
-from raft.stored import NOTHING_STORED, SnapshotData, SnapshotFile
+from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
+from raft.stored import NOTHING_STORED, SnapshotData, SnapshotFile, Stored
 from raft.wal.streaming import SnapshotFiles
 
 _TASKS = frozenset({Apply, Query, TakeSnapshot, Restore})
@@ -26,16 +33,15 @@ class InlineStateMachine(ReplicatedStateMachine):
     exceptions. However, an exception from the application's `query` method only fails that query.
     The completion of a task can start a timer, so call `next_timeout` after `poll`.
 
+    The arguments that are not listed here are those of `ReplicatedStateMachine`.
+
     Args:
         application: The application; see `Application`.
-        arguments: The positional arguments of `ReplicatedStateMachine`.
-        snapshots: If you use a `raft.wal.StreamingStorage`, pass `snapshots=storage.snapshots`
-            together with `stored=storage.stored`. `poll` then also reads the snapshot files, in
-            order to send snapshot chunks to followers.
-        options: The keyword arguments of `ReplicatedStateMachine`.
+        snapshots: The snapshot files, if `stored` is given and `Stored.streaming` is true.
 
     Raises:
         StoredInvalid: The application's checkpoint does not belong to the stored log.
+        ValueError: `storage` is given together with `stored` or `snapshots`.
 
     Attributes:
         applier: Runs the tasks; `applier.application` is the application.
@@ -43,21 +49,51 @@ class InlineStateMachine(ReplicatedStateMachine):
 
     def __init__(
         self,
-        application: Application | ChunkedApplication,
+        application: AnyApplication,
         /,
-        *arguments: Any,
+        id: str,  # noqa: A002  # as in `Raft`
+        config: Config = DEFAULT_CONFIG,
+        *,
+        rng: Random,
+        now: float,
+        storage: LoadableStorage | None = None,
+        stored: Stored = NOTHING_STORED,
         snapshots: SnapshotFiles | None = None,
-        **options: Any,
+        settings: Settings = DEFAULT_SETTINGS,
+        initial: Configuration | Iterable[str] = (),
+        snapshot_due: Callable[[int, int, int], bool] | None = None,
+        initial_state: bytes | Iterable[bytes] | None = None,
+        first_index: int = 1,
+        initial_version: int | None = None,
     ) -> None:
-        if (snapshots is not None) != getattr(options.get("stored"), "streaming", False):
+        if storage is not None and snapshots is not None:
+            raise ValueError("pass `storage` or `snapshots`, not both")
+        stored = check_stored(load(storage, stored))
+        if stored.streaming:
+            snapshots = getattr(storage, "snapshots", snapshots)
+        if (snapshots is not None) != stored.streaming:
             raise ValueError(
-                "pass both `stored=storage.stored` and `snapshots=storage.snapshots` of a"
-                " StreamingStorage, or neither"
+                "pass a StreamingStorage as `storage`, or pass both `stored=storage.stored` and"
+                " `snapshots=storage.snapshots`"
             )
         self.applier = Applier(application, snapshots)
-        self.applier.check(check_stored(options.get("stored", NOTHING_STORED)))
+        self.applier.check(stored)
         self._files = snapshots
-        super().__init__(*arguments, status=self.applier.status(), **options)
+        super().__init__(
+            id,
+            config,
+            rng=rng,
+            now=now,
+            stored=stored,
+            settings=settings,
+            initial=initial,
+            snapshot_due=snapshot_due,
+            status=self.applier.status(),
+            initial_state=initial_state,
+            first_index=first_index,
+            initial_version=initial_version,
+        )
+        self._own_storage = storage
 
     def _keep(self, chunks: Iterator[bytes]) -> SnapshotData | SnapshotFile:
         return super()._keep(chunks) if self._files is None else self._files.write(chunks)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
 from math import inf
 from random import Random
 from typing import Any, Final
@@ -41,9 +42,10 @@ from raft.outputs import (
     SnapshotInstalled,
     SnapshotNeeded,
 )
-from raft.raft import Raft
+from raft.raft import DEFAULT_CONFIG, Raft
 from raft.statemachine.commands import Commands
 from raft.statemachine.control import CONTROL, HOLD, UNDECLARED, Control, control_entry
+from raft.statemachine.driver import LoadableStorage, load, pump
 from raft.statemachine.initial import InitialState, first_configuration, first_state
 from raft.statemachine.membership import Goal, Membership, Mode
 from raft.statemachine.monitor import Monitor
@@ -59,7 +61,7 @@ from raft.statemachine.outputs import (
     TakeSnapshot,
     Task,
 )
-from raft.statemachine.settings import Settings
+from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
 from raft.statemachine.snapshots import Snapshots
 from raft.statemachine.state import (
     INTERNAL,
@@ -82,8 +84,6 @@ from raft.stored import (
 #: Maximum number of bytes that the session header adds to a command in a log entry's payload.
 ENTRY_OVERHEAD: Final = 44
 
-_DEFAULT_CONFIG: Final = Config()
-_DEFAULT_SETTINGS: Final = Settings()
 _NO_STATUS: Final = ReplicaStatus()
 _OUTCOMES: Final = (RequestCompleted, RequestFailed)
 _WITH_ENTRIES: Final = (AppendEntries, Propose)
@@ -134,7 +134,9 @@ class ReplicatedStateMachine:
         config: The settings of Raft.
         rng: The only source of randomness: `Random()` in production.
         now: The current time, in seconds on a monotonic clock.
-        stored: The log and the snapshot, as the storage loaded them.
+        storage: The durable log, such as a `shoal.disk.LogDirectory` or a `raft.wal.WalStorage`.
+            The server starts from its contents, and `pump` writes to it.
+        stored: The log and the snapshot, for a driver that loads and writes them itself.
         settings: The snapshot policy, timeouts and limits.
         initial: The members of a new cluster, given as a list of voter IDs, as a mapping from voter
             IDs to addresses, or as a `Configuration`. The argument is ignored unless `stored` is
@@ -151,6 +153,9 @@ class ReplicatedStateMachine:
         status: The result of `Applier.status()`. Required if the application has
             `supported_versions` or `state_digest`.
 
+    Raises:
+        ValueError: Both `storage` and `stored` are given.
+
     Attributes:
         raft: The server's `Raft`, from which you can read state such as `leader` and `status()`.
             Never call its `poll`, `propose`, `propose_many`, `forward`, `read` or `compact`.
@@ -163,12 +168,13 @@ class ReplicatedStateMachine:
     def __init__(
         self,
         id: str,  # noqa: A002  # as in `Raft`
-        config: Config = _DEFAULT_CONFIG,
+        config: Config = DEFAULT_CONFIG,
         *,
         rng: Random,
         now: float,
+        storage: LoadableStorage | None = None,
         stored: Stored = NOTHING_STORED,
-        settings: Settings = _DEFAULT_SETTINGS,
+        settings: Settings = DEFAULT_SETTINGS,
         initial: Configuration | Iterable[str] = (),
         snapshot_due: Callable[[int, int, int], bool] | None = None,
         status: ReplicaStatus = _NO_STATUS,
@@ -177,6 +183,7 @@ class ReplicatedStateMachine:
         initial_version: int | None = None,
     ) -> None:
         check_type(settings, Settings, "settings")
+        self._own_storage, stored = storage, load(storage, stored)
         initial = first_configuration(initial)
         state = first_state(initial, initial_state, first_index, initial_version)
         self.settings = settings
@@ -236,6 +243,11 @@ class ReplicatedStateMachine:
 
     # --- queries
 
+    @cached_property  # A subclass may assign an attribute of this name.
+    def storage(self) -> LoadableStorage | None:
+        """The constructor's argument `storage`."""
+        return self._own_storage
+
     @property
     def applied_index(self) -> int:
         """The index of the last log entry that the application's state is known to include."""
@@ -267,6 +279,25 @@ class ReplicatedStateMachine:
         assert self._applied <= self._dispatched <= self.raft.applied_index
 
     # --- outputs and time
+
+    def pump(
+        self,
+        now: float,
+        send: Callable[[str, bytes], object],
+        *,
+        handle: Callable[[Output], object] | None = None,
+    ) -> list[RequestCompleted | RequestFailed]:
+        """Call `raft.statemachine.pump` with this server's storage.
+
+        Raises:
+            ValueError: The server was constructed without `storage`.
+        """
+        if self._own_storage is None:
+            raise ValueError(
+                "the server has no storage: pass `storage` to its constructor, or call"
+                " `raft.statemachine.pump`"
+            )
+        return pump(self, now, send, self._own_storage, handle=handle)
 
     def poll(self) -> Output | None:
         """Remove and return the oldest queued output; return None if the queue is empty."""

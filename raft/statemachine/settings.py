@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, Final
 
 from attrs import Attribute, field, frozen
 
@@ -87,3 +87,6 @@ class Settings:
         """
         has_grown = size * _GROWTH_DIVISOR >= snapshot_size
         return size >= self.snapshot_bytes or (entries >= self.snapshot_entries and has_grown)
+
+
+DEFAULT_SETTINGS: Final = Settings()
