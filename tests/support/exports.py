@@ -235,6 +235,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "pump",
     ),
     "raft.statemachine": (
+        "AnyApplication",
         "Application",
         "Applier",
         "Apply",
