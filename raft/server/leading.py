@@ -39,6 +39,7 @@ class Leader:
         replication: Replicates the log to the followers.
         rounds: Tracks which rounds of heartbeats a quorum has acknowledged, and derives the leader
             lease from those rounds.
+        stamp: If set, adds the current time to the payloads that are about to be appended.
     """
 
     def __init__(
@@ -59,6 +60,7 @@ class Leader:
         self._heartbeat_due = core.now + core.config.heartbeat_interval
         self._quorum_due = core.now + core.config.election_timeout
         self.rounds = Rounds(core, self.replication, confirmed)
+        self.stamp: Callable[[tuple[bytes, ...], float], tuple[bytes, ...]] | None = None
         self._disk = DiskWatch(core, durability)
         self._preference = Preference(core)
         # Last index and size of each batch of proposals that is not applied yet, because it waits
@@ -92,6 +94,9 @@ class Leader:
             self._check_room(len(payloads), size)
         if now != core.now:
             core.clock(now)
+        if self.stamp is not None:
+            payloads = self.stamp(payloads, core.now)
+            size = sum(map(len, payloads))
         first = log.append(core.term, payloads, size).first_index
         core.stats.proposed += len(payloads)
         self._appended(size)

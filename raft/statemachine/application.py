@@ -1,9 +1,13 @@
-"""The protocols that a user's application implements."""
+"""The protocols that a user's application implements, and checks of its declarations."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from inspect import signature
 from typing import Any, Protocol, TypeAlias
+
+from raft.statemachine.state import NEVER
 
 
 class Application(Protocol):
@@ -41,6 +45,14 @@ class Application(Protocol):
     - `state_digest() -> bytes` returns a value that is equal on servers with equal states, in every
       release that supports the version in force. A server whose digest differs from that of an
       agreeing majority fails all requests; see `DigestMismatch`.
+    - The attribute `time_from_version` asks for the cluster's time. A new cluster may set it to 1;
+      an existing one needs a new version. `apply` then takes the keyword argument `now`, in
+      seconds. The time starts at 0 when that version is activated, and is 0 until then.
+    - `next_deadline() -> float | None` and `expire(index: int, now: float) -> None` need
+      `time_from_version`. Once the time has reached the deadline, every server calls `expire` at
+      a log entry of its own, repeatedly until the deadline moves. Commands may precede that entry.
+      The deadline must depend only on the replicated state. Like the snapshot methods, `expire`
+      may have a parameter `version`.
     """
 
     def apply(self, index: int, command: bytes, /) -> bytes | None:
@@ -89,3 +101,35 @@ class _Chunked(_Applying, Protocol):
 
 AnyApplication: TypeAlias = _Whole | _Chunked
 """An `Application` or a `ChunkedApplication`, with or without `version` and `now` parameters."""
+
+
+def has_methods(application: object, *names: str, required: bool = False) -> bool:
+    """Return whether the application has the methods; raise `TypeError` if it has only some."""
+    found = required or any(hasattr(application, name) for name in names)
+    for name in names if found else ():
+        if not callable(getattr(application, name, None)):
+            raise TypeError(f"{type(application).__name__} must have a method `{name}`")
+    return found
+
+
+def check_time_from_version(application: Any, versions: tuple[int, int] | None) -> int:
+    """Return the application's `time_from_version`, or `NEVER`."""
+    version = getattr(application, "time_from_version", None)
+    if version is None:
+        return NEVER
+    highest = 1 if versions is None else versions[1]
+    if type(version) is not int or not 1 <= version <= highest:
+        raise ValueError(
+            f"time_from_version must be an integer from 1 to the highest supported version,"
+            f" {highest}, not {version!r}"
+        )
+    parameters = ("index", "command", "version") if versions else ("index", "command")
+    try:
+        with suppress(ValueError):  # a built-in method may have no signature
+            signature(application.apply).bind(*parameters, now=0.0)
+    except TypeError:
+        raise TypeError(
+            f"{type(application).__name__} sets `time_from_version`, so it must have a method"
+            f" `apply({', '.join(parameters)}, now)`"
+        ) from None
+    return version

@@ -5,11 +5,12 @@ Each such unit of work is a `Task`: an `Apply`, `Query`, `TakeSnapshot` or `Rest
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from hashlib import blake2b
 from inspect import signature
 from itertools import chain
+from math import inf, isnan
 from typing import Any, Final, cast
 
 from attrs import evolve
@@ -17,18 +18,21 @@ from attrs import evolve
 from raft.entries import NO_ENTRIES, Entries
 from raft.membership.configuration import Configuration
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
-from raft.statemachine.application import AnyApplication
+from raft.statemachine.application import AnyApplication, check_time_from_version, has_methods
 from raft.statemachine.backups import BackupHeader, write_backup
 from raft.statemachine.checkpoints import Checkpoints
+from raft.statemachine.clock import STAMP, STAMP_SIZE
 from raft.statemachine.control import CHECK, CONTROL, INITIAL_STATE, Control, check_range, unpack
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
 from raft.statemachine.preloaded import Preloaded
 from raft.statemachine.state import (
     CONTROL_APPLIED,
+    NEVER,
     CannotApply,
     ReplicaStatus,
     Results,
     SessionState,
+    read_clock,
     read_control,
     read_header,
     split_header,
@@ -58,13 +62,15 @@ class Applier(SessionState):
 
     Raises:
         TypeError: The application lacks a required method, or is a class instead of an instance.
-        ValueError: `supported_versions` is not a range of versions.
+        ValueError: `supported_versions` or `time_from_version` is invalid.
     """
 
     __slots__ = (
         "_batch",
         "_checkpoints",
         "_cluster_id",
+        "_deadline",
+        "_has_deadlines",
         "_is_chunked",
         "_members",
         "_preloaded",
@@ -77,9 +83,14 @@ class Applier(SessionState):
     records_origin = True
 
     def __init__(self, application: AnyApplication, snapshots: SnapshotFiles | None = None) -> None:
+        if isinstance(application, type):
+            raise TypeError(f"application must be an instance, not the class {application!r}")
+        has_methods(application, "apply", required=True)
         declared = getattr(application, "supported_versions", None)
+        versions = None if declared is None else check_range(declared, "supported_versions")
         super().__init__(
-            None if declared is None else {self.name: check_range(declared, "supported_versions")}
+            {self.name: versions} if versions else None,
+            check_time_from_version(application, versions),
         )
         if hasattr(application, "state_digest"):
             self.digested.add(self.name)
@@ -89,17 +100,17 @@ class Applier(SessionState):
         self._members: tuple[str, ...] = ()
         self._tail: LogTail | None = None
         self._preloaded: Preloaded | None = None
-        if isinstance(application, type):
-            raise TypeError(f"application must be an instance, not the class {application!r}")
-        durable = ("load_checkpoint", "save_checkpoint")
-        is_durable = any(hasattr(application, name) for name in (*durable, "append_checkpoint"))
-        chunked = ("snapshot_chunks", "restore_chunks")
-        self._is_chunked = any(hasattr(application, name) for name in chunked)
         self._snapshots = snapshots
-        copying = chunked if self._is_chunked else ("snapshot", "restore")
-        for name in ("apply", *copying, *(durable if is_durable else ())):
-            if not callable(getattr(application, name, None)):
-                raise TypeError(f"{type(application).__name__} must have a method `{name}`")
+        self._is_chunked = has_methods(application, "snapshot_chunks", "restore_chunks")
+        if not self._is_chunked:
+            has_methods(application, "snapshot", "restore", required=True)
+        appends = hasattr(application, "append_checkpoint")
+        is_durable = has_methods(
+            application, "load_checkpoint", "save_checkpoint", required=appends
+        )
+        uses_time = self.time_from_version != NEVER
+        self._has_deadlines = uses_time and has_methods(application, "next_deadline", "expire")
+        self._deadline: tuple[int, float] | None = None
         self.application = cast("Any", application)  # The optional methods are not typed.
         self._checkpoints = Checkpoints(application, self) if is_durable else None
         self._requests = self._checkpoints.requests if self._checkpoints else None
@@ -116,6 +127,11 @@ class Applier(SessionState):
         `raft.testing` compares the digests of the replicas to detect diverging states.
         """
         return getattr(self.application, "digest", None)
+
+    @property
+    def time(self) -> float:
+        """The cluster's time at the last applied entry, in seconds; 0 if it keeps no time."""
+        return self.clock.now
 
     def check(self, stored: Stored) -> None:
         """Check at startup that the application's checkpoint belongs to the stored log.
@@ -190,8 +206,10 @@ class Applier(SessionState):
         Raises:
             CannotApply: This code does not know the entry or its version.
         """
-        if entry[:1] == CONTROL:
+        if (kind := entry[:1]) == CONTROL:
             self._compare_preloaded(unpack(entry[1:]))
+        elif kind == STAMP and self.control.has_time and not (entry := self._tick(index, entry)):
+            return None
         outcome = self.begin(index, entry)
         if type(outcome) is Execute:
             result = self._execute(index, outcome.payload)
@@ -208,6 +226,36 @@ class Applier(SessionState):
         if outcome is CONTROL_APPLIED:
             return None
         return outcome.response if type(outcome) is Duplicate else outcome
+
+    def _tick(self, index: int, entry: bytes) -> bytes:
+        """Apply an entry's timestamp, and return the rest of the entry."""
+        if self._requests is not None:
+            self._requests.append((index, entry[:STAMP_SIZE], None))
+        if not (rest := self.clock.advance(entry)):
+            self.index, self._has_news = index, True
+            if (deadline := self._next_deadline()) is not None and deadline <= self.clock.now:
+                self._call("expire", self.control, index, self.clock.now)
+        return rest
+
+    def _next_deadline(self) -> float | None:
+        is_running = self._has_deadlines and self.control.has_time
+        if not is_running or self._is_early or self.halted is not None:
+            return None
+        deadline = self.application.next_deadline()
+        if deadline is None or (isinstance(deadline, (int, float)) and not isnan(deadline)):
+            return deadline
+        raise TypeError(
+            f"the application's `next_deadline` must return seconds or None, not {deadline!r}"
+        )
+
+    def results(self, values: Sequence[object] = ()) -> tuple[object, ...] | Results:
+        """Return the result of a task, together with the status if that has changed."""
+        if self._has_deadlines:
+            at, clock = self._next_deadline(), self.clock
+            deadline = None if at is None or at == inf else (clock.term, at - clock.base)
+            if deadline != self._deadline:
+                self._deadline, self._has_news = deadline, True
+        return super().results(values)
 
     @property
     def _first_control(self) -> Control:
@@ -240,9 +288,12 @@ class Applier(SessionState):
 
     def status(self) -> ReplicaStatus:
         """Return the argument `status` of `ReplicatedStateMachine`."""
-        return evolve(super().status(), preloaded=self._preloaded)
+        return evolve(super().status(), preloaded=self._preloaded, deadline=self._deadline)
 
     def _execute(self, index: int, command: bytes) -> Any:
+        if self.time_from_version != NEVER:
+            version = (self.control.version(self.name),) if self.supported else ()
+            return self.application.apply(index, command, *version, now=self.clock.now)
         if self.supported:
             return self.application.apply(index, command, self.control.version(self.name))
         return self.application.apply(index, command)
@@ -293,15 +344,16 @@ class Applier(SessionState):
         later = [each.configuration.members for each in tail if each.configuration is not None]
         members = tuple(dict.fromkeys(chain(self._members, *later)))
         version, commands = self.control.version(self.name), without_sessions(self, tail)
-        header = BackupHeader(version, self.index, self._cluster_id, members, commands)
+        time = self.clock.now if self.control.has_time else None
+        header = BackupHeader(version, self.index, self._cluster_id, members, commands, time)
         return write_backup(header, self._application_chunks(self.control))
 
     def _application_chunks(self, control: Control) -> Iterator[bytes]:
         if self._is_chunked:
-            for chunk in self._copy("snapshot_chunks", control):
+            for chunk in self._call("snapshot_chunks", control):
                 yield _check_bytes(chunk, "snapshot_chunks")
         else:
-            yield _check_bytes(self._copy("snapshot", control), "snapshot")
+            yield _check_bytes(self._call("snapshot", control), "snapshot")
 
     def _take_snapshot(self) -> bytes | SnapshotFile:
         return self.snapshot() if self._snapshots is None else self._snapshots.write(self._chunks())
@@ -311,20 +363,28 @@ class Applier(SessionState):
 
         `data` is a value that the `snapshot` method returned.
         """
+        self._restore(data, None)
+
+    def _restore(self, data: SnapshotData, chunks: Iterator[bytes] | None) -> None:
+        """Restore a snapshot. If `chunks` is given, `data` is only the header."""
         index, sessions, offset = read_header(data)
-        self.check_supported(control := read_control(data))
-        self._restore_application(iter([bytes(data[offset:])]), control)
-        self.index, self.sessions = index, sessions
+        control = read_control(data)
+        self.check_supported(control, is_first=not (sessions or control.origin))
+        chunks = chunks or iter([bytes(data[offset:])])
+        self._restore_application(chunks, control)
+        for _ in chunks:  # Verify the checksum even if the application stopped reading early.
+            pass
+        self.index, self.sessions, self.clock = index, sessions, read_clock(data)
         self.adopt(control)
 
     def _restore_application(self, chunks: Iterator[bytes], control: Control) -> None:
         if self._is_chunked:
-            self._copy("restore_chunks", control, chunks)
+            self._call("restore_chunks", control, chunks)
         else:
-            self._copy("restore", control, b"".join(chunks))
+            self._call("restore", control, b"".join(chunks))
 
-    def _copy(self, name: str, control: Control, *arguments: object) -> Any:
-        """Call a snapshot method, with the version in force if it has that parameter."""
+    def _call(self, name: str, control: Control, *arguments: object) -> Any:
+        """Call the application's method, with the version in force if it has that parameter."""
         method, options = getattr(self.application, name), {}
         with suppress(ValueError):  # a built-in method may have no signature
             if self.supported and "version" in signature(method).parameters:
@@ -336,13 +396,7 @@ class Applier(SessionState):
             raise ValueError("the snapshot is streamed: pass `snapshots=storage.snapshots`")
         chunks = self._snapshots.read(snapshot)
         header, rest = split_header(chunks)
-        index, sessions, _ = read_header(header)
-        self.check_supported(control := read_control(header))
-        self._restore_application(chain([rest] if rest else [], chunks), control)
-        for _ in chunks:  # Verify the checksum even if the application stopped reading early.
-            pass
-        self.index, self.sessions = index, sessions
-        self.adopt(control)
+        self._restore(header, chain([rest] if rest else [], chunks))
 
     def _apply_all(self, entries: Entries) -> tuple[object, ...] | Results:
         if self.halted is not None:

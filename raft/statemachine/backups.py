@@ -3,9 +3,9 @@
     `_MAGIC`, the header's size (2 bytes), the header, the commands, the snapshot, BLAKE2b of these
     three (16 bytes)
 
-The header is the msgpack array `[format, version, index, cluster ID, members, size of commands]`.
-The last two fields are optional, and a later release may append more. The commands are a msgpack
-array. Only format 2 has them, so that a reader of format 1 cannot skip them.
+The header is the msgpack array `[format, version, index, cluster ID, members, size of commands,
+time]`. The last three fields are optional, and a later release may append more. The commands are a
+msgpack array. They need format 2, and the time needs format 3, so that no reader skips them.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from attrs import frozen
 from raft.statemachine.control import unpack
 
 _MAGIC: Final = b"\x89raft backup\r\n\x1a\n"
-_FORMATS: Final = (1, 2)
+_FORMATS: Final = (1, 2, 3)
 #: This many IDs fit the header.
 _MEMBERS_MAX: Final = 128
 _DIGEST_BYTES: Final = 16
@@ -37,6 +37,7 @@ class BackupHeader:
 
     Attributes:
         commands: The payloads of the log entries to apply after the snapshot.
+        time: The cluster's time at the snapshot, if it keeps time.
     """
 
     version: int
@@ -44,13 +45,16 @@ class BackupHeader:
     cluster_id: str
     members: tuple[str, ...] = ()
     commands: tuple[bytes, ...] = ()
+    time: float | None = None
 
 
 def write_backup(header: BackupHeader, state: Iterable[bytes]) -> Iterator[bytes]:
     """Yield the chunks of a backup."""
     commands = [msgpack.packb(header.commands)] if header.commands else []
     fields = header.version, header.index, header.cluster_id, header.members[:_MEMBERS_MAX]
-    packed = msgpack.packb((_FORMATS[len(commands)], *fields, sum(map(len, commands))))
+    time = [] if header.time is None else [header.time]
+    format_ = _FORMATS[2 if time else len(commands)]
+    packed = msgpack.packb((format_, *fields, sum(map(len, commands)), *time))
     digest = blake2b(packed, digest_size=_DIGEST_BYTES)
     yield _MAGIC + len(packed).to_bytes(2, "big") + packed
     for chunk in chain(commands, state):
@@ -72,8 +76,8 @@ def read_backup(chunks: Iterator[bytes]) -> tuple[BackupHeader | None, Iterator[
     data = _extend(data, chunks, end)
     match unpack(data[_START:end]):
         case (int(found), int(version), int(index), str(cluster_id), *rest) if found in _FORMATS:
-            fields: tuple[Any, ...] = (*rest, None) if rest else ((), 0)
-            members, size = fields[:2]
+            fields: tuple[Any, ...] = (*rest, None, None) if rest else ((), 0, None)
+            members, size, time = fields[:3]
         case _:
             raise ValueError(f"{_DAMAGED}, or was written by a later release")
     if type(size) is not int or size < 0 or not _is_tuple_of(str, members):
@@ -81,7 +85,8 @@ def read_backup(chunks: Iterator[bytes]) -> tuple[BackupHeader | None, Iterator[
     data = _extend(data, chunks, end + size)
     if not _is_tuple_of(bytes, commands := unpack(data[end : end + size])):
         raise ValueError(_DAMAGED)
-    header = BackupHeader(version, index, cluster_id, members, commands)
+    time = time if type(time) is float else None
+    header = BackupHeader(version, index, cluster_id, members, commands, time)
     return header, _verified(data[_START : end + size], chain([data[end + size :]], chunks))
 
 

@@ -3,7 +3,7 @@
 A checkpoint is a snapshot header (see `state`), followed by msgpack arrays, called increments:
 
     cluster ID, index, term, CRC-32 of the entry at the index or nil,
-    [[index, session request without its command, response or nil], ...],
+    [[index, timestamp or session request without its command, response or nil], ...],
     the record of versions, or nil if it is unchanged
 
 A complete checkpoint has one increment without requests, which Shoal 0.3 neither writes nor reads.
@@ -20,8 +20,16 @@ from attrs import astuple, frozen
 from raft.entries import Entries
 from raft.errors import StoredInvalid
 from raft.sessions.requests import Command, decode_request, encode_request
+from raft.statemachine.clock import STAMP
 from raft.statemachine.control import Control
-from raft.statemachine.state import REQUEST, REQUEST_OFFSET, SessionState, read_control, read_header
+from raft.statemachine.state import (
+    REQUEST,
+    REQUEST_OFFSET,
+    SessionState,
+    read_clock,
+    read_control,
+    read_header,
+)
 from raft.stored import Snapshot, Stored
 
 #: Increments are replaced by a complete checkpoint once they exceed both its size and this size.
@@ -86,6 +94,7 @@ class Checkpoints:
         state = self._state
         state.index, state.sessions, offset = read_header(checkpoint)
         state.adopt(read_control(checkpoint))
+        state.clock = read_clock(checkpoint)
         self._position = Position(index=state.index)
         data = checkpoint[offset:]
         increments, end = msgpack.Unpacker(max_buffer_size=len(data)), 0
@@ -108,7 +117,10 @@ class Checkpoints:
         if position.index < state.index:
             raise ValueError("out of order")
         for index, request, response in requests:
-            state.sessions.apply(index, request)
+            if request[:1] == STAMP:
+                state.clock.advance(request)
+            else:
+                state.sessions.apply(index, request)
             if response is not None:
                 state.sessions.executed(response)
         if control is not None:
@@ -146,7 +158,7 @@ class Checkpoints:
             changes = [
                 (index, request, response)
                 for index, entry, response in requests
-                if (request := _without_command(entry))
+                if (request := entry if entry[:1] == STAMP else _without_command(entry))
             ]
             increment = msgpack.packb((*position, changes, control))
             self._application.append_checkpoint(increment)

@@ -3,7 +3,7 @@
 A control entry is the byte `CONTROL` followed by a msgpack array:
 
     PUBLISH   server, {name: [lowest, highest]}, generation of the hold, whether it is held
-    ACTIVATE  name, version
+    ACTIVATE  name, version, and true if the version uses the cluster's time
     HOLD      generation, whether activation is held
     CHECK     name, voters
     REPORT    name, index of the CHECK entry, server, label, digest
@@ -12,6 +12,11 @@ A control entry is the byte `CONTROL` followed by a msgpack array:
 
 Shoal 0.4 skips an entry with a negative kind. The cluster's origin is a CHECK of the name `ORIGIN`
 whose only voter is the number, so that the snapshots of 0.4 keep it.
+
+Shoal 0.5 has no cluster time. It halts at an ACTIVATE that uses time, and at a stored record with
+time, whose version is raised by `_WITH_TIME`. To keep its leaders from activating such a version, a
+server that needs time appends its ranges to PUBLISH, and gives only earlier versions in their usual
+place.
 
 Servers of Shoal 0.3 skip these entries and omit the record from their snapshots, so after an
 upgrade the servers' records can differ. The effect of ACTIVATE therefore does not depend on the
@@ -36,6 +41,9 @@ ORIGIN: Final = "\0origin"
 
 #: The highest version that can be declared.
 VERSION_MAX: Final = 1 << 16
+
+APPLICATION: Final = "application"
+_WITH_TIME: Final = 1_000_000
 
 #: The range of an application that declares none.
 UNDECLARED: Final = (1, 1)
@@ -108,6 +116,7 @@ class Control:
         diverged: The servers that differ from an agreeing majority, with the log index at which
             each first differed: `{name: {server: index}}`.
         disputed: By name, a log index at which the servers differed and no digest had a majority.
+        has_time: Whether the cluster keeps time for the application.
     """
 
     active: Mapping[str, int] = field(factory=dict)
@@ -117,6 +126,7 @@ class Control:
     disputed: Mapping[str, int] = field(factory=dict)
     hold_generation: int = 0
     checks: Mapping[str, tuple[Check, ...]] = field(factory=dict, repr=False)
+    has_time: bool = False
 
     @property
     def origin(self) -> int:
@@ -143,15 +153,19 @@ class Control:
     def after(self, index: int, entry: tuple[Any, ...]) -> Control | None:  # noqa: PLR0911
         """Return the record after a decoded control entry; None if the entry is not understood."""
         match entry:
-            case (int(kind), str(server), dict(ranges), int(generation), bool(held), *_) if (
-                kind == PUBLISH and _all_text(ranges) and all(map(_is_range, ranges.values()))
-            ):
+            case (int(kind), str(server), dict(), int(generation), bool(held), dict(ranges), *_) | (
+                int(kind),
+                str(server),
+                dict(ranges),
+                int(generation),
+                bool(held),
+                *_,
+            ) if kind == PUBLISH and _all_text(ranges) and all(map(_is_range, ranges.values())):
                 return evolve(self._held(generation, held), ranges={**self.ranges, server: ranges})
-            case (int(kind), str(name), int(version)) if (
-                kind == ACTIVATE and version <= VERSION_MAX
+            case (int(kind), str(name), int(version), *rest) if (
+                kind == ACTIVATE and version <= VERSION_MAX and rest in ([], [True])
             ):
-                is_new = version > self.version(name)
-                return evolve(self, active={**self.active, name: version}) if is_new else self
+                return self._activated(name, version, has_time=bool(rest))
             case (int(kind), int(generation), bool(held)) if kind == HOLD:
                 return self._held(max(generation, self.hold_generation + 1), held)
             case (int(kind), str(name), tuple(voters)) if kind == CHECK and _all_text(voters):
@@ -164,6 +178,10 @@ class Control:
                 return self._without(servers)
             case _:
                 return None
+
+    def _activated(self, name: str, version: int, *, has_time: bool) -> Control:
+        active = {**self.active, name: version} if version > self.version(name) else self.active
+        return evolve(self, active=active, has_time=self.has_time or has_time)
 
     def _held(self, generation: int, held: bool) -> Control:
         if generation <= self.hold_generation:
@@ -217,7 +235,10 @@ class Control:
             name: [(check.index, check.voters, check.digests) for check in each]
             for name, each in self.checks.items()
         }
-        fields = self.active, self.ranges, self.is_held, self.diverged, self.disputed
+        active = dict(self.active)
+        if self.has_time:
+            active[APPLICATION] = self.version(APPLICATION) + _WITH_TIME
+        fields = active, self.ranges, self.is_held, self.diverged, self.disputed
         return bytes(msgpack.packb((*fields, self.hold_generation, checks)))
 
     @classmethod
@@ -229,8 +250,12 @@ class Control:
         """
         try:
             active, ranges, held, diverged, disputed, generation, checks = unpack(data)[:7]
+            active = _numbers(active)
+            has_time = active.get(APPLICATION, 1) > _WITH_TIME
+            if has_time and (version := active.pop(APPLICATION) - _WITH_TIME) > 1:
+                active[APPLICATION] = version
             return cls(
-                _numbers(active),
+                active,
                 {
                     server: {name: check_range(each, name) for name, each in own.items()}
                     for server, own in ranges.items()
@@ -243,6 +268,7 @@ class Control:
                     name: tuple(Check(int(at), tuple(who), dict(what)) for at, who, what in each)
                     for name, each in checks.items()
                 },
+                has_time,
             )
         except (AttributeError, OverflowError, TypeError, ValueError) as error:
             raise ValueError(f"the record of versions is invalid: {error}") from None

@@ -62,12 +62,13 @@ class InitialState:
             self.index = min(max(self.index, backup.index + _INDEX_GAP), FIRST_INDEX_MAX)
         return chunks
 
-    def header(self, name: str, version: int) -> bytes:
+    def header(self, name: str, version: int, *, has_time: bool = False) -> bytes:
         """Return the header of the first snapshot, which has no client sessions."""
         header = SessionState()
         header.index = self.index
-        if version > 1:
-            header.adopt(Control(active={name: version}))
+        if self.backup is not None and self.backup.time is not None:
+            header.clock.now, has_time = self.backup.time, True
+        header.adopt(Control(active={name: version} if version > 1 else {}, has_time=has_time))
         return header.header()
 
     def snapshot(self, status: ReplicaStatus) -> Iterator[bytes]:
@@ -81,7 +82,13 @@ class InitialState:
                 f"{subject} must be a version of the application, from {low} to {high}, not"
                 f" {version!r}"
             )
-        return chain([self.header(status.name, version)], chunks)
+        has_time = version >= status.time_from_version
+        if self.backup is not None and self.backup.time is not None and not has_time:
+            raise ValueError(
+                f"the backup's cluster keeps time at version {version}: set the application's"
+                " `time_from_version` as in that cluster"
+            )
+        return chain([self.header(status.name, version, has_time=has_time)], chunks)
 
 
 def first_state(

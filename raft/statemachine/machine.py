@@ -43,6 +43,7 @@ from raft.outputs import (
     SnapshotNeeded,
 )
 from raft.raft import DEFAULT_CONFIG, Raft
+from raft.statemachine.clock import unstamped
 from raft.statemachine.commands import Commands
 from raft.statemachine.control import CONTROL, HOLD, UNDECLARED, Control, control_entry
 from raft.statemachine.driver import LoadableStorage, load, pump
@@ -72,6 +73,7 @@ from raft.statemachine.state import (
     request_entry,
 )
 from raft.statemachine.tail import LogTail
+from raft.statemachine.timekeeper import Timekeeper
 from raft.stored import (
     NOTHING_STORED,
     Snapshot,
@@ -151,7 +153,7 @@ class ReplicatedStateMachine:
             given, the function is called instead of `Settings.is_snapshot_due`, with the same
             arguments.
         status: The result of `Applier.status()`. Required if the application has
-            `supported_versions` or `state_digest`.
+            `supported_versions`, `time_from_version` or `state_digest`.
 
     Raises:
         ValueError: Both `storage` and `stored` are given.
@@ -214,6 +216,7 @@ class ReplicatedStateMachine:
         self._commands = Commands(self._outbox, nonces, emit)
         self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
         self._monitor = Monitor(raft, emit, settings.digest_interval)
+        self._timekeeper = Timekeeper(raft)
         self._membership = Membership(
             raft, self._outbox, nonces, emit, settings.membership_timeout, self._monitor.unsupported
         )
@@ -331,7 +334,7 @@ class ReplicatedStateMachine:
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
         due = self.raft.next_timeout()
-        own = self._monitor.due
+        own = min(self._monitor.due, self._timekeeper.due)
         if self._commands.pending or self._membership.due != inf:
             own = min(own, self._outbox.due, self._commands.due, self._membership.due)
         return due if own == inf or (due is not None and due <= own) else own
@@ -343,6 +346,8 @@ class ReplicatedStateMachine:
         self._follow_leader()
         if self._monitor.due <= now:
             self._monitor.step(self._applied, now)
+        if self._timekeeper.due <= now:
+            self._timekeeper.handle_timeout(now)
         commands, membership, outbox = self._commands, self._membership, self._outbox
         if commands.pending or commands.registration is not None or membership.due != inf:
             commands.handle_timeout(now)
@@ -456,6 +461,8 @@ class ReplicatedStateMachine:
                 self._outputs.append(RequestCompleted(task.request, result, task.context))
         elif type(task) is TakeSnapshot:
             _check_open(task == self._snapshots.task, task)
+            if self._is_witness and self._monitor.is_early:
+                result = b""  # It never sees an activation, but must compact its log.
             self._snapshots.finished(task.index, result, now)
             if self._snapshots.wanted > task.index:
                 self._snapshots.start_if_due(self._applied, self._dispatched)
@@ -468,6 +475,7 @@ class ReplicatedStateMachine:
         """Report a change of `SessionState.supported` or `digested` that no task has made."""
         monitor, now = self._monitor, self._clock(now)
         monitor.update(status, now)
+        self._timekeeper.update(status, self._applied, now)
         if self._origin is not None:
             self._origin.update(status, now)
         self._commands.is_paused = monitor.is_early
@@ -799,6 +807,7 @@ class ReplicatedStateMachine:
         leadership = (core.leader, core.term, core.configuration_index)
         if leadership != self._leadership:
             self._leadership = leadership
+            self._timekeeper.update(self._monitor.status, self._applied, self.now)
             self._monitor.step(self._applied, self.now)
 
     def _unmasked(self, origin: Origin, request: bytes) -> bytes:
@@ -988,7 +997,7 @@ class ReplicatedStateMachine:
             elif entry[:1] == MEMBERSHIP:
                 self._membership.on_applied(entry, term, now)
             elif commands.pending:
-                commands.on_applied(entry, result)
+                commands.on_applied(unstamped(entry), result)
         if commands.pending:
             commands.send(now)
 

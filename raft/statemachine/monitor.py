@@ -33,7 +33,7 @@ from raft.statemachine.control import (
 )
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import Output
-from raft.statemachine.state import ReplicaStatus
+from raft.statemachine.state import NEVER, ReplicaStatus, is_command
 
 #: Without new commands, checks are this many times less frequent, unless the group may quiesce.
 _IDLE_FACTOR: Final = 3
@@ -60,8 +60,7 @@ class Monitor:
     Attributes:
         status: The replica's latest status.
         problem: Why this server does not serve, or "".
-        is_early: Whether the version in force is below the application's range, as in a new
-            cluster before its first activation.
+        is_early: Whether commands must wait for a new cluster's first activation.
         interval: See `Settings.digest_interval`.
         due: When `step` must be called next.
         changed: The names whose state has changed since their last check.
@@ -93,7 +92,8 @@ class Monitor:
             if version != before.control.version(each):
                 self._emit(VersionActivated(each, version))
         self._emit_mismatches(before.control, control)
-        self.is_early = control.version(name) < status.supported.get(name, UNDECLARED)[0]
+        lowest = status.supported.get(name, UNDECLARED)[0]
+        self.is_early = control.version(name) < lowest or status.awaits_time
         self.problem = ""
         if status.halted is not None:
             self.problem = status.halted.reason
@@ -182,8 +182,16 @@ class Monitor:
             is_due = differs or (is_pending and not is_repeated)
         if is_due:
             self._published_term = raft.term
-            hold = control.hold_generation, control.is_held
-            self._send(None, control_entry(PUBLISH, raft.id, dict(own), *hold), now)
+            self._send(None, self._publication(), now)
+
+    def _publication(self) -> bytes:
+        status, server = self.status, self._raft.id
+        own, limit = dict(status.supported), status.time_from_version
+        hold = status.control.hold_generation, status.control.is_held
+        if limit == NEVER:
+            return control_entry(PUBLISH, server, own, *hold)
+        without_time = {name: (low, limit - 1) for name, (low, _) in own.items() if low < limit}
+        return control_entry(PUBLISH, server, without_time, *hold, own)
 
     def _lead(self, applied: int, now: float) -> None:
         if self.problem:
@@ -198,11 +206,14 @@ class Monitor:
         raft, control = self._raft, self.status.control
         members = raft.configuration
         peers = set(members.members) - {raft.id, *members.witnesses}
-        entries = []
+        entries, status = [], self.status
+        if status.awaits_time:
+            entries.append(control_entry(ACTIVATE, status.name, control.version(status.name), True))
         for name, (_, own) in self.status.supported.items():
             common = min([own, *(control.range_of(peer, name)[1] for peer in peers)])
             if common > control.version(name) and not control.is_held:
-                entries.append(control_entry(ACTIVATE, name, common))
+                time = [True] if common >= status.time_from_version else []
+                entries.append(control_entry(ACTIVATE, name, common, *time))
         known = set(control.ranges).union(*control.diverged.values())
         if gone := sorted(known.difference(members.members)):
             entries.append(control_entry(FORGET, gone))
@@ -217,6 +228,8 @@ class Monitor:
             members and index > raft.configuration_index for index, members in unapplied.marks
         ):
             return False
+        if self.status.awaits_time and any(map(is_command, unapplied.payloads)):
+            return False  # This server will halt, and must not make the others halt too.
         others = [each for each in unapplied.payloads if each[:1] == CONTROL and each not in own]
         return all(map(is_about_origin, others))
 

@@ -6,6 +6,7 @@
                INTERNAL    a command that the leader proposed without a session
                MEMBERSHIP  a request to the leader to add or remove a server
                CONTROL     a change to the record of versions and digests; see `control`
+               STAMP       the leader's timestamp, and another entry or nothing; see `clock`
     snapshot   format (1 byte), index (7 bytes), size of the session table (8 bytes), the session
                table, the application's snapshot
 
@@ -15,7 +16,8 @@ The proposer is the server that submits the request. A nonce lets that server re
 An entry has format 0, which it stores in the upper four bits of its first byte. The record of
 versions is a msgpack extension at the end of the session table, where Shoal 0.3 ignores it. The
 snapshot has format 0 until a version is activated, and then format 2, which Shoal 0.3 rejects.
-Format 1 marks the replicated objects of `shoal`.
+Format 1 marks the replicated objects of `shoal`. If the cluster keeps time, its clock precedes the
+record.
 
 Source: Raft dissertation 6.3 (sessions are part of the replicated state).
 """
@@ -26,7 +28,7 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 import msgpack
-from attrs import evolve, field, frozen
+from attrs import astuple, evolve, field, frozen
 
 from raft.entries import Entries
 from raft.errors import RaftError
@@ -35,7 +37,9 @@ from raft.sessions import Duplicate
 from raft.sessions.outcomes import Outcome, RequestMalformed
 from raft.sessions.requests import Command, decode_request
 from raft.sessions.table import Sessions
+from raft.statemachine.clock import Clock, unstamped
 from raft.statemachine.control import (
+    APPLICATION,
     CHECK,
     CONTROL,
     NO_CONTROL,
@@ -56,6 +60,9 @@ REQUEST, INTERNAL, MEMBERSHIP = b"\x00", b"\x01", b"\x02"
 _WORD: Final = 8
 REQUEST_OFFSET: Final = 1 + _WORD
 _TIME_MAX: Final = (1 << 63) - 1
+
+#: The `time_from_version` of an application that does not use time.
+NEVER: Final = 1 << 62
 
 #: The outcome of an entry about versions or digests: like a duplicate, it needs no execution.
 CONTROL_APPLIED = Duplicate(0, 0, b"")
@@ -105,9 +112,22 @@ def read_control(data: SnapshotData) -> Control:
     Raises:
         ValueError: The record is invalid.
     """
-    end = 2 * _WORD + int.from_bytes(data[_WORD : 2 * _WORD], "big")
-    last = unpack(bytes(data[2 * _WORD : end]))[-1]
+    last = _table(data)[-1]
     return Control.decode(last.data) if isinstance(last, msgpack.ExtType) else NO_CONTROL
+
+
+def read_clock(data: SnapshotData) -> Clock:
+    """Return the clock in a snapshot whose header `read_header` accepts."""
+    match _table(data)[-2]:
+        case (float(now), int(term), float(base)):
+            return Clock(now, term, base)
+        case _:
+            return Clock()
+
+
+def _table(data: SnapshotData) -> tuple[Any, ...]:
+    end = 2 * _WORD + int.from_bytes(data[_WORD : 2 * _WORD], "big")
+    return unpack(bytes(data[2 * _WORD : end]))
 
 
 def split_header(chunks: Iterator[bytes]) -> tuple[bytes, bytes]:
@@ -132,10 +152,10 @@ class ReplicaStatus:
     Attributes:
         digests: New digests: the name, the index of the check, and the digest.
         preloaded: The data that the application had at bootstrap, if it must be compared.
-        records_origin: See `SessionState`.
+        deadline: The application's next deadline, as the term and the seconds of a timestamp.
     """
 
-    name: str = "application"
+    name: str = APPLICATION
     supported: Ranges = field(factory=dict)
     digested: tuple[str, ...] = ()
     control: Control = NO_CONTROL
@@ -143,6 +163,14 @@ class ReplicaStatus:
     digests: tuple[tuple[str, int, bytes], ...] = ()
     records_origin: bool = True
     preloaded: Preloaded | None = None
+    time_from_version: int = NEVER
+    deadline: tuple[int, float] | None = None
+
+    @property
+    def awaits_time(self) -> bool:
+        """Whether the version in force needs the cluster's time, which has not started."""
+        control = self.control
+        return control.version(self.name) >= self.time_from_version and not control.has_time
 
 
 @frozen
@@ -173,24 +201,30 @@ class SessionState:
         digested: The names for which `start_digest` is called.
         halted: Why nothing more is applied, or None.
         records_origin: Whether a new cluster needs an origin; see `raft.statemachine.origin`.
+        time_from_version: The first version of the main state that uses the cluster's time.
+        clock: The cluster's time at `index`.
     """
 
     __slots__ = (
         "_digests",
         "_has_news",
         "_is_early",
+        "clock",
         "control",
         "digested",
         "halted",
         "index",
         "sessions",
         "supported",
+        "time_from_version",
     )
 
-    name = "application"
+    name = APPLICATION
     records_origin = False
 
-    def __init__(self, supported: Ranges | None = None) -> None:
+    def __init__(self, supported: Ranges | None = None, time_from_version: int = NEVER) -> None:
+        self.time_from_version = time_from_version
+        self.clock = Clock()
         self.index = 0
         self.sessions = Sessions()
         self.supported = dict(supported or {})
@@ -198,8 +232,8 @@ class SessionState:
         self.halted: Halted | None = None
         self._digests: dict[str, tuple[str, int, bytes]] = {}
         self.control = NO_CONTROL
-        self._is_early = self._range(self.name)[0] > 1
-        self._has_news = bool(supported)
+        self._is_early = self._range(self.name)[0] > 1 or time_from_version == 1
+        self._has_news = bool(supported) or self._is_early
 
     # --- for subclasses
 
@@ -240,7 +274,7 @@ class SessionState:
         """
         kind = entry[:1]
         if self._is_early and is_command(entry):
-            raise self._unsupported(self.name, self.control.version(self.name))
+            self.check_supported(self.control)
         if kind == REQUEST and len(entry) >= REQUEST_OFFSET:
             self.index = index
             return self.sessions.apply(index, entry[REQUEST_OFFSET:])
@@ -291,7 +325,9 @@ class SessionState:
         """Return the argument `status` of `ReplicatedStateMachine`."""
         digested = tuple(sorted(self.digested))
         fields = self.name, dict(self.supported), digested, self.control, self.halted
-        return ReplicaStatus(*fields, records_origin=self.records_origin)
+        return ReplicaStatus(
+            *fields, records_origin=self.records_origin, time_from_version=self.time_from_version
+        )
 
     def _apply_control(self, index: int, fields: tuple[Any, ...], control: Control) -> None:
         before = self.control
@@ -299,6 +335,8 @@ class SessionState:
             name = fields[1]
             if control.version(name) > self._range(name)[1] and self.requires(name):
                 raise self._unsupported(name, control.version(name))
+        if control.has_time:
+            self._check_time(control)
         self.index, self._has_news = index, True
         self.adopt(control)
         if control.active is not before.active:
@@ -321,30 +359,53 @@ class SessionState:
 
     # --- snapshots
 
-    def check_supported(self, control: Control) -> None:
-        """Raise `CannotApply` unless this code supports the versions in a snapshot's record."""
+    def check_supported(self, control: Control, *, is_first: bool = False) -> None:
+        """Raise `CannotApply` unless this code supports the versions in a snapshot's record.
+
+        In a cluster's first snapshot, the time need not have started.
+        """
         for name in filter(self.requires, (self.name, *control.active)):
             low, high = self._range(name)
             if not low <= control.version(name) <= high:
                 raise self._unsupported(name, control.version(name))
+        if control.has_time or not is_first:
+            self._check_time(control)
+
+    def _check_time(self, control: Control) -> None:
+        version = control.version(self.name)
+        if control.has_time and version < self.time_from_version:
+            raise CannotApply(
+                f"the cluster keeps time at {self.name} version {version}, but this server does not"
+                " ask for it: set `time_from_version` as on the other servers"
+            )
+        if not control.has_time and version >= self.time_from_version:
+            raise CannotApply(
+                f"the cluster has run {self.name} version {version} without time: add a version to"
+                " `supported_versions`, and set `time_from_version` to that version"
+            )
 
     def adopt(self, control: Control) -> None:
         """Replace the record of versions and digests."""
         self._has_news = self._has_news or control != self.control
         self.control = control
-        self._is_early = control.version(self.name) < self._range(self.name)[0]
+        version = control.version(self.name)
+        awaits_time = version >= self.time_from_version and not control.has_time
+        self._is_early = awaits_time or version < self._range(self.name)[0]
 
     def header(self) -> bytes:
         """Return the snapshot header: the applied index, the sessions and the record."""
         table, control = self.sessions.export(), self.control
         if control != NO_CONTROL:
-            table = msgpack.packb((*unpack(table), msgpack.ExtType(0, control.encode())))
-        start = bytes([FORMATS[bool(control.active)]]) + self.index.to_bytes(_WORD - 1, "big")
+            clock = [astuple(self.clock)] if control.has_time else []
+            table = msgpack.packb((*unpack(table), *clock, msgpack.ExtType(0, control.encode())))
+        is_activated = bool(control.active) or control.has_time
+        start = bytes([FORMATS[is_activated]]) + self.index.to_bytes(_WORD - 1, "big")
         return start + len(table).to_bytes(_WORD, "big") + table
 
 
 def is_command(entry: bytes) -> bool:
     """Return whether a log entry holds a command of the application."""
+    entry = unstamped(entry)
     try:
         is_request = entry[:1] == REQUEST
         return entry[:1] == INTERNAL or (

@@ -9,10 +9,13 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable
 
+from attrs import evolve
+
 from raft.entries import Entries, Entry, EntryKind
 from raft.outputs import Persist
 from raft.sessions.outcomes import Execute
 from raft.sessions.table import Sessions
+from raft.statemachine.clock import STAMP, stamp
 from raft.statemachine.control import CONTROL, INITIAL_STATE, VERSION_MAX, unpack
 from raft.statemachine.state import INTERNAL, CannotApply, SessionState
 
@@ -51,20 +54,25 @@ def without_sessions(state: SessionState, entries: Iterable[Entry]) -> tuple[byt
     commands = [entry for entry in entries if entry.kind is EntryKind.COMMAND]
     if not commands or (state.halted is not None and _is_initial_state(commands[0].payload)):
         return ()  # The commands were meant for other data than this application's.
-    copy, found = SessionState({state.name: (1, VERSION_MAX)}), []
+    copy, found = SessionState({state.name: (1, VERSION_MAX)}, state.time_from_version), []
+    clock = evolve(state.clock)
     copy.sessions = Sessions.restore(state.sessions.export())
     copy.adopt(state.control)
     for entry in commands:
-        active = copy.control.active
+        before, prefix, payload = copy.control, b"", entry.payload
+        if payload[:1] == STAMP and before.has_time:
+            payload = clock.advance(payload)
+            prefix = stamp(0, clock.now)  # The new cluster reuses the old one's terms.
         try:
-            outcome = copy.begin(entry.index, entry.payload)
+            outcome = copy.begin(entry.index, payload)
         except CannotApply as error:
             raise ValueError(str(error)) from None
+        is_deadline = bool(prefix and not payload)
         if type(outcome) is Execute:
             copy.sessions.executed(b"")
-            found.append(INTERNAL + outcome.payload)
-        elif isinstance(outcome, bytes) or copy.control.active != active:
-            found.append(entry.payload)
+            found.append(prefix + INTERNAL + outcome.payload)
+        elif is_deadline or isinstance(outcome, bytes) or copy.control.active != before.active:
+            found.append(prefix + payload)
     return tuple(found)
 
 

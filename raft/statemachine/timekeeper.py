@@ -1,0 +1,58 @@
+"""The leader's part in keeping the cluster's time; see `clock`."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from math import inf
+from typing import Final
+
+from raft.errors import ProposalDropped
+from raft.raft import Raft
+from raft.statemachine.clock import stamp
+from raft.statemachine.state import INTERNAL, REQUEST, ReplicaStatus
+
+#: Minimum time between two entries for deadlines, so that close deadlines share an entry.
+_INTERVAL: Final = 0.01
+#: Added to a wait, so that rounding does not leave the time just short of the deadline.
+_MARGIN: Final = 1e-6
+_STAMPED: Final = (REQUEST, INTERNAL)
+
+
+class Timekeeper:
+    """Stamps the commands that this server appends, and appends an entry at each deadline.
+
+    Attributes:
+        due: When `handle_timeout` must be called next.
+    """
+
+    def __init__(self, raft: Raft) -> None:
+        self._raft = raft
+        self.due = inf
+        self._term = self._proposed_index = 0
+        self._started_at = self._earliest = -inf
+
+    def update(self, status: ReplicaStatus, applied: int, now: float) -> None:
+        """Follow a change of the replica's status or of the leader."""
+        raft = self._raft
+        leader, self.due = raft._server.leader, inf  # noqa: SLF001
+        if leader is None or not status.control.has_time:
+            return
+        if self._term != raft.term:
+            self._term, self._started_at, self._proposed_index = raft.term, now, 0
+            leader.stamp = self._stamp
+        if status.deadline is not None and not status.halted and applied >= self._proposed_index:
+            term, elapsed = status.deadline
+            # The wait is unknown until the replica has applied a timestamp of this term.
+            due = self._started_at + elapsed + _MARGIN if term == self._term else now
+            self.due = max(due, self._earliest)
+
+    def handle_timeout(self, now: float) -> None:
+        """Propose the entry that is due. Applying it changes the replica's status."""
+        self.due = self._earliest = now + _INTERVAL
+        with suppress(ProposalDropped):
+            entry = stamp(self._term, now - self._started_at)
+            self._proposed_index, self.due = self._raft.propose(entry, now).index, inf
+
+    def _stamp(self, entries: tuple[bytes, ...], now: float) -> tuple[bytes, ...]:
+        prefix = stamp(self._term, now - self._started_at)
+        return tuple([prefix + each if each[:1] in _STAMPED else each for each in entries])
