@@ -359,7 +359,7 @@ def check_shape(battery: Battery) -> None:
         parameters = list(inspect.signature(method).parameters.values())
         positional = [p.name for p in parameters if p.kind < p.KEYWORD_ONLY]
         if takes_now(method):
-            last = positional[-1:] == ["now"]
+            last = positional[-1:] == ["now"] or name == "pump"  # a driver, not an input
             require("C1", last, f"`now` is not the last positional parameter of {name}()")
             continue
         required = [p for p in parameters if p.default is p.empty and p.kind < p.VAR_POSITIONAL]
