@@ -47,7 +47,8 @@ class Application(Protocol):
       agreeing majority fails all requests; see `DigestMismatch`.
     - The attribute `time_from_version` asks for the cluster's time. A new cluster may set it to 1;
       an existing one needs a new version. `apply` then takes the keyword argument `now`, in
-      seconds. The time starts at 0 when that version is activated, and is 0 until then.
+      seconds. The time starts at 0 when that version is activated, and is 0 until then. If the
+      method that restores a snapshot has a parameter `now`, it receives the time at the snapshot.
     - `next_deadline() -> float | None` and `expire(index: int, now: float) -> None` need
       `time_from_version`. Once the time has reached the deadline, every server calls `expire` at
       a log entry of its own, repeatedly until the deadline moves. Commands may precede that entry.

@@ -370,25 +370,28 @@ class Applier(SessionState):
         index, sessions, offset = read_header(data)
         control = read_control(data)
         self.check_supported(control, is_first=not (sessions or control.origin))
+        self.clock = read_clock(data)
         chunks = chunks or iter([bytes(data[offset:])])
         self._restore_application(chunks, control)
         for _ in chunks:  # Verify the checksum even if the application stopped reading early.
             pass
-        self.index, self.sessions, self.clock = index, sessions, read_clock(data)
+        self.index, self.sessions = index, sessions
         self.adopt(control)
 
     def _restore_application(self, chunks: Iterator[bytes], control: Control) -> None:
+        time = {} if self.time_from_version == NEVER else {"now": self.clock.now}
         if self._is_chunked:
-            self._call("restore_chunks", control, chunks)
+            self._call("restore_chunks", control, chunks, **time)
         else:
-            self._call("restore", control, b"".join(chunks))
+            self._call("restore", control, b"".join(chunks), **time)
 
-    def _call(self, name: str, control: Control, *arguments: object) -> Any:
-        """Call the application's method, with the version in force if it has that parameter."""
+    def _call(self, name: str, control: Control, *arguments: object, **offered: float) -> Any:
+        """Call the application, with the version and with `offered` if it has such parameters."""
         method, options = getattr(self.application, name), {}
+        if self.supported:
+            offered["version"] = control.version(self.name)
         with suppress(ValueError):  # a built-in method may have no signature
-            if self.supported and "version" in signature(method).parameters:
-                options["version"] = control.version(self.name)
+            options = {key: offered[key] for key in offered if key in signature(method).parameters}
         return method(*arguments, **options)
 
     def _restore_file(self, snapshot: Snapshot) -> None:

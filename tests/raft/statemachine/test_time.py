@@ -117,6 +117,19 @@ def test_a_restore_continues_from_the_last_entry_of_the_backup():
         Hosts(Untimed, initial_state=backup)
 
 
+@pytest.mark.parametrize("base", [Leases, Untimed])
+def test_restore_receives_the_time_if_it_has_that_parameter(base):
+    class Restoring(base):
+        def restore(self, data, now=None):
+            self.restored_at = now
+
+    hosts = Hosts(Restoring, "a")
+    time = hosts.submit("a", b"x")
+    hosts.request("a", "take_snapshot")
+    hosts.start("a", Restoring())
+    assert hosts.application("a").restored_at == time
+
+
 def test_a_plain_snapshot_starts_at_time_zero():
     hosts = Hosts(initial_state=b'[{"lock": 1.0}, []]')
     hosts.run(0.6)
