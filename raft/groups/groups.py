@@ -211,8 +211,8 @@ class Groups(Generic[M]):
             first_index: Log indexes start above this value, and above those of a backup.
             version: The version of a snapshot. Omitting it gives a `RuntimeWarning` if the
                 application supports several.
-            timeout: Seconds after which the request fails. The group keeps trying to form. The
-                default timeout is extended while `state` is being copied.
+            timeout: Seconds after which the request fails. The group keeps trying to form. A
+                timeout of 600 is extended while `state` is being copied.
             context: Any value. It is returned in the outcome.
 
         Raises:
@@ -220,7 +220,7 @@ class Groups(Generic[M]):
                 backup is damaged, or the group was started with `add`.
         """
         request = Request(self._number - 1, context, self._deadline(timeout, now))
-        request.is_open_ended = timeout is STALL_TIMEOUT
+        request.is_open_ended = timeout == STALL_TIMEOUT
         members = Configuration(voters=hosts)
         if self._replicas.host not in [check_host(host) for host in members.voters]:
             raise ValueError(f"hosts must include this host, {self._replicas.host!r}")
@@ -253,7 +253,7 @@ class Groups(Generic[M]):
 
         The move is rolled back, and its learner removed, when `target` or a majority of the new
         voters has been silent for ten election timeouts, or after 600 seconds without progress. A
-        `timeout` that you pass limits the whole move, including its time in the queue.
+        `timeout` other than 600 limits the whole move, including its time in the queue.
 
         Returns:
             The request number.
@@ -311,7 +311,7 @@ class Groups(Generic[M]):
         nonce = sha256(repr(unique).encode()).digest()[:16]
         self._replicas.touch(group)
         move = Move(self._number, context, deadline, old, new, nonce, queue=self._moves)
-        move.is_open_ended = timeout is STALL_TIMEOUT
+        move.is_open_ended = timeout == STALL_TIMEOUT
         group.request(move, now)
         return self._number
 

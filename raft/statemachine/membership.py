@@ -249,7 +249,7 @@ class Membership:
         tasks: list[_Request | _Assignment] = [*self.pending.values(), *self._assignments.values()]
         for task in tasks:
             is_addition = task.goal.is_member and task.goal.server == learner
-            if is_addition and self._timeout is STALL_TIMEOUT:
+            if is_addition and self._timeout == STALL_TIMEOUT:
                 task.deadline = now + STALL_TIMEOUT
 
     def handle_timeout(self, now: float) -> None:

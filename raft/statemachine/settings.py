@@ -11,8 +11,8 @@ from attrs import Attribute, field, frozen
 _GROWTH_DIVISOR = 4
 
 #: The default timeout of a request that transfers state, which restarts whenever the transfer makes
-#: progress. Compare by identity: an equal timeout from the caller does not restart.
-STALL_TIMEOUT: Any = 600.0
+#: progress.
+STALL_TIMEOUT: Final = 600.0
 
 
 def _positive(_: object, attribute: Attribute[Any], value: Any) -> None:
@@ -47,7 +47,7 @@ class Settings:
         request_timeout: Seconds for which a command passed to `ReplicatedStateMachine.submit` is
             retried before the request fails.
         membership_timeout: Seconds after which an `add_server` or `remove_server` request fails.
-            The default timeout is extended while a new server makes progress. An explicit value
+            A timeout of 600 is extended while a new server makes progress. Any other value
             limits the whole request.
         requests_max: Maximum number of pending requests of each kind: submitted commands, queries
             and membership changes. The limit does not apply to `ReplicatedStateMachine.execute`.

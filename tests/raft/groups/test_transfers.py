@@ -204,7 +204,7 @@ def test_a_move_outlasts_the_default_timeout_while_it_advances():
 
 @pytest.mark.slow
 def test_a_timeout_from_the_caller_limits_the_whole_move():
-    cluster, call = slow_move(timeout=float("600"))
+    cluster, call = slow_move(timeout=601)
 
     assert 600 <= ends_after(cluster, call) < 650
     assert "rolled back" in call.outcome.reason
