@@ -5,11 +5,12 @@ your own state machine that wraps a `Memberlist`. A wrapper must follow the sans
 `memberlist` package's docstring. To run a wrapper, pass two functions: `make=` creates the wrapper,
 and `view=` returns the `Memberlist` inside a wrapper. The same seed produces the same run. The
 simulator calls the same input methods, such as `receive_datagram`, as the I/O layer of a real
-process.
+process. With `disk=`, a wrapper can keep durable state, such as a Raft log.
 
     start(5) / add("n6") / join("n6", "n1")     start and join members
     call(name, "leave") ...                     call any input method by name
     crash(name) / restart(name, address=)       crash and restart a member
+    set_clock(name, rate) / crash_on_write(name, operations)
     cut / partition / heal / slow / throttle / pause / resume / conditions(loss=, ...)
     run(seconds) / run_until(condition, within)
     machine(name) / events(kind) / converged() / informed(name) / detections / digest()

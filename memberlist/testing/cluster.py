@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import hashlib
 import zlib
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from random import Random
 from typing import Any
 
@@ -32,8 +32,9 @@ from memberlist.outputs import (
 from memberlist.rosters import Roster
 from memberlist.testing.connections import Connections
 from memberlist.testing.describe import describe
+from memberlist.testing.hosts import Disk, Hosts
 from memberlist.testing.invariants import InvariantBroken, Invariants
-from memberlist.testing.network import Network, check_kind
+from memberlist.testing.network import check_kind
 
 
 @frozen(kw_only=True)
@@ -45,10 +46,11 @@ class Birth:
         address: The member's address; `(name, 0)` in a cluster whose members are addressed by name.
         config: The cluster's configuration.
         rng: The member's own random generator.
-        now: The current virtual time, in seconds.
+        now: The time on the host's clock, in seconds.
         incarnation: The member's incarnation from before a restart. The value is 0 unless the
             caller used `restart(remembered=True)` or `add(incarnation=...)`.
         known: The members to consider alive at startup, which may include this member.
+        disk: The host's disk, if the cluster was given `disk=`.
     """
 
     name: str
@@ -58,6 +60,7 @@ class Birth:
     now: float
     incarnation: int = 0
     known: tuple[Node, ...] = ()
+    disk: Any = None
 
 
 @define
@@ -96,7 +99,12 @@ def make_memberlist(birth: Birth) -> Memberlist:
     )
 
 
-class Cluster(Network):
+def _may_be_foreign(output: object) -> bool:
+    """A server's other protocols may send long bursts, and emit mutable results."""
+    return isinstance(output, SendDatagram) or type(output).__module__ != SendDatagram.__module__
+
+
+class Cluster(Hosts):
     """Members that run in virtual time, identified by simulation names such as `n1`.
 
     Attributes:
@@ -134,6 +142,7 @@ class Cluster(Network):
         view: Callable[[Any], Any] = lambda machine: machine,
         on_event: Callable[[str, Any], None] | None = None,
         by_name: bool = False,
+        disk: Callable[[Random], Disk] | None = None,
     ) -> None:
         """Create a simulated cluster that has no members yet.
 
@@ -158,7 +167,12 @@ class Cluster(Network):
             by_name: If True, members are addressed by name instead of by IP address, and
                 communicate only through `SendMessage` outputs. Messages are lost, duplicated and
                 delayed like packets.
+            disk: Creates a host's empty disk, for members that are servers with durable state.
+                Pass `raft.testing.SimulatedDisk`. Such a member loses unsynced data in a crash,
+                and joins the others when it restarts.
         """
+        if disk is not None and not callable(disk):
+            raise TypeError(f"disk must be a class or function that creates a disk, not {disk!r}")
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config.lan()
         self.view = view
@@ -174,6 +188,7 @@ class Cluster(Network):
         )
         self.watched = check
         self._make = make
+        self._make_disk = disk
         self._by_name = by_name
         self._traced = trace
         self._crc = 0
@@ -282,21 +297,26 @@ class Cluster(Network):
 
     # --- members
 
-    def start(self, count: int, *, warm: bool = True, within: float = 60.0) -> list[str]:
+    def start(
+        self, count: int, *, warm: bool = True, within: float = 60.0, clocks: Sequence[float] = ()
+    ) -> list[str]:
         """Start `count` members and return their names.
 
         Args:
             count: The number of members.
-            warm: If True, the `count` members know each other from the start. If False, the others
-                join through the first of them, and the simulation runs until all member lists
-                agree.
+            warm: If True, the `count` members get each other's records as `Birth.known`. If False,
+                the others join through the first of them, and the simulation runs until all member
+                lists agree.
             within: The timeout for convergence, in seconds.
+            clocks: The times that the first members' clocks show. The others show `now`.
 
         Raises:
             InvariantBroken: The members did not converge in time.
         """
         first = len(self._births) + 1
         names = [f"n{number}" for number in range(first, first + count)]
+        for name, reading in zip(names, clocks, strict=False):
+            self._reset_clock(name, reading)
         addresses = [self._place(name) for name in names]
         known: tuple[Node, ...] = ()
         if warm:
@@ -313,6 +333,27 @@ class Cluster(Network):
             if not self.run_until(self.converged, within):
                 self.check_convergence()
         return names
+
+    def introduce(self, *, wait: bool = True) -> None:
+        """Join the members of a warm start whose `make` function ignored `Birth.known`.
+
+        Raises:
+            InvariantBroken: `wait` is true, and they do not list each other within a minute.
+        """
+
+        def strangers() -> list[str]:
+            return [
+                name
+                for name, machine in self.machines.items()
+                if len(self.view(machine).members) < len(self._births[name].known)
+            ]
+
+        if self.disturbed:  # A fault explains a short member list.
+            return
+        for name in strangers():
+            self.join(name, *(node.name for node in self._births[name].known if node.name != name))
+        if wait and not self.run_until(lambda: not strangers(), 60.0):
+            self.check_convergence()
 
     def add(
         self,
@@ -337,20 +378,28 @@ class Cluster(Network):
             known: The members to consider alive at startup.
         """
         address = self._place(name, (called or name, 0) if self._by_name else address)
+        if self._make_disk is not None and name not in self.disks:
+            self.disks[name] = self._make_disk(Random(self.rng.getrandbits(64)))
         birth = Birth(
             name=called or name,
             address=address,
             config=self.config,
             rng=Random(self.rng.getrandbits(64)),
-            now=self.now,
+            now=self.clock(name),
             incarnation=incarnation,
             known=known,
+            disk=self.disks.get(name),
         )
         self._births[name] = birth
         self._labels.setdefault(birth.name, name)
         if self.invariants is not None:
             self.invariants.born(name, called=birth.name, known=known)
-        self.enter(name, self._make(birth))
+        machine = self._make(birth)
+        if self.watched and not hasattr(inner := self.view(machine), "incarnation"):
+            raise TypeError(
+                f"`view=` must return the Memberlist inside {name}, not a {type(inner).__name__}"
+            )
+        self.enter(name, machine)
         return name
 
     def join(self, name: str, *seeds: str) -> Any:
@@ -376,7 +425,7 @@ class Cluster(Network):
     def crash(self, name: str) -> None:
         """Kill a member's process: its sockets close and its state is lost.
 
-        Only the member's incarnation is saved, for `restart(name, remembered=True)`.
+        Its disk loses unsynced data. Its incarnation is saved for `restart(name, remembered=True)`.
         """
         self.expect(name, running=True)
         incarnation = self.view(self.machines[name]).incarnation
@@ -384,18 +433,24 @@ class Cluster(Network):
         self.disturb(name)
         self.detections[name] = Detection(self.now)
         self.connections.close_all(name)
-        self.remove(name)
+        super().crash(name)
         for subject, detection in self.detections.items():
             if subject not in self.machines:
                 self._check_complete(detection)
 
     def restart(
-        self, name: str, *, remembered: bool = False, address: Address | None = None
+        self,
+        name: str,
+        *,
+        remembered: bool = False,
+        address: Address | None = None,
+        clock: float | None = None,
+        lose_disk: bool = False,
     ) -> None:
         """Restart a member, crashing it first if it is running.
 
-        The restarted member starts with no peers in its member list, and does not join the cluster
-        automatically.
+        The restarted member starts with no peers in its member list. Only a member with a disk
+        joins the cluster automatically.
 
         Args:
             name: The member.
@@ -403,10 +458,16 @@ class Cluster(Network):
                 The cluster's `make` function receives that number, or otherwise 0, as
                 `Birth.incarnation`. A `Memberlist` starts with `Birth.incarnation` plus 1.
             address: A new address. None selects the address with which the member was last started.
+            clock: The time that the host's clock shows, as after a reboot. None keeps the clock.
+            lose_disk: Whether the host's disk is replaced with an empty one.
         """
         self.expect(name)
+        if clock is not None:
+            self._reset_clock(name, clock)
         if name in self.machines:
             self.crash(name)
+        if lose_disk:
+            self.disks.pop(name, None)
         birth = self._births[name]
         self.add(
             name,
@@ -414,6 +475,8 @@ class Cluster(Network):
             address=address or birth.address,
             incarnation=birth.incarnation if remembered else 0,
         )
+        if self.disks and (others := [other for other in self._births if other != name]):
+            self.join(name, *others)
 
     def move(self, name: str, address: Address) -> None:
         """Change the address of a running member's host, without notifying the member."""
@@ -460,7 +523,7 @@ class Cluster(Network):
             self.connections.close(name, output)
         else:
             self._event(name, output)
-        if self.invariants is not None:
+        if self.invariants is not None and not (self.disks and _may_be_foreign(output)):
             self.invariants.saw(name, output)
 
     def disturb(self, *names: str) -> None:
@@ -473,7 +536,7 @@ class Cluster(Network):
     def stepped(self, name: str, machine: Any) -> None:
         """Check the invariants of the state machine `name` after it has handled an input."""
         assert self.invariants is not None
-        self.invariants.stepped(name, machine, self.now)
+        self.invariants.stepped(name, machine, self.clock(name))
 
     def _event(self, name: str, event: Any) -> None:
         kind = type(event)

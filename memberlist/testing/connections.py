@@ -189,9 +189,13 @@ class Connections:
     def _accept(self, name: str, end: End, source: Address) -> None:
         if not self._can_notify(name, end, self._accept, source):
             return
-        end.number = number = end.machine.stream_accepted(source, self._network.now)
-        self._ends[name, number] = end
-        self._network.pump(name)
+
+        def accept() -> None:
+            end.number = number = end.machine.stream_accepted(source, self._network.clock(name))
+            self._ends[name, number] = end
+            self._network.pump(name)
+
+        self._network.until_crash(name, accept)
 
     def _opened(self, name: str, end: End, _: None) -> None:
         if self._can_notify(name, end, self._opened, None):

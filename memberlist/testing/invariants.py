@@ -32,6 +32,10 @@ from memberlist.testing.describe import describe
 OUTPUTS_MAX: Final = 200
 #: The maximum number of outputs and records that are monitored for mutation at a time.
 WATCHED_MAX: Final = 512
+#: The number of consecutive inputs after which a member's timer may still be due.
+SPINS_MAX: Final = 10_000
+#: The rounding error of a host's clock, in seconds.
+ROUNDING: Final = 1e-6
 
 #: Maps each event class that carries a member's record to whether the record's incarnation must be
 #: greater than the incarnation that was last reported for that member.
@@ -71,7 +75,7 @@ class Invariants:
     | `datagram-size` | no packet exceeds the configured size |
     | `mutation` | outputs that `poll` has returned, and shared member records, never change |
     | `bounded` | outputs per input are limited; no member list has more members than ever existed |
-    | `busy` | after an input, no deadline is in the past |
+    | `busy` | after an input, no deadline is in the past; no timer stays due for ever |
 
     When a member forgets a peer, the checker discards the incarnation that the member last reported
     for that peer. When a member restarts, the checker discards all incarnations that the member has
@@ -93,6 +97,7 @@ class Invariants:
         self._every = every
         self._steps = 0
         self._outputs = 0
+        self._spins: dict[str, int] = {}
         self._names: set[str] = set()  # All past and present members; never iterated.
         # For each member, the incarnation and state that its events last reported for each peer.
         self._records: dict[str, dict[str, tuple[int, NodeState]]] = {}
@@ -153,10 +158,13 @@ class Invariants:
                 "bounded", f"{name} produced too many outputs for one input: {outputs}"
             )
         due = machine.next_timeout()
-        if due is not None and due < now:
+        if due is not None and due < now - ROUNDING:
             raise InvariantBroken(
                 "busy", f"{name}'s next timeout {due} is in the past at time {now}"
             )
+        self._spins[name] = self._spins.get(name, 0) + 1 if due is not None and due <= now else 0
+        if self._spins[name] > SPINS_MAX:
+            raise InvariantBroken("busy", f"{name}'s handle_timeout leaves its timeout {due} due")
         view = self._view(machine)
         own = view.incarnation
         if own < self._own.get(name, 0):
@@ -166,7 +174,7 @@ class Invariants:
         self._own[name] = own
         self._steps += 1
         if self._every and self._steps % self._every == 0:
-            machine.check_invariants()
+            (machine if hasattr(machine, "check_invariants") else view).check_invariants()
             if len(view.members) > len(self._names):
                 raise InvariantBroken("bounded", f"{name} lists more members than ever existed")
 

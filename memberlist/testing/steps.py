@@ -312,3 +312,95 @@ class Join:
         """Start the join, unless the joining member is crashed or paused."""
         if self.name in cluster.machines and not cluster.is_paused(self.name):
             cluster.join(self.name, self.seed)
+
+
+@frozen
+class Start:
+    """The first step of a scenario, which tells `play` how to start an empty cluster.
+
+    Attributes:
+        clocks: The times that the clocks of `n1`, `n2`, ... show.
+        wait: Whether the next step waits until the members know each other. Only members with
+            disks can go without, so that faults strike while they form a cluster.
+    """
+
+    clocks: tuple[float, ...] = ()
+    wait: bool = True
+    pace: ClassVar[float] = 0.0
+
+    def happen(self, cluster: Any) -> None:
+        """Do nothing, because the members have started."""
+
+
+@frozen
+class Partition:
+    """A step that partitions the members `names` from the others."""
+
+    names: tuple[str, ...]
+
+    def happen(self, cluster: Any) -> None:
+        """Replace any earlier partition."""
+        cluster.partition(self.names)
+
+
+@frozen
+class CrashAll:
+    """A step that crashes all members at once, as a power failure does."""
+
+    def happen(self, cluster: Any) -> None:
+        """Crash the running members."""
+        for name in list(cluster.machines):
+            cluster.crash(name)
+
+
+@frozen
+class CrashOnWrite:
+    """A step that schedules a crash of `name` after `operations` more disk writes and syncs."""
+
+    name: str
+    operations: int = 1
+    pace: ClassVar[float] = 0.0
+
+    def happen(self, cluster: Any) -> None:
+        """Schedule the crash, if the member is running and has a disk."""
+        cluster.expect(self.name)
+        if self.name in cluster.machines and self.name in cluster.disks:
+            cluster.crash_on_write(self.name, self.operations)
+
+
+@frozen
+class LoseDisk(Restart):
+    """A step that restarts the member `name` with an empty disk."""
+
+    def happen(self, cluster: Any) -> None:
+        """Replace the disk and restart the member."""
+        cluster.restart(self.name, lose_disk=True)
+
+
+#: The default time, in seconds, for servers to form a cluster or to replace one of them.
+REPAIR_TIME = 20.0
+
+
+@frozen
+class Recover:
+    """A step that ends all faults, restarts and joins the members, and waits for `seconds`."""
+
+    seconds: float = REPAIR_TIME
+    pace: ClassVar[float] = 0.0
+
+    def happen(self, cluster: Any) -> None:
+        """End the faults and wait. A member that has left does not rejoin."""
+        cluster.heal()
+        cluster.conditions(loss=0.0, duplication=0.0, reordering=0.0)
+        for name in cluster.names:
+            if name not in cluster.machines:
+                cluster.restart(name, remembered=True)
+            if name in cluster.disks:
+                cluster.crash_on_write(name, None)
+            cluster.slow(name, 0.0)
+            cluster.throttle(name, None)
+            cluster.resume(name)
+        here = [name for name in cluster.names if not cluster.has_left(name)]
+        for name in here[1:]:
+            cluster.join(name, here[0])
+        cluster.run(self.seconds)
