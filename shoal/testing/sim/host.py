@@ -221,6 +221,8 @@ class Host:
     def begin(self) -> Process:
         """Power the host on, and return a new `Process` that replaces the host's previous one."""
         self.is_off = False
+        while self.process.on_replaced:
+            self.process.on_replaced.pop()()
         self.process = Process(self.name, self.process.life + 1, self.clock)
         self.process.cwd = str(self.directory)
         self.thread = Context()

@@ -10,9 +10,12 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from pathlib import Path
+from random import Random
 from tempfile import gettempdir
 from typing import TYPE_CHECKING, Any, TypeVar, cast
+from weakref import ref
 
 from attrs import define, evolve
 
@@ -172,6 +175,21 @@ class TappedConnection(InboundConnection):
         super()._reply(number, answer)
 
 
+def _free_data(reference: Callable[[], Any]) -> None:
+    """Free the keys, history, sessions and log of a dead process's `ReplicatedStore`.
+
+    The process's tasks must stay referenced (see `Loop.keep`), and reach these objects by many
+    paths. So each object is reset in place, which leaves it valid for `Loop.end`.
+    """
+    if (replicated := reference()) is not None:
+        replica, raft = replicated.replica, replicated.raft
+        replica.drop_digest()
+        replica.store.__init__()
+        replica.sessions.__init__()
+        for each in (raft, replicated):
+            each.__init__(raft.id, raft.config, rng=Random(0), now=0.0)
+
+
 class SimulatedService(StoreServer):
     """A store server that also reports its Raft messages to the recorder of a replay."""
 
@@ -179,6 +197,7 @@ class SimulatedService(StoreServer):
         super().__init__(*arguments)
         self.name = self._machine.name
         self._network = current().world.network
+        current().process.on_replaced.append(partial(_free_data, ref(self._store)))
 
     def _accept(self) -> InboundConnection:
         return TappedConnection(self)

@@ -80,6 +80,8 @@ class Process:
         self.failed_tasks: list[tuple[asyncio.Task[Any], float]] = []
         self.interruption: BaseException | None = None
         self.held: list[Callable[[], object]] = []
+        #: Functions that free memory once the next process starts on the host.
+        self.on_replaced: list[Callable[[], object]] = []
         self.handler: Callable[..., object] | None = None
         self.signal_handlers: dict[int, Any] = {}
         self.loop_signal_handlers: dict[int, Callable[[], object]] = {}
