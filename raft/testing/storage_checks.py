@@ -140,6 +140,10 @@ class PersistModel:
         commit = self._rng.randint(min(max(old.hard_state.commit, behind), last), last)
         return term, commit, last
 
+    def _hard_state(self, term: int, commit: int) -> HardState:
+        old = self.states[-1].hard_state
+        return HardState(term, old.voted_for if term == old.term else None, commit)
+
     def _vote(self) -> Persist:
         term, commit, _ = self._bounds()
         return self.put(HardState(term + 1, "n2", commit))
@@ -155,7 +159,7 @@ class PersistModel:
             Entry(term, index, rng.randbytes(rng.randint(0, 30)))
             for index in range(first, first + rng.randint(1, 6))
         ]
-        return self.put(HardState(term, None, commit), Entries.of(made), None, truncate_from)
+        return self.put(self._hard_state(term, commit), Entries.of(made), None, truncate_from)
 
     def _snapshot_of_leader(self) -> Persist:
         """Return a `Persist` that installs a leader's snapshot, which is ahead of the log."""
@@ -163,7 +167,7 @@ class PersistModel:
         index = last + self._rng.randint(1, 5)
         data = self._rng.randbytes(self._rng.randint(0, 80))
         snapshot = Snapshot(index, term, _VOTERS, 1, data)
-        return self.put(HardState(term, None, index), NO_ENTRIES, snapshot, index + 1)
+        return self.put(self._hard_state(term, index), NO_ENTRIES, snapshot, index + 1)
 
     def _snapshot_of_own(self) -> Persist:
         """Return a `Persist` with a snapshot at a random committed entry in the log.
@@ -176,11 +180,11 @@ class PersistModel:
         log = old.entries
         first = max(log.first_index, old.snapshot.index + 1 if old.snapshot else 1)
         if not log or commit < first:
-            return self.put(HardState(term, None, commit))
+            return self.put(self._hard_state(term, commit))
         index = self._rng.randint(first, commit)
         data = self._rng.randbytes(self._rng.randint(0, 80))
         snapshot = Snapshot(index, log.term_at(index), _VOTERS, 1, data)
-        return self.put(HardState(term, None, commit), snapshot=snapshot)
+        return self.put(self._hard_state(term, commit), snapshot=snapshot)
 
 
 # --- single checks

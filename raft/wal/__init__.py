@@ -50,9 +50,17 @@ for recovery to be correct after a crash at any moment:
 
 from __future__ import annotations
 
-from raft.wal.errors import SnapshotMissing, WalCorrupted, WalDamaged, WalFailed, WalForeign
+from raft.wal.errors import (
+    SnapshotMissing,
+    WalCorrupted,
+    WalDamaged,
+    WalFailed,
+    WalForeign,
+    WriteRefused,
+)
 from raft.wal.files import Files
 from raft.wal.groups import GroupStorage
+from raft.wal.guard import WriteGuard
 from raft.wal.reading import LogContents, read_log, salvage
 from raft.wal.records import SnapshotMarker
 from raft.wal.recovered import Recovered, TornTail
@@ -79,6 +87,8 @@ __all__ = [
     "WalForeign",
     "WalStorage",
     "WalWriter",
+    "WriteGuard",
+    "WriteRefused",
     "read_log",
     "salvage",
 ]

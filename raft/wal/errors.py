@@ -86,3 +86,21 @@ class WalForeign(RaftError):
 
 class WalFailed(RaftError):
     """An earlier write failed, so the contents of the disk are unknown: open the log again."""
+
+
+class WriteRefused(RaftError):
+    """A write would undo durable state. Stop the server that emitted it; the storage is intact.
+
+    Attributes:
+        effect: What the write would do.
+    """
+
+    def __init__(self, effect: str) -> None:
+        super().__init__(effect)
+        self.effect = effect
+
+    def __str__(self) -> str:
+        return (
+            f"the write would {self.effect}. Nothing was changed. Start the server from this"
+            " storage, with `storage=` or `stored=`, or give a new server an empty storage"
+        )

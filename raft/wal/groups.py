@@ -21,6 +21,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterable
+from copy import copy
 from hashlib import sha256
 from typing import Final
 
@@ -32,9 +33,10 @@ from raft.membership.configuration import Configuration
 from raft.outputs import Persist, PersistGroups
 from raft.packing import describe_number
 from raft.server.log import Log
-from raft.stored import HardState, Snapshot, Stored
-from raft.wal.errors import WalFailed
+from raft.stored import NOTHING_STORED, HardState, Snapshot, Stored
+from raft.wal.errors import WalFailed, WriteRefused
 from raft.wal.files import Files
+from raft.wal.guard import WriteGuard
 from raft.wal.records import Body, SnapshotMarker, decode_body, encode_body
 from raft.wal.streaming import LogStorage, SnapshotFiles
 
@@ -184,6 +186,7 @@ class GroupStorage:
             self._recover(log.load())
         except (ValueError, TypeError) as error:
             raise StoredInvalid(f"the log is not a valid GroupStorage log: {error}") from None
+        self._guards = {name: WriteGuard(unverified(self, name)) for name in self._states}
         if self._files is not None:
             self._files.delete_all_but({self._path(name) for name in self._states})
 
@@ -244,6 +247,7 @@ class GroupStorage:
             ValueError: `writes` is empty, or comes from a removed replica that was added again
                 without its `stored` state. Nothing is written.
             WalFailed: An earlier write failed.
+            WriteRefused: See `WriteGuard.admit`. Nothing is written.
         """
         writes = tuple(writes)
         if not writes:
@@ -251,6 +255,7 @@ class GroupStorage:
         if self._has_failed:
             raise WalFailed("an earlier write failed: open the storage again")
         self._check_tombstones(writes)
+        self._admit(writes)
         self._has_failed = True
         first, position, records = self._index + 1, self._position, []
         with_files = [
@@ -284,6 +289,30 @@ class GroupStorage:
             files.delete_all_but(kept)
         elif path not in kept:  # The running replica may be writing other files.
             files.scoped(path.rpartition(".")[0] + ".").delete_all_but(())
+
+    def _admit(self, writes: tuple[PersistGroups, ...]) -> None:
+        """Advance the groups' guards, or none of them. A removed group may start again."""
+        changed: dict[str, WriteGuard | None] = {}
+
+        def copy_of(name: str) -> WriteGuard:
+            guard = changed.get(name, self._guards.get(name))
+            return WriteGuard(NOTHING_STORED) if guard is None else copy(guard)
+
+        for write in writes:
+            for source, target in write.copies:
+                changed[target] = copy_of(source)
+            changed.update(dict.fromkeys(write.removed))
+            for group, persist in write.persists:
+                guard = changed[group] = changed.get(group) or copy_of(group)
+                try:
+                    guard.admit((persist,))
+                except WriteRefused as error:
+                    raise WriteRefused(f"{error.effect} in the group {group!r}") from None
+        for name, advanced in changed.items():
+            if advanced is None:
+                self._guards.pop(name, None)
+            else:
+                self._guards[name] = advanced
 
     def _check_tombstones(self, writes: tuple[PersistGroups, ...]) -> None:
         """After a restart, `Groups.add` sees a tombstone only through `Stored.group_record`."""

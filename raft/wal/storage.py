@@ -18,8 +18,10 @@ from raft.outputs import Persist
 from raft.stored import SnapshotData, Stored
 from raft.wal.errors import WalFailed
 from raft.wal.files import Files
+from raft.wal.guard import WriteGuard
 from raft.wal.names import WATERMARK, segment_name, snapshot_name, snapshot_names
 from raft.wal.reading import read_log
+from raft.wal.record_file import RecordFile
 from raft.wal.writer import SEGMENT_BYTES, WalWriter
 
 #: Maximum number of watermarks (records of how far the log is durable) that are appended to the
@@ -35,7 +37,8 @@ class WalStorage:
     call, so that they share one sync.
 
     Args:
-        disk: The directory with the files.
+        disk: The directory with the files. Lock it, as `shoal.disk.Directory` does: opening a log
+            that is in use damages it.
         log_id: 16 random bytes, for a new log; an existing log keeps its ID.
         segment_bytes: Size in bytes at which a segment file is full and a new segment is started.
         trailing: Number of recent entries to keep in the log although the snapshot covers them. A
@@ -82,6 +85,7 @@ class WalStorage:
         self._has_failed = self._is_closed = False
         contents = read_log(disk, trailing=trailing)
         self.recovered, self.stored = contents.recovered, contents.stored
+        self._guard = WriteGuard(contents.stored)
         self._is_taken = False
         # Names of the current snapshot's file ("" without a snapshot), and of files to delete.
         self._snapshot = contents.snapshot_file
@@ -139,6 +143,7 @@ class WalStorage:
         Raises:
             ValueError: `persists` is empty, an entry is too large, or the log is closed.
             WalFailed: An earlier write failed.
+            WriteRefused: See `WriteGuard.admit`. Nothing is written.
         """
         persists = tuple(persists)
         if not persists:
@@ -150,6 +155,7 @@ class WalStorage:
                 "an earlier write failed: reopen the log and restart the server from the "
                 "recovered state"
             )
+        self._guard.admit(persists)
         self._has_failed = True
         vars(self).pop("stored", None)
         disk, writer = self._disk, self._writer
@@ -172,6 +178,14 @@ class WalStorage:
         self._clean()
         self._has_failed = False
         return persists[-1].seq
+
+    def load_discovery(self) -> bytes | None:
+        """Return the state of `raft.discovery`, or None."""
+        return RecordFile(self._disk, "discovery").load()
+
+    def save_discovery(self, data: bytes) -> None:
+        """Make the state of `raft.discovery` durable."""
+        RecordFile(self._disk, "discovery").save(data)
 
     def close(self) -> None:
         """Close the log, so that further writes are rejected.

@@ -8,10 +8,10 @@ unreferenced files, but never a reference to a missing file.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import count
-from typing import Final, Protocol
+from typing import Final, Protocol, cast
 from zlib import crc32
 
 from attrs import evolve
@@ -20,6 +20,8 @@ from raft.outputs import Persist, SnapshotChunkRequested
 from raft.stored import Snapshot, SnapshotData, SnapshotFile, Stored
 from raft.wal.errors import WalDamaged, WalFailed
 from raft.wal.files import Files
+from raft.wal.guard import WriteGuard
+from raft.wal.storage import WalStorage
 
 #: Maximum size in bytes of the chunks that `SnapshotFiles.read` yields.
 READ_BYTES: Final = 1 << 20
@@ -221,6 +223,7 @@ class StreamingStorage:
     def __init__(self, log: LogStorage, disk: Files) -> None:
         self._log = log
         self._has_failed = False
+        self._guard = WriteGuard(self.stored)
         self.snapshots = SnapshotFiles(disk)
         self.snapshots.delete_all_but([self.snapshots.verify(self.stored)])
 
@@ -233,18 +236,30 @@ class StreamingStorage:
         """Return the stored state, including every completed write."""
         return evolve(self._log.load(), streaming=True)
 
+    @property
+    def load_discovery(self) -> Callable[[], bytes | None]:
+        """The log's `WalStorage.load_discovery`; absent if the log has none."""
+        return cast("WalStorage", self._log).load_discovery
+
+    @property
+    def save_discovery(self) -> Callable[[bytes], None]:
+        """The log's `WalStorage.save_discovery`; absent if the log has none."""
+        return cast("WalStorage", self._log).save_discovery
+
     def write(self, persists: Iterable[Persist]) -> int:
         """Make `Persist`s durable; return the `seq` to pass to `Raft.persisted`.
 
         Raises:
             ValueError: `persists` is empty.
             WalFailed: An earlier write failed.
+            WriteRefused: See `WriteGuard.admit`. Nothing is written.
         """
         persists = tuple(persists)
         if not persists:
             raise ValueError("persists is empty: there is nothing to write")
         if self._has_failed:
             raise WalFailed("an earlier write failed: open the storage again")
+        self._guard.admit(persists)
         self._has_failed = True
         vars(self).pop("stored", None)
         self.snapshots.store_chunks(persists)

@@ -149,7 +149,7 @@ def test_the_error_has_the_number_of_voters_of_the_last_configuration():
     disk = SimulatedDisk(Random(1))
     alone = Entries(3, ((3, 1),), (b"", b""), ((3, Configuration(("n1",))), (4, None)))
     log = open_log(disk)
-    log.write([entry(1), entry(2), Persist(3, HardState(1), alone)])
+    log.write([entry(1), entry(2), Persist(3, HardState(1, "n1", 2), alone)])
     log.write([snapshot(2)])  # with the earlier configuration
     disk.delete("00000001.wal")
 

@@ -31,7 +31,9 @@ def write(*persists, disk=None):
     disk = disk or SimulatedDisk(Random(1))
     log, offsets = open_log(disk), []
     name = max(name for name in disk.names() if name.endswith(".wal"))
+    commit = 0
     for persist in persists:
+        commit = persist.hard_state.commit = max(commit, persist.hard_state.commit)
         offsets.append(len(disk.read(name)))
         log.write([persist])
     return disk, offsets
@@ -42,7 +44,7 @@ def entries(first, last):
 
 
 def in_term(term, index, commit):
-    return Persist(1, HardState(term, None, commit), Entries(index, ((index, term),), (b"y",)))
+    return Persist(1, HardState(term, "n1", commit), Entries(index, ((index, term),), (b"y",)))
 
 
 def index_in(data):
@@ -95,7 +97,7 @@ def test_a_snapshot_replaces_a_longer_log_that_conflicts_with_the_snapshot():
 
 @pytest.mark.parametrize(("term", "commit", "left"), [(1, 0, 3), (2, 2, 3), (2, 0, 2)])
 def test_entries_are_joined_across_a_lost_record_only_if_the_logs_match(term, commit, left):
-    vote = Persist(1, HardState(term, "n2", commit), NO_ENTRIES)
+    vote = Persist(1, HardState(term, "n1", commit), NO_ENTRIES)
     disk, offsets = write(entry(1), in_term(1, 2, commit), vote, in_term(term, 3, commit))
     disk.flip(FIRST, offsets[2], 1)
 
@@ -183,7 +185,7 @@ def test_a_snapshot_without_a_record_is_extended_with_the_later_entries():
     disk, _ = write(*entries(1, 3), snapshot(3))
     write(entry(4), snapshot(4), disk=disk)
     two = Configuration(("n1", "n2"))
-    change = Persist(1, HardState(1, None, 4), Entries(5, ((5, 1),), (b"",), ((5, two),)))
+    change = Persist(1, HardState(1, "n1", 4), Entries(5, ((5, 1),), (b"",), ((5, two),)))
     _, offsets = write(change, entry(6), snapshot(6, two), *entries(7, 8), disk=disk)
     disk.flip("00000003.wal", offsets[2], 1)
 
