@@ -69,7 +69,7 @@ class LogDirectory(WalStorage):
     """
 
     def __init__(
-        self, path: Path, *, segment_bytes: int = SEGMENT_BYTES, trailing: int = 1024
+        self, path: str | os.PathLike[str], *, segment_bytes: int = SEGMENT_BYTES, trailing: int = 1024
     ) -> None:
         self._directory = Directory(path)
         log_id = os.urandom(16)
@@ -120,8 +120,10 @@ class Directory(Files):
         ValueError: An operation was called after `close`.
     """
 
-    def __init__(self, path: Path) -> None:
-        self._path = path
+    def __init__(self, path: str | os.PathLike[str]) -> None:
+        if not os.fspath(path):
+            raise ValueError("path is empty: name a directory for the log")
+        self._path = path = Path(path)
         # The open files: the watermark file, and the most recently written other file.
         self._open: dict[str, _Open] = {}
         # Held during each operation, so that `close` on another thread waits for a write.
