@@ -1,5 +1,7 @@
 """A replicated, ordered key-value tree with revisions, watches, sessions and transactions.
 
+`Replica` runs the store on `raft.statemachine`, including expiry, watches and snapshots.
+
 `Store` is a deterministic state machine for a replicated log. The store performs no I/O, sets no
 timers and never reads the system clock. The store follows this contract:
 
@@ -95,6 +97,7 @@ if TYPE_CHECKING:
         Txn,
         Unknown,
         Unlock,
+        seconds,
     )
     from kvstore.config import Config
     from kvstore.entry import Entry
@@ -136,6 +139,7 @@ if TYPE_CHECKING:
         Unsupported,
         VersionMismatch,
     )
+    from kvstore.replica import Replica
     from kvstore.results import (
         AnswerTooLarge,
         Applied,
@@ -239,6 +243,7 @@ __all__ = [
     "RebaseOk",
     "Refusal",
     "RenewOk",
+    "Replica",
     "Result",
     "Right",
     "Role",
@@ -291,6 +296,7 @@ __all__ = [
     "legacy_token",
     "parse_rules",
     "read_command",
+    "seconds",
 ]
 
 # Names are loaded on first use, so that importing one module does not import all of them.
@@ -356,6 +362,7 @@ _HOMES = {
         "Txn",
         "Unknown",
         "Unlock",
+        "seconds",
     ),
     "config": ("Config",),
     "entry": ("Entry",),
@@ -397,6 +404,7 @@ _HOMES = {
         "Unsupported",
         "VersionMismatch",
     ),
+    "replica": ("Replica",),
     "results": (
         "AnswerTooLarge",
         "Applied",

@@ -53,6 +53,16 @@ KEEP: Final = Keep.KEEP
 If the command creates the key, `KEEP` means an empty value, flags of 0, no owner or no TTL.
 """
 
+
+def seconds(duration: float) -> int:
+    """Convert seconds to milliseconds, the unit of every `ttl` and `lock_delay` in a command.
+
+    >>> Put("cache", b"x", ttl=seconds(1.5)).ttl
+    1500
+    """
+    return round(duration * 1000.0)
+
+
 OnEnd: TypeAlias = Literal["release", "delete"]
 SequenceMode: TypeAlias = Literal["counter", "revision"]
 Target: TypeAlias = Literal["exists", "value", "create", "mod", "version", "lock", "owner", "flags"]

@@ -41,6 +41,8 @@ def check_types(command: object) -> None:
             wanted = " or ".join(_NAMES.get(each, each.__name__) for each in types)
             found = _NAMES.get(type(value), type(value).__name__)
             advice = "".join(_ADVICE.get((type(value), each), "") for each in types)
+            if name in ("ttl", "lock_delay"):
+                advice = ": pass milliseconds, such as kvstore.seconds(30)"
             raise TypeError(f"{kind.__name__}.{name} must be {wanted}, not {found}{advice}")
         for item in value if type(value) is tuple else ():
             if not _fits(item, get_args(hint)[0]):

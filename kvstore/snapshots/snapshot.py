@@ -233,8 +233,11 @@ def _frames(
     """
     written = header | {_MINOR_NAME: MINOR, _SINCE_NAME: since}
     yield writer.frame(HEADER, pack_list(sorted(written.items())))
-    # The digest of the state is accumulated from the rows as they are written.
-    digest = header_hash(header)
+    # The digest of the state is accumulated from the rows as they are written. Names that begin
+    # with "snapshot." are not part of the state.
+    digest = header_hash(
+        {name: header[name] for name in header if not name.startswith("snapshot.")}
+    )
     for part in hashes or ():
         digest += part
         yield None

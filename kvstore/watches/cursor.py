@@ -92,6 +92,19 @@ class WatchCursor:
         if self.place is None:
             self._go_to(sequence)
 
+    def move(self, history: History, end: int, newest: int) -> None:
+        """Continue in a later `history`; the former ended at `end`, with the revision `newest`."""
+        if self.place == _LOST:
+            return
+        known = max(newest, (self.spec.from_revision or 0) - 1)
+        if known < history.floor:
+            self._go_to(_LOST, self._place_revision)
+        elif self.place is not None and known == newest:
+            self._go_to(history.first_after(known) - (end - self.place), self._place_revision)
+        else:
+            first = history.first_after(known)
+            self._go_to(first if first < history.sequence else None)
+
     def lose(self) -> None:
         """Drop the pending changes, and report at the next poll that changes were lost."""
         self.pending.clear()

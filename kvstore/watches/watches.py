@@ -320,6 +320,36 @@ class Watches:
             self._ready.pop(id, None)
         return batch
 
+    def drain(self, now: float) -> Iterator[WatchBatch | WaitDone]:
+        """Call `handle_timeout`, and yield what `poll` returns until nothing is ready."""
+        self.handle_timeout(now)
+        while ready := self.ready():
+            for id_ in ready:
+                if id_ in self._ready and (item := self.poll(id_)) is not None:
+                    yield item
+
+    def advance(self, store: Store) -> None:
+        """Replace the watched store with a later state of the same log.
+
+        Blocking queries continue, and so does each watch whose missed changes are in the new
+        store's history. The other watches are lost. For an earlier state, this is `reset`.
+        """
+        _check_store(store)
+        self._distribute()
+        end, newest = self._end, self._newest
+        if store.state.newest < newest:
+            self.reset(store)
+            return
+        history = store.state.tree.history
+        self._store, self._end, self._newest = store, history.sequence, store.state.newest
+        for id_, watcher in self._all.items():
+            if isinstance(watcher, Wait):
+                if self._is_news(watcher):
+                    self._finish(watcher)
+            else:
+                watcher.move(history, end, newest)
+                self._ready[id_] = None
+
     def reset(self, store: Store) -> None:
         """Replace the watched store with `store`, for example after restoring a snapshot.
 

@@ -347,6 +347,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "RebaseOk",
         "Refusal",
         "RenewOk",
+        "Replica",
         "Result",
         "Right",
         "Role",
@@ -400,6 +401,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "legacy_token",
         "parse_rules",
         "read_command",
+        "seconds",
     ),
     "kvstore.testing": (
         "STEPS_MAX",

@@ -1,0 +1,220 @@
+"""`Replica`: the store as an application of `raft.statemachine`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from typing import Final, NoReturn
+
+from attrs import evolve
+
+from kvstore.codec.codec import MESSAGE_SIZE_MAX, encode_result, read_command
+from kvstore.commands import Command, Configure, DropToken, Rebase, SetToken, Tick, Unknown
+from kvstore.config import Config
+from kvstore.refusals import Unsupported
+from kvstore.results import AnswerTooLarge, Result
+from kvstore.snapshots.export import Scalar, View
+from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
+from kvstore.state.deadlines import Deadlines
+from kvstore.store import Store, StoreImporter
+from kvstore.watches.watches import Watches
+
+#: The feature level of application version 1. It never changes, because logs are replayed and
+#: releases run side by side. A later level needs `supported_versions` and `upgrade`.
+LEVEL: Final = 4
+
+#: `raft.statemachine` skips this many log indexes when a cluster starts from a backup.
+_RESTORE_GAP: Final = 1 << 32
+_LOG_INDEX: Final = "snapshot.log_index"
+
+
+class Replica:
+    """A replicated store: pass one to each `raft.statemachine.InlineStateMachine`.
+
+    Give the server's `submit` and `query` the bytes from `encode_command`, and read their results
+    with `decode_result`. Sessions, keys and tokens expire on the cluster's time, so a command's
+    own `now` is ignored. Invalid bytes, `Tick`, `Rebase` and a query that writes return a
+    `Refusal`. A result over 64 MiB becomes `AnswerTooLarge`.
+
+    A new store has the default `Config`; submit `Configure` to change it. The feature level stays
+    at 4: a lower one is raised, and a higher one is refused.
+
+    Only the server calls the methods. Use `store` and `watches` on the thread that runs it.
+
+    Args:
+        watches_max: The limit on this replica's watches and blocking queries.
+
+    Attributes:
+        watches: This replica's watches and blocking queries.
+    """
+
+    time_from_version = 1
+
+    def __init__(self, *, watches_max: int = 1_000_000) -> None:
+        self._store: Store = _ReplicatedStore(Config(feature_level=LEVEL))
+        # Of the last command. It is below the store's index if the data came from another log.
+        self._log_index = 0
+        # Queries do not advance the clock, so a token's expiry needs an entry too.
+        self._tokens = Deadlines()
+        self.watches = Watches(self._store, watches_max=watches_max)
+
+    @property
+    def store(self) -> Store:
+        """This replica's data, for reads that may be stale. A restore replaces the object."""
+        return self._store
+
+    def apply(self, index: int, command: bytes, now: float) -> bytes:
+        """Execute an encoded command at the cluster's time `now`; return the encoded result."""
+        decoded, _, actor = read_command(command)
+        self._rebase(now)
+        result = self._execute(index, _admitted(decoded), _round_up(now), actor)
+        if type(decoded) is SetToken:
+            self._schedule(decoded.token.accessor)
+        elif type(decoded) is DropToken:
+            self._schedule(decoded.accessor)
+        return _encode(result)
+
+    def query(self, query: bytes) -> bytes:
+        """Execute an encoded read with its actor's permissions; return the encoded result."""
+        if not isinstance(query, bytes):
+            raise TypeError(f"query must be bytes from encode_command, not {type(query).__name__}")
+        command, _, actor = read_command(query)
+        if type(command) is Unknown:
+            return _encode(Unsupported(command.kind, command.reason))
+        return _encode(self._store.query(command, actor=actor, answer_max=MESSAGE_SIZE_MAX))
+
+    def next_deadline(self) -> float | None:
+        """Return the cluster's time at which the next session, key or token expires."""
+        due = [each for each in (self._store.next_deadline, self._tokens.next) if each is not None]
+        return max(0, min(due) - self._store.clock_offset) / 1000 if due else None
+
+    def expire(self, index: int, now: float) -> None:
+        """Expire about 1,000 of the sessions and keys that are due."""
+        self._rebase(now)
+        self._execute(index, Tick(), _round_down(now), None)
+
+    def state_digest(self) -> bytes:
+        """Return `Store.digest` as bytes."""
+        return self._store.digest().to_bytes(8)
+
+    def snapshot(self) -> bytes:
+        """Return the whole state, in the format of `SnapshotWriter`."""
+        return b"".join(self.snapshot_chunks())
+
+    def snapshot_chunks(self) -> Iterator[bytes]:
+        """Yield a `snapshot` in chunks."""
+        with SnapshotWriter(_IndexedView(self._store.view(), self._log_index)) as chunks:
+            yield from chunks
+
+    def restore(self, data: bytes, now: float | None = None) -> None:
+        """Replace the state with a snapshot of a replica or of any `Store`.
+
+        Args:
+            data: The snapshot.
+            now: The cluster's time at the snapshot, from which imported TTLs continue.
+
+        Raises:
+            DecodeError: `data` is not an intact snapshot. Nothing has changed.
+        """
+        self.restore_chunks([data], now)
+
+    def restore_chunks(self, chunks: Iterable[bytes], now: float | None = None) -> None:
+        """Like `restore`, for a snapshot in chunks."""
+        log_index: Scalar = None
+
+        def begin(header: Mapping[str, Scalar], since: int | None) -> StoreImporter:
+            nonlocal log_index
+            log_index = header.get(_LOG_INDEX)
+            return _ReplicatedStore.importer(header, since)
+
+        reader = SnapshotReader(begin)
+        for chunk in chunks:
+            reader.feed(chunk)
+        store = self._store = reader.finish()
+        if type(log_index) is int:
+            self._log_index = log_index
+        else:
+            self._log_index, now = store.applied_index, now or 0.0
+            Store.upgrade(store, evolve(store.config, feature_level=LEVEL))
+        if now is not None:
+            self._rebase(now)
+        self._tokens = Deadlines()
+        for accessor in store.acl.tokens:
+            self._schedule(accessor)
+        self.watches.advance(store)
+
+    def _execute(self, index: int, command: Command, now: int, actor: str | None) -> Result:
+        store, step = self._store, max(1, index - self._log_index)
+        if step >= _RESTORE_GAP:
+            # Clients may know revisions that the backup lacks, and must not resume from them.
+            Store.skip_to(store, max(store.applied_index, store.state.newest) + step - 1)
+            step = 1
+        applied = Store.apply(
+            store,
+            command,
+            index=store.applied_index + step,
+            now=now,
+            actor=actor,
+            answer_max=MESSAGE_SIZE_MAX,
+        )
+        self._log_index = index
+        self.watches.publish(applied)
+        for accessor in self._tokens.due(store.clock, len(self._tokens.table)):
+            self._tokens.disarm(accessor)
+        return applied.result
+
+    def _rebase(self, now: float) -> None:
+        """Continue the clock of imported data. Along one log, this changes nothing."""
+        state = self._store.state
+        state.offset = max(state.offset, state.clock - _round_up(now))
+
+    def _schedule(self, accessor: str) -> None:
+        token = self._store.acl.tokens.get(accessor)
+        if token is None or token.expires is None or token.expires <= self._store.clock:
+            self._tokens.disarm(accessor)
+        else:
+            self._tokens.put(accessor, token.expires)
+
+
+class _ReplicatedStore(Store):
+    __slots__ = ()
+
+    def _refuse(self, *_: object, **__: object) -> NoReturn:
+        raise TypeError(
+            "a replica's store changes only through the log: submit the command to the server, or"
+            " pass existing data as `initial_state`"
+        )
+
+    apply = upgrade = skip_to = continuation = _refuse
+
+
+class _IndexedView:
+    def __init__(self, view: View, log_index: int) -> None:
+        self.header = {**view.header, _LOG_INDEX: log_index}
+        self.batches, self.close = view.batches, view.close
+
+
+def _admitted(command: Command) -> Command:
+    """Return what the store applies for a submitted command; it refuses an `Unknown`."""
+    if type(command) is Tick or type(command) is Rebase:
+        return Unknown(type(command).__name__, "a replica keeps time itself")
+    if type(command) is Configure:
+        if command.config.feature_level > LEVEL:
+            return Unknown("feature_level", f"the cluster has level {LEVEL}")
+        return Configure(evolve(command.config, feature_level=LEVEL))
+    return command
+
+
+def _encode(result: Result) -> bytes:
+    # `answer_max` is compared with a lower bound of the size.
+    data = encode_result(result)
+    is_too_large = len(data) > MESSAGE_SIZE_MAX
+    return encode_result(AnswerTooLarge(MESSAGE_SIZE_MAX)) if is_too_large else data
+
+
+def _round_down(seconds: float) -> int:
+    """Return milliseconds, by way of microseconds because 1.001 * 1000 is less than 1001."""
+    return round(seconds * 1e6) // 1000
+
+
+def _round_up(seconds: float) -> int:
+    return -_round_down(-seconds)
