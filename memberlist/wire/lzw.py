@@ -10,15 +10,18 @@ Source: Welch (1984); Go `compress/lzw`.
 
 from __future__ import annotations
 
+import struct
+from collections.abc import Iterator
+from functools import cache
+
 from memberlist.errors import DecodeError
 
 CLEAR = 256
 END = 257
-_WIDTH_MAX = 12
+_WIDTH_MIN, _WIDTH_MAX = 9, 12
 _CODE_MAX = (1 << _WIDTH_MAX) - 1
-# The number of input bytes read at a time. Larger values were slower in measurements, because
-# shifting a longer integer costs more.
-_REFILL_BYTES = 15
+#: The number of codes that are decoded between two checks of the size limit.
+_RUN_MAX = 512
 
 _LITERALS = [bytes([value]) for value in range(256)] + [b"", b""]
 
@@ -26,122 +29,137 @@ _LITERALS = [bytes([value]) for value in range(256)] + [b"", b""]
 def compress(data: bytes) -> bytes:
     """Return `data` compressed with LZW; long random data grows by about 3/8 of its size.
 
-    Complexity: O(len(data)), about 80 ns per byte.
-
     >>> compress(b"A").hex()
     '00830404'
     """
-    # A key is the code of a known string, followed by one more byte.
-    table: dict[int, int] = {}
-    find = table.get
     out = bytearray()
-    bits, count = CLEAR, 9  # the unwritten bits and their number
-    width, high = 9, END  # the next code's width; the table's newest entry
-    code = -1
-    for byte in data:
-        key = code << 8 | byte
-        longer = find(key)
-        if longer is not None:
-            code = longer
-            continue
-        if code < 0:
-            code = byte
-            continue
-        bits |= code << count
-        count += width
-        code = byte
-        high += 1
-        if high == _CODE_MAX:
-            bits |= CLEAR << count
-            count += width
-            table.clear()
-            width, high = 9, END
-        else:
-            table[key] = high
-            if not high & (high - 1):
-                width += 1
-        if count >= 32:
-            whole = count >> 3
-            out += (bits & ((1 << (whole << 3)) - 1)).to_bytes(whole, "little")
-            bits >>= whole << 3
-            count &= 7
-    return bytes(out) + _ending(bits, count, width, high, code)
-
-
-def _ending(bits: int, count: int, width: int, high: int, code: int) -> bytes:
-    """Return the final bytes: the buffered bits, the pending code if any, and the end code."""
-    if code >= 0:
-        bits |= code << count
-        count += width
-        high += 1
-        if high == _CODE_MAX:
-            bits |= CLEAR << count
-            count += width
-            width = 9
-        elif not high & (high - 1):
+    bits, count = CLEAR, _WIDTH_MIN  # the unwritten bits and their number
+    for codes in _blocks(data):
+        start, width = 0, _WIDTH_MIN
+        while run := codes[start : (1 << width) - END]:
+            bits |= _pack(run, width) << count
+            count += len(run) * width
+            start += len(run)
             width += 1
-    bits |= END << count
-    count += width
-    return bits.to_bytes((count + 7) >> 3, "little")
+        out += bits.to_bytes(count // 8 + 1, "little")
+        bits, count = out.pop(), count % 8
+    if count:
+        out.append(bits)
+    return bytes(out)
 
 
-def decompress(data: bytes, limit: int) -> bytes:  # noqa: C901 - a call per code doubles it
+def _blocks(data: bytes) -> Iterator[list[int]]:
+    """Yield the codes for `data` in lists, each of which ends with `CLEAR` or `END`."""
+    codes: list[int] = []
+    if data:
+        # The table is a trie of codes. Most nodes have at most one child, so a node's first child
+        # is kept in lists, which are faster than the dict.
+        first_byte, first_child = [-1] * _CODE_MAX, [0] * _CODE_MAX
+        other_children: dict[int, int] = {}
+        code, high = data[0], END
+        for byte in data[1:]:
+            if first_byte[code] == byte:
+                code = first_child[code]
+            elif (key := byte << _WIDTH_MAX | code) in other_children:
+                code = other_children[key]
+            else:
+                codes.append(code)
+                high += 1
+                if high == _CODE_MAX:
+                    yield [*codes, CLEAR]
+                    codes, first_byte, other_children, high = [], [-1] * _CODE_MAX, {}, END
+                elif first_byte[code] < 0:
+                    first_byte[code], first_child[code] = byte, high
+                else:
+                    other_children[key] = high
+                code = byte
+        codes.append(code)
+        if high + 1 == _CODE_MAX:
+            yield [*codes, CLEAR]
+            codes = []
+    yield [*codes, END]
+
+
+def decompress(data: bytes, limit: int) -> bytes:
     """Return the decompressed `data`; fail if the result exceeds `limit` bytes.
 
     Raises:
         DecodeError: The reason is `truncated` (no end code), `bad-compression` (a code that is not
             defined) or `too-large` (more than `limit` bytes).
 
-    Complexity: O(len(data) + output); the table holds at most 8 MiB.
+    Complexity: O(len(data) + output); the table holds at most 10 MiB.
 
     >>> decompress(bytes.fromhex("00830404"), limit=100)
     b'A'
     """
-    out: list[bytes] = []
-    emit = out.append
+    out = bytearray()
     table = _LITERALS.copy()
-    define = table.append
-    size = position = bits = count = 0
-    # `high` is the code to be defined next, `known` the size of the table, and `last` the
-    # previous expansion, or empty if there is nothing to define.
-    width, mask, widen, high, known, last = 9, 511, 512, END, 258, b""
+    position, last = 0, b""  # the next bit; the previous code's string
     while True:
-        if count < width:
-            chunk = data[position : position + _REFILL_BYTES]
-            position += _REFILL_BYTES
-            bits |= int.from_bytes(chunk, "little") << count
-            count += len(chunk) << 3
-            if count < width:
-                raise DecodeError("truncated", "the LZW data has no end code")
-        code = bits & mask
-        bits >>= width
-        count -= width
-        text = table[code] if code < known else b""
-        if not text:
-            if code == CLEAR:
-                del table[258:]
-                width, mask, widen, high, known, last = 9, 511, 512, END, 258, b""
-                continue
-            if code == END:
-                return b"".join(out)
-            if code != high or not last:
-                raise DecodeError("bad-compression", f"the LZW data uses the undefined code {code}")
-            text = last + last[:1]  # a code used just as it is being defined
-        emit(text)
-        size += len(text)
-        if size > limit:
+        # Read a run of codes that have the same width.
+        del table[_CODE_MAX + 1 :]
+        width = min(len(table).bit_length(), _WIDTH_MAX)
+        count = _RUN_MAX if width == _WIDTH_MAX else (1 << width) - len(table) + (not last)
+        count = min(count, _RUN_MAX, (8 * len(data) - position) // width)
+        if not count:
+            raise DecodeError("truncated", "the LZW data has no end code")
+        texts = []
+        for code in _unpack(data, position, count, width):
+            try:
+                text = table[code]
+            except IndexError:
+                if code != len(table) or not last:
+                    raise DecodeError(
+                        "bad-compression", f"the LZW data uses the undefined code {code}"
+                    ) from None
+                text = last + last[:1]  # a code used just as it is being defined
+            texts.append(text)
+            if not text:
+                del table[END + 1 :]
+                if code == END or width > _WIDTH_MIN:
+                    break
+            elif last:
+                table.append(last + _LITERALS[text[0]])
+            last = text
+        position, last = position + len(texts) * width, text
+        out += b"".join(texts)
+        if len(out) > limit:
             raise DecodeError(
                 "too-large", f"the decompressed data exceeds the limit of {limit} bytes"
             )
-        if last:
-            define(last + text[:1])
-            known += 1
-        if high < _CODE_MAX:
-            high += 1
-            last = text
-            if high == widen:  # never 4096: `high` stops before that
-                width += 1
-                widen <<= 1
-                mask = widen - 1
-        else:
-            last = b""
+        if code == END:
+            return bytes(out)
+
+
+# A run of codes is converted as one long integer, which is several times faster than a loop over
+# the codes. Packing starts with a code in every 16 bits. It closes the gap in each pair of codes,
+# then in each pair of pairs, and so on.
+
+
+@cache
+def _steps(width: int) -> list[tuple[int, int]]:
+    """Return for each step the mask of the bits that stay, and the distance that the rest moves."""
+    steps = []
+    for codes in (1 << step for step in range(width - 1)):
+        pair = ((1 << codes * width) - 1).to_bytes(4 * codes, "little")
+        mask = int.from_bytes(pair * ((1 << width - 2) // codes), "little")
+        steps.append((mask, codes * (16 - width)))
+    return steps
+
+
+def _pack(codes: list[int], width: int) -> int:
+    bits = int.from_bytes(struct.pack(f"<{len(codes)}H", *codes), "little")
+    for mask, gap in _steps(width):
+        kept = bits & mask
+        bits = kept | (bits ^ kept) >> gap
+    return bits
+
+
+def _unpack(data: bytes, position: int, count: int, width: int) -> tuple[int, ...]:
+    size = count * width
+    bits = int.from_bytes(data[position // 8 : (position + size + 7) // 8], "little")
+    bits = bits >> position % 8 & (1 << size) - 1
+    for mask, gap in reversed(_steps(width)):
+        kept = bits & mask
+        bits = kept | (bits ^ kept) << gap
+    return struct.unpack(f"<{count}H", bits.to_bytes(2 * count, "little"))
