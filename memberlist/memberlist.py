@@ -94,8 +94,7 @@ class Memberlist:
 
     Examples:
         >>> from random import Random
-        >>> from memberlist import Config
-        >>> member = Memberlist("a", ("10.0.0.1", 7946), Config.lan(), rng=Random(), now=0.0)
+        >>> member = Memberlist("a", ("10.0.0.1", 7946), rng=Random(), now=0.0)
         >>> request = member.join([("10.0.0.2", 7946)], 0.0)
         >>> output = member.poll()
         >>> type(output).__name__, output.to  # the caller opens this connection
@@ -111,7 +110,7 @@ class Memberlist:
             transport that delivers messages to named peers. With such a transport, the member
             requests I/O only through `SendMessage`, and receives data only through
             `receive_message`. Each member's address is then `(name, 0)`.
-        config: The settings, such as `Config.lan()`.
+        config: The settings; the default equals `Config.lan()`.
         rng: The only source of randomness in the protocol: `Random()` in production, a seeded
             generator in tests. The member takes one number from `rng`, and seeds a private
             generator with that number and the member's name. Two members therefore make different
@@ -145,7 +144,7 @@ class Memberlist:
         self,
         name: str,
         address: Address | None,
-        config: Config,
+        config: Config = Config(),  # noqa: B008 - frozen
         *,
         rng: Random,
         now: float,

@@ -4,6 +4,7 @@ import json
 import math
 import random
 from collections.abc import Callable
+from random import Random
 from typing import Any
 
 import pytest
@@ -15,6 +16,7 @@ from memberlist import (
     Config,
     Event,
     MemberJoined,
+    Memberlist,
     MemberUpdated,
     MessageReceived,
     Node,
@@ -595,3 +597,7 @@ def test_packets_and_bytes_are_counted_both_ways() -> None:
 
     assert (a.stats.packets_received, a.stats.bytes_received) == (2, len(data) + 1)
     assert (a.stats.packets_sent, a.stats.bytes_sent) == (1, sum(sizes))
+
+
+def test_the_default_config_is_the_lan_preset():
+    assert Memberlist("a", None, rng=Random(1), now=0.0).config == Config.lan()
