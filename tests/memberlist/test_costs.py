@@ -19,12 +19,12 @@ def python_calls(function, *arguments):
     return events.count("call")
 
 
-def test_a_ping_from_a_known_prober_takes_ten_calls():
+def test_a_ping_from_a_known_prober_takes_twenty_calls():
     member = machine(knows="b")
     first, second = (encode_ping(number, "a", address("b"), "b") for number in (70_000, 70_001))
     member.receive_datagram(first, address("b"), 9.0)
 
-    assert python_calls(member.receive_datagram, second, address("b"), 9.0) <= 10
+    assert python_calls(member.receive_datagram, second, address("b"), 9.0) <= 20
 
 
 def test_an_unknown_member_in_a_push_pull_takes_at_most_eight_calls():

@@ -141,3 +141,11 @@ def test_every_cut_is_noticed(data: bytes) -> None:
 def test_an_undefined_code_is_refused(code: int) -> None:
     with pytest.raises(DecodeError, match=f"bad-compression: .* undefined code {code}"):
         decompress(packed([(CLEAR, 9), (code, 9), (END, 9)]), limit=10)
+
+
+@pytest.mark.parametrize("size", [0, 1, 100, 254, 255, 256, 767, 1791, 3839, 4500])
+def test_a_clear_code_may_come_anywhere(size):
+    data = random.Random(size).randbytes(size)
+    block = [(code, min((END + at).bit_length(), 12)) for at, code in enumerate([*data, CLEAR])]
+
+    assert decompress(packed([*block, *block, (END, 9)]), 2 * size) == 2 * data
