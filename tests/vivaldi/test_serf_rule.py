@@ -11,7 +11,7 @@ import pytest
 from tests.vivaldi import scenarios
 from tests.vivaldi.conftest import client, golden, listen, numbers, seconds
 from vivaldi import Client, Config, Coordinate, InvalidCoordinate, InvalidRtt, Rejection
-from vivaldi.serf_rule import OVERFLOWN, added, added_in_order, apply_force, truncated
+from vivaldi.serf_rule import OVERFLOWN, apply_force, truncated
 
 VECTORS = golden("serf_vectors.json")["coordinate"]
 
@@ -81,7 +81,6 @@ def test_a_force_moves_vector_and_height_as_serf_moves_them(case: Any) -> None:
 
 @pytest.mark.parametrize("dimensions", [3, 8])
 def test_an_update_is_a_spring_and_then_gravity(dimensions: int) -> None:
-    # The same rule twice: written out for eight dimensions, and in forces.
     config = attrs.evolve(Config.serf(dimensions=dimensions), adjustment_window=0)
     here = Coordinate(tuple([0.01 * (i + 1) for i in range(dimensions)]), 0.5, 0.0, 0.002)
     there = Coordinate(tuple([0.02 * (3 - i) for i in range(dimensions)]), 0.5, 0.0, 0.004)
@@ -111,10 +110,9 @@ class East(Random):
 @pytest.mark.slow
 @pytest.mark.parametrize("extremes", [0.0, 0.02, 0.3])
 @pytest.mark.parametrize("changes", [{}, {"gravity_rho": 1e-3, "adjustment_window": 0}])
-def test_eight_dimensions_written_out_are_the_general_rule(
+def test_a_ninth_dimension_of_zeros_changes_no_bit(
     extremes: float, changes: dict[str, Any]
 ) -> None:
-    # A ninth dimension of zeros changes no bit, but takes the general way.
     rng = Random(1)
     eight = Client(attrs.evolve(Config.serf(), **changes), rng=East())
     nine = Client(attrs.evolve(Config.serf(dimensions=9), **changes), rng=East())
@@ -253,11 +251,9 @@ def test_distances_overflow_as_durations_do() -> None:
 
 def test_the_window_is_added_from_left_to_right_on_any_python() -> None:
     # 3.12 and later compensate for rounding in `sum`, Go does not.
-    rng = Random(5)
-    for _ in range(100):
-        values = [rng.uniform(-1.0, 1.0) * 10.0 ** rng.randrange(-9, 9) for _ in range(20)]
-        assert added(values, 0.25) == added_in_order(values, 0.25)
-    assert added_in_order([1e100, 1.0, -1e100], 0.0) == 0.0
+    rule = client(Config.serf())._rule
+
+    assert [rule._adjust(residual) for residual in (1e100, 1.0, -1e100)][-1] == 0.0
 
 
 # Median and worst mean error, worst pair: what Go reached over 40 seeds.
