@@ -4,16 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Any, Final, Protocol
 
 import memberlist
 from memberlist import Address
+from serfevents.snapshots.steps import REPLACEMENT_SUFFIX
 from shoal.drivers.asyncio_driver import Driver
 from shoal.member.application import Application
 from shoal.member.list_remote import list_remote_members
 from shoal.member.log_messages import MemberLogger
 from shoal.member.seeds import resolve
+from shoal.platforms import sync_path
 from shoal.serf.snapshots import SnapshotFile
+
+_SNAPSHOT: Final = "members.snapshot"
+
+
+def forget_members(directory: Path) -> None:
+    """Delete the saved member list, with which a copy would join the original's gossip pool."""
+    for name in (_SNAPSHOT + REPLACEMENT_SUFFIX, _SNAPSHOT):
+        (directory / name).unlink(missing_ok=True)
+    sync_path(directory)
 
 
 class Driven(Protocol):
@@ -35,7 +46,7 @@ class Platform:
     def open_snapshot(self, directory: Path, log: MemberLogger) -> SnapshotFile | None:
         """Open the file in which a member remembers its peers; None to remember nothing."""
         directory.mkdir(parents=True, exist_ok=True)
-        return SnapshotFile(directory / "members.snapshot", rejoin_after_leave=True, journal=log)
+        return SnapshotFile(directory / _SNAPSHOT, rejoin_after_leave=True, journal=log)
 
     async def start_driver(
         self,

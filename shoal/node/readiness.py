@@ -57,7 +57,11 @@ def describe_bootstrap_wait(servers: Mapping[str, ServerInfo], expect: int) -> s
     if not expect and len(here) < 2:
         return "waiting to join a cluster: no other server is reachable"
     if not expect or is_bootstrapped(servers):
-        return "waiting for the leader to add this server to the cluster"
+        members = ", ".join(sorted(known.name for known in here if known.server.joined))
+        return (
+            f"waiting for the leader to add this server to the cluster (alive: {members or 'none'})"
+            "; if that cluster was lost, restart with the recovered server's address to join"
+        )
     others = [known.name for known in here if known.server.expect == expect]
     listed = ", ".join(sorted(others))
     if len(others) >= expect:

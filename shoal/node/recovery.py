@@ -24,6 +24,7 @@ from raft.entries import NO_ENTRIES
 from raft.wal import Files, SnapshotMissing, WalDamaged, read_log, salvage
 from raft.wal.names import snapshot_names
 from shoal.errors import CannotStart, describe_os_error
+from shoal.member.platform import forget_members
 from shoal.node.admin.backup_file import Header
 from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.node.cluster.lineage import successor_id
@@ -131,6 +132,7 @@ def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:
         with closing(Directory(path)) as files:
             summary, stored = _read(files, path)
             _check_recoverable(directory, summary, accept_data_loss=accept_data_loss)
+            forget_members(directory)
             cluster = _successor(summary.cluster or last_configuration(stored).cluster_id)
             if summary.damage:
                 with replacing(files, path, name_in(summary.id), cluster) as (log, bootstrap):
@@ -172,6 +174,7 @@ def restore(directory: Path, name: str, header: Header, data: bytearray) -> None
             snapshot = Snapshot(index, header.term, alone, index, memoryview(data).toreadonly())
             log.write([Persist(1, HardState(header.term, None, index), NO_ENTRIES, snapshot)])
             request_skip(log)
+        forget_members(directory)
         with suppress(FileNotFoundError):
             path.rmdir()  # on Windows, a rename cannot replace even an empty directory
         staged.rename(path)

@@ -87,8 +87,8 @@ def _recover(directory: Path, *, accept_data_loss: bool) -> int:
         print(f"The damaged files are kept in {directory / 'store.damaged-*'}.")
     print("Revisions and fencing tokens will continue above those of the lost cluster.")
     print(
-        "Start this server as before. Start the other servers with empty directories; they will "
-        "replicate the store from this server."
+        "Start this server as before; it contacts only its join addresses. Start the other servers "
+        "with empty directories, and with this server among their join addresses."
     )
     return 0
 

@@ -278,3 +278,57 @@ def test_a_client_soon_leaves_an_old_majority_that_still_serves(
             await until(lambda: is_recovered(app), 0.2)
 
     play(story)
+
+
+@pytest.mark.parametrize("way", ["recover", "restore"])
+def test_a_copy_contacts_none_of_the_saved_members(tmp_path, way):
+    async def story():
+        async with node("web") as web:
+            async with node("n1", tmp_path, join=[where(web)], expect=1) as live:
+                await live.put("key", b"")
+                assert await store(live, "backup", str(tmp_path / "backup")) == 0
+            copy = shutil.copytree(tmp_path / "n1", tmp_path / "drill")
+            if way == "restore":
+                shutil.rmtree(copy / "store")
+            argument = str(tmp_path / "backup") if way == "restore" else "--accept-data-loss"
+            assert main(["store", way, argument, str(copy)]) == 0
+
+            async with node("drill", tmp_path) as drill:
+                assert await is_recovered(drill)
+                await asyncio.sleep(0.5)
+                assert [each.name for each in drill.known] == ["drill"]
+
+    play(story)
+
+
+@pytest.mark.parametrize("kind", ["node", "connect"])
+def test_a_running_client_finds_a_recovery_at_a_known_address(tmp_path, kind, monkeypatch):
+    monkeypatch.setattr("shoal.node.client.seed_monitor.INTERVAL", 0.2)
+
+    async def story():
+        async with node("n1", tmp_path) as old, client(kind, at := where(old)) as app:
+            await app.put("key", b"")
+            await old.close()
+            assert main(["store", "recover", "--accept-data-loss", str(tmp_path / "n1")]) == 0
+            async with node("n1", tmp_path, bind=at):
+                assert await is_recovered(app)
+
+    play(story)
+
+
+def test_an_emptied_server_names_the_lost_cluster_and_prefers_the_recovered_one(tmp_path):
+    async def story():
+        async with AsyncExitStack() as stack:
+            for each in await cluster(stack, tmp_path, 3):
+                await each.close()
+        assert main(["store", "recover", str(tmp_path / "n1")]) == 0
+        shutil.rmtree(tmp_path / "n2")
+        at = {"bind": f"127.0.0.1:{free_port()}", "expect": 3}
+        async with node("n1", tmp_path) as recovered, node("n3", tmp_path) as lost:
+            async with node("n2", tmp_path, join=[where(lost)], **at) as emptied:
+                await until(lambda: "n3); if that cluster was lost" in emptied.why_not_ready())
+            async with node("n2", tmp_path, join=[where(lost), where(recovered)], **at) as emptied:
+                await until(lambda: is_ready(emptied))
+                assert await is_recovered(emptied)
+
+    play(story)
