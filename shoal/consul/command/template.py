@@ -22,6 +22,11 @@ def template(line: Line) -> int:
         )
     if line.has("dry"):
         jobs = [type(job)(job.source, None) for job in jobs]
+    taken = {job.source.resolve() for job in jobs}
+    for target in (job.target.resolve() for job in jobs if job.target):
+        if target in taken:
+            raise CommandError(f"Error! The target {target} is also a template or another target")
+        taken.add(target)
 
     def report(missing: str) -> None:
         print(f"template: waiting for {missing}", file=sys.stderr)
@@ -38,8 +43,8 @@ def template(line: Line) -> int:
 COMMAND: Final = Command(
     run=template,
     about="Renders files from services and keys, and updates them after each change. Templates "
-    "use Jinja2, with the functions service(), services(), key(), tree(), nodes() and env(). "
-    "SIGHUP reloads the templates.",
+    "use Jinja2, with the functions service(), services(), key(), tree(), nodes(), datacenters() "
+    "and env(). SIGHUP reloads the templates.",
     takes="SOURCE[:TARGET[:COMMAND]] ...",
     stopped=0,
     options=(

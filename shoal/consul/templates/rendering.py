@@ -5,12 +5,14 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 
 import jinja2
-from attrs import frozen
+from attrs import fields_dict, frozen, has
 from jinja2.ext import Extension
+from jinja2.filters import do_items
 from jinja2.lexer import TOKEN_DATA, Token, TokenStream
+from jinja2.utils import missing as no_object
 
 from shoal.consul.templates.lookups import Lookup, parse_statuses
 
@@ -40,6 +42,33 @@ class Rendered:
     text: str
     used: frozenset[Lookup]
     missing: frozenset[Lookup]
+
+
+class _UnknownField(jinja2.StrictUndefined):
+    """A field that no service, node or pair has, so even a condition on it is a mistake."""
+
+    def __repr__(self) -> NoReturn:
+        self._fail_with_undefined_error()
+
+
+class _Absent(jinja2.ChainableUndefined):
+    """An optional value, such as a key of `meta`, which a template may test but not write."""
+
+    def __new__(cls, hint: Any = None, obj: Any = no_object, name: Any = None, **_: Any) -> Any:
+        if hint or not has(kind := type(obj)):
+            return super().__new__(cls)
+        fields = ", ".join(fields_dict(kind))
+        return _UnknownField(f"a {kind.__name__.lower()} has no field {name!r}; use {fields}")
+
+    def __contains__(self, item: object) -> bool:
+        return False
+
+    def __str__(self) -> NoReturn:
+        raise jinja2.UndefinedError(
+            f"{self._undefined_message}; for an optional value, use `if` or `default`"
+        )
+
+    __iter__ = __repr__ = __str__
 
 
 class _KeepLineEndings(Extension):
@@ -76,14 +105,17 @@ class Template:
     def __init__(self, source: str, name: str) -> None:
         self._name = name
         self._environment = jinja2.Environment(
-            undefined=jinja2.ChainableUndefined,
+            undefined=_Absent,
             extensions=[_KeepLineEndings],
             keep_trailing_newline=True,
             trim_blocks=True,
             lstrip_blocks=True,
             autoescape=False,  # noqa: S701 - configuration files, not HTML
         )
-        self._environment.filters |= {"from_json": json.loads}
+        self._environment.filters |= {
+            "from_json": json.loads,
+            "items": lambda value: do_items(value or {}),  # Jinja2's accepts an unknown field
+        }
         try:
             self._template = self._environment.from_string(source)
         except jinja2.TemplateSyntaxError as error:

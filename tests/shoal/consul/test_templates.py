@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 
 from shoal.consul.command.client import Client, Reply, Target
-from shoal.consul.templates.lookups import Lookup, request_for
+from shoal.consul.command.main import run
+from shoal.consul.templates.lookups import Lookup, Service, request_for
 from shoal.consul.templates.rendering import Template, TemplateFault
 from shoal.consul.templates.running import Job, Runner, read_job
 from shoal.consul.testing import Server, server
@@ -211,3 +212,63 @@ def test_once_returns_the_exit_code_of_a_command_that_failed_in_an_earlier_pass(
     ]
 
     assert Runner(client(consul), jobs).run(once=True) == 3
+
+
+def render_service(body):
+    web = Service("w1", "web", "10.0.0.1", 80, [], {"id": "1"}, "n1", "10.0.0.1", {}, "passing")
+    template = Template("{% for s in service('web') %}" + body + "{% endfor %}", "t")
+    assert template.render({}, {}).missing
+    return template.render({Lookup("service", "web|passing"): [web]}, {}).text
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "{{ s.Typo }}",
+        "{{ s['Typo'] }}",
+        "{{ Typo }}",
+        "{{ s.meta.Typo }}",
+        "{{ 'a' ~ s.meta.Typo.b }}",
+        "{{ [s.meta.Typo] }}",
+        "{% if s.Typo %}a{% endif %}",
+        "{% for tag in s.Typo %}a{% endfor %}",
+        "{% for tag in Typo %}a{% endfor %}",
+        "{% for pair in s.Typo | items %}a{% endfor %}",
+        "{{ [s] | map(attribute='Typo') | list }}",
+        "{{ [s] | selectattr('Typo', 'eq', 1) | join }}",
+    ],
+)
+def test_an_unknown_field_is_named(body):
+    with pytest.raises(TemplateFault, match="'Typo'"):
+        render_service(body)
+
+
+@pytest.mark.parametrize(
+    "expression",
+    [
+        "s.meta.zone | default('a')",
+        "s.meta.zone.rack | default('a')",
+        "s.meta.zone or 'a'",
+        "s.weight | default('a')",
+        "'a' if s.weight is not defined",
+        "'a' if s.meta.zone != 'b'",
+        "'a' if 'b' not in s.meta.zone",
+        "'a' ~ (s.meta.zone if s.meta.zone)",
+    ],
+)
+def test_a_template_may_test_for_an_optional_value(expression):
+    assert render_service("{{ " + expression + " }}") == "a"
+
+
+@pytest.mark.slow
+def test_a_mistake_changes_no_file_and_runs_no_command(consul, tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    files = {"bad": "{{ nodes()[0].Address }}", "good": "{{ 1 }}", "out": "working"}
+    for name, text in files.items():
+        Path(name).write_text(text)
+
+    for jobs in ("bad:out:>ran", "good:good", "good:out good:./out"):
+        assert run(["template", "-http-addr", consul.url, "-once", *jobs.split()]) == 1
+
+    assert "a node has no field 'Address'; use name, address" in capsys.readouterr().err
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == files
