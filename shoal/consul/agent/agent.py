@@ -42,6 +42,7 @@ from shoal.consul.agent.options import (
     acl_gate,
     consensus,
     gossip_host,
+    gossip_profile,
     gossip_tags,
     keyring_file,
     lan_seed,
@@ -201,6 +202,7 @@ class Agent:
             join=[lan_seed(settings, text) for text in settings.join + settings.retry_join],
             tags=gossip_tags(settings, self.id),
             key=settings.encrypt or None,
+            profile=gossip_profile(settings, "lan"),
             keyring=keyring_file(settings, "local"),
             certify=partial(agent_certificates, settings),
             other_keys=tuple if pool is None else pool.keys,
@@ -209,6 +211,8 @@ class Agent:
         )
         await self.node.core.start()
         self._closing.push_async_callback(self.node.core.close)
+        if self.node.machine.keys and not settings.encrypt_verify_incoming:
+            LOGGER.warning("encrypt_verify_incoming is false, so agents without the key can join")
         self.link = StateClient(
             self.node, self.telemetry, settings.rpc_hold_timeout, LeaseReads(self.node)
         )

@@ -22,7 +22,7 @@ from shoal.consul.agent.files import FORMATS, read_files, read_hcl
 from shoal.consul.agent.flags import FlagError, parse_flags
 from shoal.consul.agent.journal import LEVELS
 from shoal.consul.agent.keys import DEFINITIONS, KEYS, TOKEN_NAMES, Key, is_given
-from shoal.consul.agent.options import LAN_PORT, with_port
+from shoal.consul.agent.options import LAN_PORT, keyring_file, with_port
 from shoal.consul.agent.settings import REQUEST_BYTES_MAX, Settings
 from shoal.consul.agent.tls_blocks import BLOCKS, resolve_tls
 from shoal.consul.agent.unsupported import (
@@ -291,7 +291,10 @@ def _broken_promises(settings: Settings) -> Iterator[str]:
     yield no errors, because that key encrypts the traffic between agents.
     """
     for name in PROMISES.intersection(settings.without_effect):
-        if not settings.encrypt:
+        saved = keyring_file(settings, "local")
+        if not settings.encrypt_verify_outgoing:
+            yield f"{name} is not supported with 'encrypt_verify_outgoing = false'"
+        elif not (settings.encrypt or (saved and saved.exists())):
             reason = (
                 "Shoal servers do not issue certificates; set 'encrypt' to encrypt agent traffic"
             )

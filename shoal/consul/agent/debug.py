@@ -64,6 +64,8 @@ _NAMES: Final = {
     "TaggedAddresses": "tagged_addresses",
     "TranslateWANAddrs": "translate_wan_addrs",
     "TxnMaxReqLen": "txn_max_req_len",
+    "EncryptVerifyIncoming": "encrypt_verify_incoming",
+    "EncryptVerifyOutgoing": "encrypt_verify_outgoing",
     "VerifyIncoming": "verify_incoming",
     "VerifyOutgoing": "verify_outgoing",
     "VerifyServerHostname": "verify_server_hostname",

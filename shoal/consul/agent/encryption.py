@@ -48,11 +48,9 @@ class AgentCertificates:
 
     @property
     def allows_plain(self) -> bool:
-        """Whether plaintext connections are accepted from all agents.
-
-        The value is False if a gossip key, `verify_incoming` or `verify_incoming_rpc` is set.
-        """
-        return not self._keys() and not self._verifies_incoming
+        """Whether plaintext connections are accepted from all agents."""
+        requires_key = bool(self._keys()) and self._settings.encrypt_verify_incoming
+        return not requires_key and not self._verifies_incoming
 
     def accepting(self) -> TlsStream:
         """Return a new TLS stream for an incoming connection from another agent."""
@@ -64,7 +62,8 @@ class AgentCertificates:
         self.update()
         if self._settings.verify_outgoing:
             return TlsStream(self._connecting, accepts=False, name=self._name)
-        return TlsStream(self._connecting, accepts=False) if self._keys() else None
+        uses_key = self._keys() and self._settings.encrypt_verify_outgoing
+        return TlsStream(self._connecting, accepts=False) if uses_key else None
 
     def from_files(self) -> ssl.SSLContext | None:
         """Return a context with the current files, and without the derived certificates."""
@@ -124,6 +123,8 @@ class AgentCertificates:
         by_key, _ = mutual_contexts()
         certify(by_key, keys[0])
         trust(by_key, keys)
+        if self.allows_plain:
+            by_key.verify_mode = by_file.verify_mode = ssl.CERT_NONE
 
         def choose(session: ssl.SSLObject, name: str | None, _: ssl.SSLContext) -> None:
             if name is not None and self._settings.cert_file is not None:

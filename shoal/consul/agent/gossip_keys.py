@@ -35,7 +35,7 @@ class GossipKeys(Application):
     """The encryption keys and allowed networks of a member of the LAN or WAN gossip pool.
 
     Args:
-        file: The file in which changed keys are saved. If it exists, its keys are used instead of
+        file: The file in which the keys are saved. If it exists, its keys are used instead of
             the member's `key`.
         allowed: The CIDR networks from which gossip is accepted. If empty, any address is allowed.
 
@@ -52,7 +52,7 @@ class GossipKeys(Application):
         self._key_operations: dict[int, asyncio.Future[KeysAnswered]] = {}
 
     def on_starting(self, keys: tuple[bytes, ...]) -> None:
-        """Read the keyring file."""
+        """Read the keyring file, or create it."""
         self._keys = list(keys)
         file = self._keyring_file
         if file is not None and file.exists():
@@ -64,6 +64,8 @@ class GossipKeys(Application):
                 LOGGER.warning(
                     "%s: using the keyring file %s and ignoring `encrypt`", self.core.name, file
                 )
+        elif file is not None and keys and (problem := self._store_keys(keys)):
+            raise CannotStart(f"{file}: {problem}")
 
     def gossip_options(self, keys: tuple[bytes, ...]) -> dict[str, Any]:  # noqa: ARG002
         """Return the keyring, and the filters for the allowed networks."""

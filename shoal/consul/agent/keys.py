@@ -263,6 +263,8 @@ KEYS: Final = (
     Key("start_join_wan", "join_wan", read_texts, "join-wan"),
     Key("retry_join_wan", "retry_join_wan", read_texts, "retry-join-wan"),
     Key("encrypt", "encrypt", read_secret, "encrypt"),
+    Key("encrypt_verify_incoming", "encrypt_verify_incoming", read_flag),
+    Key("encrypt_verify_outgoing", "encrypt_verify_outgoing", read_flag),
     Key("disable_keyring_file", "disable_keyring_file", read_flag, "disable-keyring-file"),
     Key("pid_file", "pid_file", optional_path, "pid-file"),
     Key("log_level", "log_level", read_text, "log-level"),

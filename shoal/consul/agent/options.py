@@ -6,12 +6,14 @@ import re
 from pathlib import Path
 from typing import Final
 
+import memberlist
 import raft
 from memberlist import parse_address
 from shoal.consul.agent.error_texts import ConfigurationError
 from shoal.consul.agent.settings import Settings
 from shoal.consul.rules.definitions import Definition
 from shoal.consul.state.acl_gate import AclGate
+from shoal.member.options import Profile, gossip_config
 from shoal.net.addresses import format_address
 from shoal.node.wire.framing import ENTRY_BYTES_MAX
 
@@ -117,6 +119,13 @@ def gossip_tags(settings: Settings, id_: str) -> dict[str, str]:
         elif settings.bootstrap_expect:
             tags["expect"] = str(settings.bootstrap_expect)
     return tags
+
+
+def gossip_profile(settings: Settings, profile: Profile) -> memberlist.Config:
+    return gossip_config(profile).changed(
+        verify_incoming=settings.encrypt_verify_incoming,
+        verify_outgoing=settings.encrypt_verify_outgoing,
+    )
 
 
 def keyring_file(settings: Settings, pool: str) -> Path | None:

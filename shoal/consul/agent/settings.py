@@ -53,7 +53,9 @@ class Settings:
             succeeds.
         retry_join_wan: More addresses, which are treated like the addresses in `join_wan`.
         encrypt: The gossip encryption key, in base64.
-        disable_keyring_file: Whether to keep keyring changes in memory only.
+        encrypt_verify_incoming: Whether an agent with a key rejects unencrypted gossip and RPCs.
+        encrypt_verify_outgoing: Whether an agent with a key encrypts its gossip and RPCs.
+        disable_keyring_file: Whether to keep the keyring in memory only.
         node_id: The node's ID. If "", the agent uses the ID that is saved in `data_dir`, and
             generates an ID if none is saved.
         node_meta: The node's metadata in the catalog.
@@ -160,6 +162,8 @@ class Settings:
     join_wan: tuple[str, ...] = ()
     retry_join_wan: tuple[str, ...] = ()
     encrypt: str = ""
+    encrypt_verify_incoming: bool = True
+    encrypt_verify_outgoing: bool = True
     disable_keyring_file: bool = False
     node_id: str = ""
     node_meta: Mapping[str, str] = field(factory=dict)

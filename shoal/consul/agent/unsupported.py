@@ -60,8 +60,6 @@ WITHOUT_EFFECT: Final = frozenset(
         "enable_debug",
         "enable_syslog",
         "enable_xds_load_balancing",
-        "encrypt_verify_incoming",
-        "encrypt_verify_outgoing",
         "experiments",
         "gossip_lan",
         "gossip_wan",

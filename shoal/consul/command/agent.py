@@ -236,7 +236,7 @@ def introduce(agent: ServingAgent) -> str:
     settings = agent.settings
     host, port = agent.node.core.address
     is_server = settings.server
-    encrypts, checks = bool(settings.encrypt), settings.verify_incoming
+    encrypts, checks = bool(agent.node.machine.keys), settings.verify_incoming
     http, dns = agent.http_address[1] or -1, agent.dns_address[1] or -1
     https, wan = agent.https_address[1] or -1, agent.wan_port
     lines = {

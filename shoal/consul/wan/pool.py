@@ -18,7 +18,14 @@ from serfevents import Member as Peer
 from shoal.consul.agent.encryption import agent_certificates
 from shoal.consul.agent.gossip_keys import GossipKeys
 from shoal.consul.agent.node import ConsulNode
-from shoal.consul.agent.options import gossip_tags, keyring_file, read_port, seed, with_port
+from shoal.consul.agent.options import (
+    gossip_profile,
+    gossip_tags,
+    keyring_file,
+    read_port,
+    seed,
+    with_port,
+)
 from shoal.consul.agent.settings import Settings
 from shoal.errors import CannotJoin, Refused
 from shoal.member.core import MemberCore
@@ -69,7 +76,7 @@ class WanPool:
             join=[self._seed(address) for address in seeds],
             tags=self._tags,
             key=settings.encrypt or None,
-            profile="wan",
+            profile=gossip_profile(settings, "wan"),
             application=self._keys,
         )
         self._requests: dict[str, StoreClient] = {}

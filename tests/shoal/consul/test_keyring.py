@@ -13,6 +13,7 @@ from typing import Any
 import msgpack
 import pytest
 
+from shoal.consul.command.agent import introduce
 from shoal.consul.command.main import run
 from shoal.consul.testing import Server, server
 from shoal.node.wire.responses import Answer, Refused
@@ -121,3 +122,36 @@ def test_the_agent_validates_the_relay_factor_of_the_command(
 ) -> None:
     assert run(["keyring", f"-http-addr={start().url}", "-list", f"-relay-factor={factor}"]) == code
     assert ("relay factor" in capsys.readouterr().err.lower()) == bool(code)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_saved", [True, False])
+def test_an_agent_needs_its_key_only_at_the_first_start(tmp_path, is_saved):
+    settings = {"data_dir": tmp_path, "dev_mode": False, "disable_keyring_file": not is_saved}
+    with server(encrypt=OLD, **settings):
+        pass
+
+    with server(**settings) as after:
+        assert ("Gossip: true" in introduce(after.agent)) == is_saved
+        if is_saved:
+            assert [held for *_, held in keys(after)] == [{OLD: 1}, {OLD: 1}]
+
+
+#: Consul's stages for encrypting a running cluster.
+STAGES = [
+    {},
+    {"encrypt": OLD, "encrypt_verify_incoming": False, "encrypt_verify_outgoing": False},
+    {"encrypt": OLD, "encrypt_verify_incoming": False},
+    {"encrypt": OLD},
+]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("ours", "theirs"), [(0, 1), (1, 0), (1, 2), (2, 1), (2, 3), (3, 2)])
+def test_agents_in_adjacent_stages_of_enabling_encryption_work_together(ours, theirs):
+    with server(node_name="east1", **STAGES[ours]) as east:
+        client = {"server": False, "bootstrap_expect": 0, "join": (port(east),)}
+        west = {"datacenter": "dc2", "join_wan": (port(east, wan=True),)}
+        for settings in (client, west):
+            with server(node_name="other", **settings, **STAGES[theirs]) as other:
+                assert ask(other, "PUT", "/v1/kv/key?dc=dc1", "value") is True
