@@ -47,12 +47,16 @@ def describe(node: Node) -> tuple[str, ...]:
     return printable(node.name), format_address(node.address), state, store, printable(tags)
 
 
-async def _list_members(name: Address, keys: Sequence[bytes] | None) -> tuple[Node, ...]:
+async def _list_members(names: Sequence[Address], keys: Sequence[bytes] | None) -> tuple[Node, ...]:
     ring = Keyring(keys or ())
-    addresses = await addresses_of(name)
-    addresses = addresses if len(addresses) > 1 else [name]
-    try:
+
+    async def query(name: Address) -> tuple[Node, ...]:
+        addresses = await addresses_of(name)
+        addresses = addresses if len(addresses) > 1 else [name]
         attempts = [partial(list_remote_members, each, key=ring) for each in addresses]
         return await race(attempts, Unreachable)
+
+    try:
+        return await race([partial(query, name) for name in names], Unreachable)
     except AllFailed as failed:
         raise Unreachable(str(failed)) from failed.errors[0].__cause__

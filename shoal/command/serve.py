@@ -55,7 +55,7 @@ def main(arguments: Sequence[str], program: str) -> int:
             advertise_store_port=options.advertise_store_port,
             bind=options.bind,
             advertise=options.advertise,
-            join=options.join,
+            join=[seed.strip() for seeds in options.join for seed in seeds.split(",")],
             key=options.key,
             profile=options.profile,
             tags=dict(options.tag),
@@ -144,7 +144,7 @@ def add_flags(parser: argparse.ArgumentParser) -> None:
         action="append",
         default=[],
         metavar="HOST:PORT",
-        help="IP address or host name of a member to join; may be repeated",
+        help="IP addresses or host names of members to join, separated by commas; may be repeated",
     )
     add(
         "--expect",

@@ -91,6 +91,7 @@ class Discovery:
         self._first_search = asyncio.Event()  # set when the first search finishes or fails
         self._has_met = False  # whether another member was seen since the start
         self._remembered: Sequence[Address] = ()
+        self._keyring: Keyring | None = None
         self._is_key_known = False
 
     async def start(self, keyring: Keyring | None = None) -> None:
@@ -104,7 +105,7 @@ class Discovery:
         """
         self._first_search = asyncio.Event()  # a restart may run on another event loop
         self._searched = asyncio.Event()
-        self._has_met = False
+        self._has_met, self._keyring = False, keyring
         if self.advertised is None and ip_address(self._bound[0]).is_unspecified:
             self._tasks.append(asyncio.create_task(self._follow_host()))
         if keyring is not None and len(keyring) > 1:
@@ -169,6 +170,18 @@ class Discovery:
         seeds, _ = await platform.resolve(self.seeds)
         peers = {*seeds, *self._remembered, *known}.difference(own)
         return await find_key(platform.probe_key, sorted(peers), keys)
+
+    async def _adopt_key(self, seeds: Sequence[Address]) -> None:
+        """Encrypt with the key that `seeds` use, unless that could cut off the current peers."""
+        member, keyring = self._member, self._keyring
+        if keyring is None or len(keyring) < 2 or len(member.members) > 1:
+            return
+        addresses, _ = await member.platform.resolve(seeds)
+        peers, before = sorted({*addresses} - {member.address, self._bound}), keyring.keys
+        found = await find_key(member.platform.probe_key, peers, before)
+        if found is not None and keyring.keys == before:
+            keyring.use(found[1])
+            self._is_key_known = True
 
     async def _follow_key(self, keyring: Keyring) -> None:
         member = self._member
@@ -238,6 +251,7 @@ class Discovery:
         """
         if not seeds:
             raise ValueError("seeds is empty: pass the address of at least one member")
+        await self._adopt_key(seeds)
         contacted, reasons = await self._contact(seeds)
         if not contacted:
             own = dict.fromkeys(map(format_address, seeds), OWN_ADDRESS)

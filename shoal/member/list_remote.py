@@ -88,8 +88,8 @@ class StateRequest:
         return self._decoder.feed(data)
 
 
-def members_in(answer: object, address: Address) -> tuple[Node, ...]:
-    """Return the members listed in a push/pull response.
+def _checked(answer: object, address: Address) -> PushPull:
+    """Return `answer` if it is a push/pull response.
 
     `answer` is None if the peer closed the connection without responding.
 
@@ -98,7 +98,7 @@ def members_in(answer: object, address: Address) -> tuple[Node, ...]:
     """
     match answer:
         case PushPull():
-            return tuple(answer.nodes)
+            return answer
         case ErrorReply():
             raise Unreachable(f"{format_address(address)} rejected the request: {answer.text}")
         case _:
@@ -146,6 +146,13 @@ async def list_remote_members(
         Unreachable: No member responded at the address, the member rejected the request, or the
             response could not be decoded.
     """
+    return tuple((await request_state(address, key=key, timeout=timeout)).nodes)
+
+
+async def request_state(
+    address: Address, *, key: bytes | Keyring | None, timeout: float = 5.0
+) -> PushPull:
+    """Like `list_remote_members`, but return the whole response."""
     ring = key if isinstance(key, Keyring) else Keyring(() if key is None else [key])
     keys = ring.keys
     with explained(address, ring.primary, timeout):
@@ -154,14 +161,14 @@ async def list_remote_members(
                 is_last = not keys or each == keys[-1]
                 answer: object = False
                 try:
-                    members = members_in(answer := await _ask(address, each, keys), address)
+                    state = _checked(answer := await _ask(address, each, keys), address)
                     break
                 except _WRONG_KEY:
                     if is_last or _is_dropped(answer):
                         raise
     if each is not None:
         ring.use(each)
-    return members
+    return state
 
 
 def _is_dropped(answer: object) -> bool:

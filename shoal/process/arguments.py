@@ -5,7 +5,6 @@ from __future__ import annotations
 import argparse
 import os
 import re
-from contextlib import suppress
 from typing import Any, Final, NoReturn
 
 from memberlist import Address, parse_address
@@ -43,21 +42,19 @@ def address(text: str) -> Address:
         raise argparse.ArgumentTypeError(str(error)) from None
 
 
-def member_address(text: str) -> Address:
-    """Parse the `HOST` or `HOST:PORT` of `--at`.
+def member_addresses(text: str) -> tuple[Address, ...]:
+    """Parse `HOST[:PORT],...`, with or without `shoal://`.
 
-    `text` may be a store URL, because `$SHOAL_AT` is also the default URL of `shoal kv`. If `text`
-    contains `@`, `?` or `#`, the error message omits `text`, which might include a password.
+    `$SHOAL_AT` may hold another store's URL with a password, which no error message repeats.
     """
-    if _URL_DELIMITERS.isdisjoint(text):
-        return address(text)
-    with suppress(ValueError):
-        host, port = parse_address(text, 7946)
-        if _URL_DELIMITERS.isdisjoint(host):
-            return host, port
-    raise argparse.ArgumentTypeError(
-        "expected HOST or HOST:PORT, with no credentials, query string or fragment"
-    )
+    if not _URL_DELIMITERS.isdisjoint(text):
+        raise argparse.ArgumentTypeError(
+            "expected HOST or HOST:PORT, with no credentials, query string or fragment"
+        )
+    parts = [re.sub("(?i)^shoal://|/$", "", part.strip()) for part in text.split(",")]
+    if any("://" in part for part in parts):
+        raise argparse.ArgumentTypeError("expected HOST:PORT of a member, or a shoal:// URL")
+    return tuple(dict.fromkeys(map(address, parts)))
 
 
 def bind_address(text: str) -> Address:
@@ -113,10 +110,10 @@ def utf8(value: str) -> str:
 def add_place(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--at",
-        type=member_address,
+        type=member_addresses,
         default=os.environ.get("SHOAL_AT") or "127.0.0.1:7946",
         metavar="HOST:PORT",
-        help="any member of the cluster (default: $SHOAL_AT, or 127.0.0.1:7946)",
+        help="any members, separated by commas (default: $SHOAL_AT, or 127.0.0.1:7946)",
     )
     parser.add_argument(
         "--key",

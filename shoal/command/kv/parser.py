@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Sequence
 from typing import Any, NamedTuple
 
 from shoal.net.addresses import format_address
-from shoal.process.arguments import Parser, member_address, natural, seconds, secrets, utf8
+from shoal.process.arguments import Parser, member_addresses, natural, seconds, secrets, utf8
 from shoal.process.menu import choose
 from shoal.remote.url import Url, parse_url
 
@@ -89,7 +89,7 @@ def add_store(parser: Parser) -> None:
         type=store_url,
         default=os.environ.get("SHOAL_AT") or "127.0.0.1:7946",
         metavar="ADDRESS",
-        help="HOST:PORT of any member, or a URL: shoal://, etcd://, etcds:// or postgresql:// "
+        help="HOST:PORT,... of any members, or a URL: shoal://, etcd://, etcds:// or postgresql:// "
         "(default: $SHOAL_AT, or 127.0.0.1:7946)",
     )
     about = "the encryption key of a Shoal cluster (default: $SHOAL_KEY)"
@@ -101,9 +101,9 @@ def add_store(parser: Parser) -> None:
 
 
 def store_url(text: str) -> str:
-    """Validate and return a store URL; a member's `HOST:PORT` is converted to a `shoal://` URL."""
+    """Validate and return a store URL; members' addresses are converted to a `shoal://` URL."""
     if "://" not in text:
-        return f"shoal://{format_address(member_address(text))}"
+        return f"shoal://{','.join(map(format_address, member_addresses(text)))}"
     try:
         parse_url(text)
     except ValueError as error:

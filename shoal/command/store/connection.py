@@ -24,7 +24,7 @@ def add_cluster(parser: Parser) -> None:
         type=store_url,
         default=os.environ.get("SHOAL_AT") or "127.0.0.1:7946",
         metavar="ADDRESS",
-        help="HOST:PORT of any member, or shoal://HOST:PORT,... "
+        help="HOST:PORT,... of any members, or a shoal:// URL "
         "(default: $SHOAL_AT, or 127.0.0.1:7946)",
     )
     about = "the cluster's encryption key (default: $SHOAL_KEY)"

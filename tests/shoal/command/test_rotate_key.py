@@ -10,6 +10,7 @@ import shoal
 from shoal.command.main import main
 from tests.support.admin import cluster, is_ready
 from tests.support.nodes import node, play, where
+from tests.support.ports import free_place
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -132,3 +133,76 @@ def test_without_the_current_key_nothing_changes(capsys):
 def test_an_invalid_list_of_keys_is_refused(key):
     with pytest.raises(ValueError, match="key"):
         shoal.Member("member", key=key)
+
+
+def test_a_single_key_is_refused_before_it_revokes_the_new_one(capsys):
+    async def story():
+        async with node("member", key=BOTH) as member:
+            assert await rotate(member, OLD) == 1
+            assert keys(member) == [OLD, NEW]
+
+    play(story)
+    assert "nothing changed" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("installed", "given", "change", "warns"),
+    [
+        (OLD, BOTH, "revoked key 1 of --key", False),
+        (BOTH, BOTH, "revoked key 1 of --key", False),
+        (f"{NEW},{OLD}", BOTH, "revoked key 1 of --key", True),
+        (OLD, f"{NEW},{OLD}", "nothing changed", True),
+    ],
+    ids=["first run", "interrupted after install", "interrupted after use", "wrong order"],
+)
+def test_the_command_says_what_it_changed(installed, given, change, warns, capsys):
+    async def story():
+        async with node("member", key=installed) as member:
+            assert await rotate(member, given) == 0
+            assert keys(member) == given.split(",")[1:]
+
+    play(story)
+    out, err = capsys.readouterr()
+    assert out.splitlines()[0] == change
+    assert ("already used the last key" in err) == ("the new key" not in out) == warns
+
+
+def test_failed_members_are_named_and_a_killed_run_is_not_awaited(capsys):
+    async def story():
+        async with node("member", key=OLD) as member:
+            others = {"key": OLD, "join": [where(member)]}
+            async with node("gone", **others), node("crashed", **others) as crashed:
+                await member.wait_for(3)
+                await crashed.close()
+            await until(lambda: len(member.members) == 1)
+            async with node("rotate-key-killed", **others) as killed:
+                await killed.close()
+            assert await rotate(member) == 0
+
+    play(story)
+    assert capsys.readouterr().err.endswith("need the new key to rejoin: crashed\n")
+
+
+def test_join_tries_every_key():
+    async def story():
+        async with node("seed", key=NEW) as seed, node("member", key=BOTH) as member:
+            assert await member.join([where(seed)]) == 1
+            assert keys(member) == [NEW, OLD]
+
+    play(story)
+
+
+@pytest.mark.parametrize("form", ["{}, {}", "shoal://{},{}/"])
+def test_every_command_accepts_several_addresses(form, tmp_path, monkeypatch):
+    for module in ("kv.actions", "store.connection"):
+        monkeypatch.setattr(f"shoal.command.{module}.run", asyncio.run)
+    rotation = "rotate-key --bind 127.0.0.1:0"
+
+    async def story():
+        async with node("n1", tmp_path, key=OLD) as server:
+            monkeypatch.setenv("SHOAL_AT", form.format(free_place(), where(server)))
+            monkeypatch.setenv("SHOAL_KEY", BOTH)
+            for line in ("members", "kv put a b", "queue show q", "store status", rotation):
+                assert await asyncio.to_thread(main, line.split()) == 0, line
+
+    play(story)
