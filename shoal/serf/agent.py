@@ -13,6 +13,7 @@ Source: serf's serf.go, delegate.go, ping_delegate.go.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from math import inf
 from os import urandom
 from random import Random
 from typing import Any
@@ -31,16 +32,42 @@ from serfevents import (
     Status,
     is_valid_name,
 )
+from serfevents.queries import NO_FILTER
 from shoal.serf.coordinates import Coordinates
-from shoal.serf.routing import NotSent, Routing, StoreKeys, WrongPool
+from shoal.serf.routing import (
+    NotSent,
+    Output,
+    Routing,
+    SnapshotFailed,
+    SnapshotStorage,
+    StoreKeys,
+    WrongPool,
+)
 
-__all__ = ["NotSent", "SerfAgent", "StoreKeys", "WrongPool"]
+__all__ = [
+    "NotSent",
+    "Output",
+    "SerfAgent",
+    "SnapshotFailed",
+    "SnapshotStorage",
+    "StoreKeys",
+    "WrongPool",
+]
 
 DEFAULT_CONFIG = memberlist.Config.lan(app_versions=(2, 5, 5))
 
 
 def _accept_all(_: object) -> bool:
     return True
+
+
+def _check_snapshot(snapshot: object, recovered: Recovered | None) -> None:
+    if not hasattr(snapshot, "recovered"):
+        raise TypeError(
+            f"snapshot must be a shoal.disk.SerfSnapshot, not {type(snapshot).__name__}"
+        )
+    if recovered is not None:
+        raise ValueError("pass snapshot= or recovered=, not both")
 
 
 class SerfAgent(Routing):
@@ -72,7 +99,9 @@ class SerfAgent(Routing):
             the function returns False, the packet or connection is dropped. This argument requires
             `address`.
         coordinates: The `vivaldi` configuration; None disables coordinates.
-        recovered: The members and Lamport clocks from the Serf snapshot file of an earlier run.
+        snapshot: A `shoal.disk.SerfSnapshot`, in which the agent keeps the members and Lamport
+            clocks. After a restart, it rejoins and does not deliver old events again.
+        recovered: The state of an earlier run, if you store the `Remember` outputs yourself.
         incarnation: The highest incarnation number that this member used before its restart, if
             known.
         known: Members to consider alive at startup.
@@ -103,6 +132,7 @@ class SerfAgent(Routing):
         accept_merge: Callable[[list[Node]], bool] = _accept_all,
         hears: Callable[[str], bool] = _accept_all,
         coordinates: vivaldi.Config | None = None,
+        snapshot: SnapshotStorage | None = None,
         recovered: Recovered | None = None,
         incarnation: int = 0,
         known: Iterable[Node] = (),
@@ -117,6 +147,10 @@ class SerfAgent(Routing):
         if events is None:
             interval = config.gossip_interval or DEFAULT_CONFIG.gossip_interval
             events = serfevents.Config(gossip_interval=interval)
+        if snapshot is not None:
+            _check_snapshot(snapshot, recovered)
+            self._snapshot, recovered = snapshot, snapshot.recovered
+            events = events.changed(snapshot=True)
         self._name = name
         self._hears = hears
         self.events = SerfEvents(
@@ -189,6 +223,22 @@ class SerfAgent(Routing):
         """
         return self.coordinates.own if name == self.name else self.coordinates.of(name)
 
+    def nearest(self) -> list[tuple[str, float]]:
+        """Return the other live members and their estimated round-trip seconds, nearest first.
+
+        A member that has not answered a probe yet is at `inf`.
+
+        Raises:
+            ValueError: Coordinates are disabled.
+        """
+        own = self.coordinates.own
+        if own is None:
+            raise ValueError("coordinates are disabled: pass coordinates=vivaldi.Config()")
+        peers = {each.name: self.coordinates.of(each.name) for each in self.members}
+        peers.pop(self.name, None)
+        found = [(name, inf if at is None else own.distance_to(at)) for name, at in peers.items()]
+        return sorted(found, key=lambda pair: pair[::-1])
+
     def statistics(self) -> dict[str, str]:
         """Return the statistics that the command `serf info` prints in its `serf` section."""
         return self.events.statistics() | {
@@ -209,7 +259,7 @@ class SerfAgent(Routing):
 
     # --- outputs and time --------------------------------------------------------------------
 
-    def poll(self) -> object | None:
+    def poll(self) -> Output | None:
         """Remove and return the oldest pending output, or return None if no output is pending.
 
         The call has no other side effects.
@@ -326,6 +376,8 @@ class SerfAgent(Routing):
         self._require()
         self._advance(now)
         self.events.rejoin(self._now)
+        if self._snapshot is not None:
+            self._snapshot.resume()
         self._report_own_address()  # the address may have changed since the leave
         if self.membership.is_leaving:
             self.membership.rejoin(self._now)
@@ -343,10 +395,35 @@ class SerfAgent(Routing):
         self._require_room()
         return int(self._command(self.events.fire, name, payload, now, coalesce=coalesce))
 
-    def query(self, name: str, payload: bytes, now: float, **options: Any) -> int:
+    def query(
+        self,
+        name: str,
+        payload: bytes,
+        now: float,
+        *,
+        nodes: Iterable[str] | None = NO_FILTER,
+        tags: Mapping[str, str] = {},
+        ack: bool = False,
+        relay_factor: int = 0,
+        timeout: float | None = None,
+        broadcast: bool = True,
+    ) -> int:
         """Send a query and return its ID; see `SerfEvents.query` for options and outputs."""
         self._require_room()
-        return int(self._command(self.events.query, name, payload, now, **options))
+        return int(
+            self._command(
+                self.events.query,
+                name,
+                payload,
+                now,
+                nodes=nodes,
+                tags=tags,
+                ack=ack,
+                relay_factor=relay_factor,
+                timeout=timeout,
+                broadcast=broadcast,
+            )
+        )
 
     def respond(self, query: QueryReceived | int, payload: bytes, now: float) -> None:
         """Respond to a query. Only one response is allowed; see `SerfEvents.respond`."""

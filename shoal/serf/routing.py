@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections import deque
 from contextlib import suppress
 from math import isfinite
-from typing import Final
+from typing import Final, Protocol, TypeAlias
 
 from attrs import frozen
 
@@ -47,11 +47,14 @@ from serfevents import (
     MembersChanged,
     NameConflictDecided,
     Reconnect,
+    Recovered,
     Rejoin,
+    Remember,
     SendReply,
     SerfEvents,
     UpdateMeta,
 )
+from serfevents.records import Record
 from shoal.serf.coordinates import Coordinates
 from shoal.serf.pool import refusal
 
@@ -105,6 +108,39 @@ class WrongPool:
     reason: str
 
 
+@frozen
+class SnapshotFailed:
+    """An event: the agent's `snapshot` could not be written. The next change retries."""
+
+    reason: str
+
+
+class SnapshotStorage(Protocol):
+    """Where a `SerfAgent` keeps its members and clocks, such as `shoal.disk.SerfSnapshot`."""
+
+    @property
+    def recovered(self) -> Recovered:
+        """The state from before the restart."""
+
+    def append(self, record: Record, /) -> None:
+        """Write a record, or raise `OSError`."""
+
+    def resume(self) -> None:
+        """Record members again after a leave."""
+
+
+Output: TypeAlias = (
+    memberlist.Output
+    | serfevents.Event
+    | Remember
+    | StoreKeys
+    | NotSent
+    | WrongPool
+    | SnapshotFailed
+)
+"""What `SerfAgent.poll` returns."""
+
+
 class Routing:
     """The base class of `SerfAgent`; passes outputs between the agent's inner state machines.
 
@@ -126,9 +162,10 @@ class Routing:
     events: SerfEvents
     membership: Memberlist
     coordinates: Coordinates
+    _snapshot: SnapshotStorage | None = None
 
     def __init__(self, now: float, keyring: Keyring | None, *, stores_keys: bool) -> None:
-        self._outputs: deque[object] = deque()
+        self._outputs: deque[Output] = deque()
         self._now = now
         self._over = False
         # The earliest deadline of `membership` and `events`. Every input ends with a call of
@@ -231,7 +268,7 @@ class Routing:
             case NameConflict(existing, other):
                 events.name_conflict(existing.name, other.address, now)
 
-    def _from_events(self, output: serfevents.Output) -> None:  # noqa: C901 - a table
+    def _from_events(self, output: serfevents.Output) -> None:  # noqa: C901, PLR0912 - a table
         """Route one `serfevents` output.
 
         This method executes the outputs that request an action from memberlist, such as a broadcast
@@ -257,6 +294,11 @@ class Routing:
                 self._rejoin(addresses, names)
             case LeaveMembership():
                 membership.leave(now, timeout=self.events.config.broadcast_timeout)
+            case Remember(record) if self._snapshot is not None:
+                try:
+                    self._snapshot.append(record)
+                except OSError as error:
+                    self._outputs.append(SnapshotFailed(str(error)))
             case NameConflictDecided(kept=False):
                 self._outputs.append(output)
                 self._over = True

@@ -8,31 +8,18 @@ module writes the lines and performs the requested operations, in order. Writes 
 from __future__ import annotations
 
 import asyncio
-import os
 from pathlib import Path
-from typing import assert_never
 
 from serfevents import Recovered
 from serfevents.records import Leave, Record
-from serfevents.snapshots.reader import Restored, SnapshotReader
 from serfevents.snapshots.snapshot import FLUSH_INTERVAL, RETRY_INTERVAL, Snapshot
 from serfevents.snapshots.steps import (
-    REPLACEMENT_SUFFIX,
-    RemoveFile,
-    RenameFile,
-    Step,
-    SyncFile,
-    SyncFolder,
-    TruncateFile,
-    WriteFile,
     replacing_steps,
-    starting_steps,
 )
-from shoal.platforms import RENAMES_OPEN_FILES, sync_file, sync_path
-from shoal.serf.files import FileError, open_private
+from shoal.platforms import RENAMES_OPEN_FILES, sync_file
+from shoal.serf.files import FileError
 from shoal.serf.journal import Journal
-
-CHUNK = 1 << 16
+from shoal.storage.serf_snapshot import carry_out, recover
 
 
 class SnapshotFile:
@@ -59,12 +46,7 @@ class SnapshotFile:
         self._timer: asyncio.TimerHandle | None = None
         self._retry_at = 0.0
         try:
-            current = read(path, rejoin_after_leave=rejoin_after_leave)
-            spare = path.with_name(path.name + REPLACEMENT_SUFFIX)
-            replacement = read(spare, rejoin_after_leave=rejoin_after_leave)
-            restored, steps = starting_steps(self._path, current, replacement)
-            for step in steps:
-                carry_out(step)
+            restored = recover(path, rejoin_after_leave=rejoin_after_leave)
             self._file = path.open("ab", buffering=0)  # a failed write must not stay buffered
         except OSError as error:
             raise FileError(f"can't open the snapshot {path}: {error.strerror}") from None
@@ -165,43 +147,3 @@ class SnapshotFile:
         file = Path(self._path).open("ab", buffering=0)  # noqa: SIM115 - open from now on
         self._file.close()
         self._file = file
-
-
-def read(path: Path, *, rejoin_after_leave: bool) -> Restored | None:
-    """Parse a snapshot file and return the saved state, or None if the file doesn't exist.
-
-    Raises:
-        OSError: The file exists but can't be read.
-    """
-    reader = SnapshotReader(rejoin_after_leave=rejoin_after_leave)
-    try:
-        with path.open("rb") as file:
-            while data := file.read(CHUNK):
-                reader.receive(data)
-    except FileNotFoundError:
-        return None
-    return reader.restored()
-
-
-def carry_out(step: Step) -> None:
-    """Execute one file operation.
-
-    Raises:
-        OSError: The file operation failed.
-    """
-    match step:
-        case WriteFile(path, content):
-            with open_private(Path(path)) as file:
-                file.write(content)
-        case TruncateFile(path, size):
-            os.truncate(path, size)
-        case SyncFile(path):
-            sync_path(Path(path))
-        case RenameFile(path, target):
-            Path(path).replace(target)
-        case RemoveFile(path):
-            Path(path).unlink(missing_ok=True)
-        case SyncFolder(path):
-            sync_path(Path(path).parent)
-        case _:
-            assert_never(step)

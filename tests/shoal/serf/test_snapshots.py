@@ -16,6 +16,7 @@ from shoal.serf import snapshots
 from shoal.serf.files import FileError
 from shoal.serf.journal import Journal
 from shoal.serf.snapshots import SnapshotFile
+from shoal.storage import serf_snapshot
 
 pytestmark = pytest.mark.real_time
 
@@ -44,7 +45,7 @@ class Disk:
 
     def restored(self) -> tuple[Alive, ...]:
         """Return the members that a start would find now, without one."""
-        found = snapshots.read(self.path, rejoin_after_leave=False)
+        found = serf_snapshot.read(self.path, rejoin_after_leave=False)
         return () if found is None else found.recovered.alive
 
     def run(self, work: Callable[[], Awaitable[None]]) -> None:
