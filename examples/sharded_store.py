@@ -16,7 +16,6 @@ import json
 import socket
 import sys
 from contextlib import closing, suppress
-from pathlib import Path
 from random import Random
 from time import monotonic
 from typing import Any
@@ -278,7 +277,7 @@ async def main(options: argparse.Namespace) -> None:
     """Run one host."""
     tags = {"store": options.address}
     member = shoal.Member(options.name, bind=options.gossip, join=options.join, tags=tags)
-    with closing(LogDirectory(Path(f"data-{options.name}"))) as log:
+    with closing(LogDirectory(f"data-{options.name}")) as log:
         host = Host(member, log, options.split_at)
         if options.create:
             host.groups.create("/", options.create, monotonic(), context=asyncio.Future())

@@ -8,6 +8,7 @@ from itertools import count
 import pytest
 import raft_service
 
+import shoal.disk
 import shoal.testing
 from raft.wal import WalCorrupted
 
@@ -49,6 +50,6 @@ async def test_acknowledged_writes_are_kept(cluster):
 
 def test_a_missing_fsync_is_found(monkeypatch):
     """With the planted mistake, a power cut damages the log or loses acknowledged keys."""
-    monkeypatch.setattr(raft_service.Directory, "sync", lambda *_: None)
+    monkeypatch.setattr(shoal.disk.Directory, "sync", lambda *_: None)
     with pytest.raises((WalCorrupted, AssertionError), match="loses unsynced data"):
         test_acknowledged_writes_are_kept()

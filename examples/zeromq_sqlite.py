@@ -26,7 +26,8 @@ from attrs import astuple
 from msgpack import packb, unpackb
 
 from raft import Configuration, Entries, HardState, Persist, Snapshot, Stored, codec
-from raft.statemachine import InlineStateMachine, pump
+from raft.statemachine import InlineStateMachine
+from raft.wal import WriteGuard
 
 
 class Table:
@@ -48,8 +49,13 @@ class Table:
 class Log(Table):
     """Raft's storage. Integer keys hold entries; SQLite sorts them before the two string keys."""
 
+    def __init__(self, path: str) -> None:
+        super().__init__(path)
+        self.guard = WriteGuard(self.load())
+
     def write(self, persists: list[Persist]) -> None:
         """Write all `Persist`s in one transaction."""
+        self.guard.admit(persists)
         for each in persists:
             if start := each.truncate_from or (each.entries and each.entries.first_index):
                 self.db.execute("delete from t where k >= ? and k < ''", [start])
@@ -107,7 +113,7 @@ def send(to: str, data: bytes) -> None:
 if __name__ == "__main__":
     _, directory, id_, *first = sys.argv
     log, app = Log(f"{directory}/log.db"), State(f"{directory}/state.db")
-    server = InlineStateMachine(app, id_, rng=Random(), now=now(), stored=log.load(), initial=first)
+    server = InlineStateMachine(app, id_, rng=Random(), now=now(), storage=log, initial=first)
     context, peers = zmq.Context(), dict[str, "zmq.Socket[bytes]"]()
     (inbox := context.socket(zmq.ROUTER)).bind(id_.partition("@")[2])
     while True:
@@ -118,6 +124,6 @@ if __name__ == "__main__":
                 getattr(server, kind.decode())(data, now(), context=[client, tag])
             case [client, tag, b"add_server" | b"remove_server" as kind, data]:
                 getattr(server, kind.decode())(data.decode(), now(), context=[client, tag])
-        for end in pump(server, now(), send, log):
+        for end in server.pump(now(), send):
             result = getattr(end, "result", None) or b""
             inbox.send_multipart([*end.context, type(end).__name__.encode(), result])
