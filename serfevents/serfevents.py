@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from random import Random
 from typing import Any, Final, TypeVar
+from warnings import warn
 
 from attrs import asdict
 
@@ -498,7 +499,7 @@ class SerfEvents:
         if self._core.broadcast_finished(number) and is_running:
             self._departure.broadcast_finished(number)
 
-    def join_begun(self, now: float, *, ignore_old: bool = False) -> None:
+    def join_begun(self, now: float, *, ignore_old: bool | None = None) -> None:
         """Report that memberlist's `join` was called.
 
         Args:
@@ -506,9 +507,17 @@ class SerfEvents:
             ignore_old: Whether to ignore the user events that were fired before the join. Such
                 events arrive in the peer's push/pull state, which the caller passes to `merge` with
                 `join=True`. The option applies until the next call of `join_ended` or `join_begun`.
+                Omitting it means False, and issues a `DeprecationWarning`.
         """
+        if ignore_old is None:
+            warn(
+                "without `ignore_old`, a join delivers the cluster's old events: pass"
+                " ignore_old=True to skip them, as SerfAgent does, or False to replay them",
+                DeprecationWarning,
+                stacklevel=2,
+            )
         if self._enter(now):
-            self._ignore_old = ignore_old
+            self._ignore_old = bool(ignore_old)
             self._joins += 1
 
     def join_ended(self, contacted: int, now: float) -> None:

@@ -92,7 +92,7 @@ def test_without_peers_finished_queries_and_older_events_are_obsolete():
 
     a.handle_timeout(1.0)
     assert a.obsolete_broadcasts == numbers[:4]
-    a.join_begun(1.0)
+    a.join_begun(1.0, ignore_old=False)
     assert a.obsolete_broadcasts == numbers[:1]
 
 

@@ -220,7 +220,7 @@ def test_only_so_many_intents_about_unknown_members_are_kept() -> None:
 
 def test_a_successful_join_is_announced() -> None:
     a = machine()
-    a.join_begun(0.0)
+    a.join_begun(0.0, ignore_old=False)
 
     a.join_ended(0, 0.0)
     nobody = drain(a)

@@ -1,6 +1,7 @@
 """The life cycle of `SerfEvents`, from construction to shutdown."""
 
 import random
+from random import Random
 from typing import Any
 
 import pytest
@@ -408,7 +409,7 @@ def test_after_the_end_nothing_is_taken() -> None:
     a.member_left("b", 9.0)
     a.name_conflict("a", address("z"), 9.0)
     a.broadcast_finished(1, 9.0)
-    a.join_begun(9.0)
+    a.join_begun(9.0, ignore_old=False)
     a.join_ended(1, 9.0)
     a.membership_left(9.0)
     a.keyring_changed(1, 9.0)
@@ -633,3 +634,9 @@ def test_events_are_merged_even_if_the_member_clock_of_the_state_is_rejected() -
 
     rejected, delivered = drain(a)
     assert (rejected.reason, delivered.name) == ("ltime-too-far", "x")
+
+
+def test_a_join_that_replays_old_events_by_default_warns():
+    machine = SerfEvents("a", None, rng=Random(1), now=0.0)
+    with pytest.warns(DeprecationWarning, match="ignore_old=True"):
+        machine.join_begun(0.0)

@@ -1,0 +1,66 @@
+"""The example that runs `serfevents` on a membership layer."""
+
+import runpy
+from contextlib import suppress
+from random import Random
+
+import pytest
+import serf_wiring
+from serf_wiring import Member, run
+
+import serfevents as se
+
+pytestmark = pytest.mark.slow
+
+
+def cluster(seed=0):
+    members = {name: Member(name, Random(f"{name}{seed}"), 0.0) for name in "abc"}
+    for name in "bc":
+        members[name].join(["a"], 0.0)
+    list(run(members, 0, 2))
+    return members
+
+
+def receivers(events, kind):
+    return sorted(name for name, event in events if isinstance(event, kind))
+
+
+def test_the_program_delivers_an_event_and_leaves(capsys):
+    runpy.run_path(serf_wiring.__file__, run_name="__main__")
+    assert {"db UserEventReceived", "web Left"} <= set(capsys.readouterr().out.splitlines())
+
+
+@pytest.mark.parametrize("number", range(10))
+def test_a_member_leaves_while_it_answers_queries(number):
+    members, events, latest = cluster(number), [], []
+    members["c"].serf.leave(2.0)
+    for now in (half / 2 for half in range(4, 18)):
+        for name, event in latest:
+            if isinstance(event, se.QueryReceived):
+                with suppress(se.SerfEventsError):
+                    members[name].serf.respond(event, b"0.3", now)
+        members["a"].serf.query("load", b"", now)
+        events += (latest := list(run(members, now, now + 0.5)))
+    assert receivers(events, se.Left) == ["c"]
+    assert {each.source for _, each in events if isinstance(each, se.QueryAnswered)} >= {"a", "b"}
+    assert members["a"].serf.member("c").status is se.Status.LEFT
+
+
+def test_a_new_member_gets_no_old_event():
+    members = cluster()
+    members["a"].serf.fire("reboot", b"", 2.0)
+    assert receivers(run(members, 2, 10), se.UserEventReceived) == ["a", "b", "c"]
+    members["d"] = Member("d", Random(4), 10.0)
+    members["d"].join(["a"], 10.0)
+    assert receivers(run(members, 10, 12), se.UserEventReceived) == []
+    assert len(members["d"].serf.members) == 4
+
+
+def test_tags_and_failures_reach_serf_and_a_partition_heals():
+    members = cluster()
+    members["b"].serf.set_tags({"role": "db"}, 2.0)
+    absent, serf = members.pop("c"), members["a"].serf
+    list(run(members, 2, 20))
+    assert (serf.member("b").tags, serf.member("c").status) == ({"role": "db"}, se.Status.FAILED)
+    list(run({**members, "c": absent}, 20, 60))
+    assert serf.member("c").status is se.Status.ALIVE
