@@ -466,6 +466,7 @@ def test_a_client_keeps_three_connections_and_batches_writes(server, schema):
 
 def test_notifications_wake_only_the_watches_that_match(server, schema, store, monkeypatch):
     monkeypatch.setattr(hints, "LISTENING_INTERVAL", 3600)
+    monkeypatch.setattr(hints, "EXPIRY_DELAY", 3600)
     with (
         closing(Proxy(server)) as proxy,
         ThreadPoolExecutor(1) as pool,

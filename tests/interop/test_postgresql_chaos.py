@@ -6,6 +6,7 @@ import random
 import signal
 import time
 from contextlib import ExitStack, closing, nullcontext, suppress
+from functools import partial
 from itertools import pairwise
 
 import psycopg
@@ -26,11 +27,11 @@ DROP SCHEMA IF EXISTS shoal, shop CASCADE;
 CREATE SCHEMA shop;
 CREATE TABLE shop.orders (id serial);
 CREATE TABLE shop.confirmed (id int);
-CREATE TABLE shop.writes (token bigint);
-CREATE TABLE shop.commits (place serial, token bigint);
+CREATE TABLE shop.writes (token bigint, number bigint);
+CREATE TABLE shop.commits (place serial, token bigint, number bigint);
 CREATE FUNCTION shop.record() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
     PERFORM pg_advisory_xact_lock(1);
-    INSERT INTO shop.commits (token) VALUES (NEW.token);
+    INSERT INTO shop.commits (token, number) VALUES (NEW.token, NEW.number);
     RETURN NULL;
 END $$;
 CREATE CONSTRAINT TRIGGER record AFTER INSERT ON shop.writes INITIALLY DEFERRED
@@ -73,10 +74,10 @@ class Clients:
         process.start()
         return process
 
-    def strike(self, place, is_over):
+    def strike(self, place, is_over, *, may_kill=True):
         """Kill a process, or pause it until `is_over()` for at most three seconds."""
         process = self.processes[place]
-        if self._rng.random() < 0.3:
+        if may_kill and self._rng.random() < 0.3:
             self.kill(place)
             self.processes[place] = self._start(self._functions[place])
             return
@@ -144,15 +145,21 @@ def test_exactly_the_committed_orders_get_their_jobs(server, url, seed):
     assert len(orders) < max(orders), "no order was rolled back"
 
 
-def write_rows(rng, url, holder, is_guarded):
+def write_rows(rng, url, holder, levels, is_guarded, undoes=False):
     def write(db, token):
-        db.execute(f"BEGIN ISOLATION LEVEL {rng.choice(ISOLATION_LEVELS)}; SELECT 1")
+        db.execute(f"BEGIN ISOLATION LEVEL {rng.choice(levels)}; SELECT 1")
         time.sleep(rng.uniform(0, 0.02))
         if is_guarded:
             has_savepoint = rng.random() < 0.5
-            with db.transaction(force_rollback=True) if has_savepoint else nullcontext():
+            with db.transaction(force_rollback=undoes) if has_savepoint else nullcontext():
                 db.execute("SELECT shoal.guard('ledger', %s)", [token])
-        db.execute("INSERT INTO shop.writes VALUES (%s)", [token])
+        (count,) = db.execute("SELECT count(*) FROM shop.writes").fetchone()
+        db.execute("INSERT INTO shop.writes VALUES (%s, %s)", [token, count + 1])
+        if rng.random() < 0.15:  # the hold ends as if it had expired
+            for ticket in map(store.get, store.keys("ledger.lock/")):
+                if ticket and ticket.create_revision == token:
+                    store.delete(ticket.key)
+            time.sleep(rng.uniform(0, 0.1))
         time.sleep(rng.uniform(0, 0.02))
         db.execute("COMMIT")
 
@@ -170,21 +177,24 @@ def write_rows(rng, url, holder, is_guarded):
                             db.rollback()
 
 
-def late_writes(server, url, seed, faults, *, is_guarded):
+def late_writes(server, url, seed, faults, levels, *, is_guarded):
     """Return the first writes that committed after one of a later holder."""
 
     def tokens():
         return server.sql("SELECT ARRAY(SELECT token FROM shop.commits ORDER BY place)")
 
     rng, holder = random.Random(seed), CONTEXT.RawValue("q")
-    with closing(Clients(rng, [write_rows] * 3, url, holder, is_guarded)) as clients:
+    # A guard that was rolled back relies on its session, so that process is only paused.
+    functions = [partial(write_rows, undoes=True), write_rows, write_rows]
+    with closing(Clients(rng, functions, url, holder, levels, is_guarded)) as clients:
         for _ in range(faults):
             pids = [it.pid for it in clients.processes]
             victim = (
                 holder.value if holder.value in pids and rng.random() < 0.8 else rng.choice(pids)
             )
-            clients.strike(pids.index(victim), lambda pid=victim: holder.value != pid)
-            goal = len(tokens()) + 3
+            place = pids.index(victim)
+            clients.strike(place, lambda pid=victim: holder.value != pid, may_kill=place > 0)
+            goal = len(tokens()) + 10
             clients.wait(lambda n=goal: len(tokens()) > n)
             if late := [pair for pair in pairwise(tokens()) if pair[0] > pair[1]]:
                 return late
@@ -192,9 +202,14 @@ def late_writes(server, url, seed, faults, *, is_guarded):
     return []
 
 
-def test_no_guarded_write_commits_after_one_of_a_later_holder(server, url, seed):
-    assert late_writes(server, url, seed, FAULTS, is_guarded=True) == []
+@pytest.mark.parametrize("level", [*ISOLATION_LEVELS, "mixed"])
+def test_guarded_transactions_follow_and_see_those_of_earlier_holders(server, url, seed, level):
+    levels = ISOLATION_LEVELS if level == "mixed" else [level]
+
+    assert late_writes(server, url, seed, FAULTS // 2, levels, is_guarded=True) == []
+    numbers = server.sql("SELECT ARRAY(SELECT number FROM shop.commits ORDER BY place)")
+    assert numbers == list(range(1, len(numbers) + 1))
 
 
 def test_a_write_without_the_guard_commits_after_one_of_a_later_holder(server, url):
-    assert late_writes(server, url, 0, 60, is_guarded=False)
+    assert late_writes(server, url, 0, 60, ISOLATION_LEVELS, is_guarded=False)

@@ -6,6 +6,7 @@ from contextlib import closing, suppress
 
 import psycopg
 import pytest
+from psycopg.types.json import Jsonb
 
 import shoal
 import shoal.sync
@@ -87,11 +88,10 @@ def test_a_savepoint_that_added_the_first_job_can_be_rolled_back(app, queue):
 
 
 @pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
-@pytest.mark.parametrize("is_extended", [False, True])
-def test_a_prepared_transaction_adds_its_job_when_it_commits(app, other, queue, end, is_extended):
+def test_a_prepared_transaction_adds_its_job_when_it_commits(app, other, queue, end):
     app.execute("BEGIN")
     enqueue(app, queue.name, "prepared")
-    app.execute("prepare  transaction 'order'", binary=is_extended)
+    app.execute("PREPARE TRANSACTION 'order'")
     enqueue(other, queue.name, "other")
     assert drain(queue) == [b"other"]
 
@@ -253,6 +253,39 @@ def test_an_idle_worker_starts_a_job_without_waiting_for_a_recheck(
 
         assert taken.result() == b"job"
         assert changed.done()
+
+
+def test_a_poll_names_a_queue_whose_job_is_behind_a_large_transaction(app, store, queue):
+    poll = [{"op": "hint", "since": store.put(queue.name, b"").mod_revision}]
+    with app.transaction(force_rollback=True):
+        app.execute("SELECT shoal.enqueue('a', repeat('v', 500000)) FROM generate_series(1, 12)")
+        enqueue(app, queue.name, "job")
+        (results,) = app.execute("SELECT shoal.apply(%s, NULL, NULL)", [Jsonb(poll)]).fetchone()
+
+    *_, next_poll, keys = results[0][1]
+    assert next_poll <= 1000
+    assert f"{queue.name}/jobs".encode().hex() in keys
+
+
+def test_a_slow_commit_delays_no_other_commit():
+    """Only the first transaction waits for the standby, which does not exist."""
+    waiting = "SELECT pid FROM pg_stat_activity WHERE wait_event = 'SyncRep'"
+    with ThreadPoolExecutor(1) as pool, closing(Postgres(fsync="off")) as server:
+        with shoal.sync.connect(server.url()) as store:
+            store.put("a", b"")
+        server.settings["synchronous_standby_names"] = "missing"
+        server.restart()
+        server.sql("CHECKPOINT")  # the checkpointer applies the setting
+        with server.connect("app") as other:
+            other.execute("SET synchronous_commit = local; SET lock_timeout = '1s'")
+            slow = pool.submit(server.sql, "SELECT shoal.enqueue('mail', 'slow')")
+            wait_until(lambda: server.sql(waiting))
+
+            enqueue(other, "mail", "fast")
+            other.execute("SELECT shoal.apply('[]', NULL, NULL)")
+
+            assert other.execute("SELECT count(*) FROM shoal.keys").fetchone() == (2,)
+            assert not slow.done()
 
 
 def test_a_trigger_adds_jobs_whatever_the_search_path(app, queue):

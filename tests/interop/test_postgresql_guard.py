@@ -2,7 +2,7 @@
 
 import uuid
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, nullcontext
 
 import psycopg
 import pytest
@@ -10,18 +10,18 @@ from psycopg.errors import (
     FeatureNotSupported,
     LockNotAvailable,
     ProgramLimitExceeded,
-    SerializationFailure,
 )
 from psycopg.sql import SQL
 
 import shoal
 import shoal.sync
+from kvstore import Put
 from tests.interop.postgresql import ISOLATION_LEVELS, Postgres
 from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.interop
 
-NOT_HELD = "SH002"
+NOT_HELD, RETRY = "SH002", "40001"
 WAITING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
 SLEEPING = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'"
 
@@ -147,7 +147,98 @@ def test_a_guard_survives_a_rollback_to_a_savepoint(
     assert not later.done()
     former.execute("COMMIT")
 
-    assert later.result() is None
+    assert later.result() == (None if level == "READ COMMITTED" else RETRY)
+
+
+@pytest.mark.parametrize("level", ISOLATION_LEVELS)
+@pytest.mark.parametrize("how", ["plain", "released", "undone", "swept"])
+@pytest.mark.parametrize("end", ["COMMIT", "ROLLBACK"])
+def test_a_snapshot_that_lacks_an_earlier_holders_commit_does_not_pass(
+    server, store, begin, name, level, how, end
+):
+    token = (lock := acquire(store, name)).fencing
+    server.sql("SELECT shoal.guard(%s, %s)", [name, token])
+    former = begin()
+    with nullcontext() if how == "plain" else former.transaction(force_rollback=how == "undone"):
+        assert guard(former, name, token) is None
+    server.sql("SELECT shoal.guard(%s, %s)", [name, token])
+    token = take_over(store, name, take_over(store, name, lock)).fencing
+    apps = [begin(level), begin(level)]
+    former.execute(end)
+    if how != "undone":
+        former.execute("DISCARD ALL")
+    if how == "swept" and end == "COMMIT":
+        server.sql("UPDATE shoal.head SET swept = 0")
+        store.put("a", b"")
+        assert server.sql("SELECT count(*) FROM shoal.guard_passes") == 0
+
+    is_stale = end == "COMMIT" and level != "READ COMMITTED"
+    for app in apps:
+        assert guard(app, name, token) == (RETRY if is_stale else None)
+        app.execute("ROLLBACK")
+    assert guard(begin(level), name, token) is None
+
+
+def test_a_snapshot_must_include_a_transaction_that_passed_during_the_release(
+    server, store, begin, pool, name
+):
+    token = acquire(store, name).fencing
+    server.sql("SELECT shoal.guard(%s, %s)", [name, token])
+    ticket = store.get(*store.keys(f"{name}.lock/"))
+    successor = store.execute(Put(f"{ticket.key}2", owner=ticket.owner)).entry.create_revision
+    (release := begin()).execute("DELETE FROM shoal.keys WHERE key = %s", [ticket.key.encode()])
+    former = begin()
+    assert guard(former, name, token) is None
+    release.execute("COMMIT")
+
+    later = pool.submit(guard, begin("REPEATABLE READ"), name, successor)
+    wait_until(lambda: later.done() or server.sql(WAITING))
+    former.execute("COMMIT")
+
+    assert later.result() == RETRY
+
+
+def test_a_snapshot_must_include_a_transaction_that_was_prepared_before_a_crash(
+    server, store, begin, name
+):
+    lock = acquire(store, name)
+    for end in ("COMMIT", "PREPARE TRANSACTION 'former'"):
+        former = begin()
+        assert guard(former, name, lock.fencing) is None
+        former.execute(end)
+    server.restart()
+    token = take_over(store, name, lock).fencing
+    later = begin("REPEATABLE READ")
+    server.sql("COMMIT PREPARED 'former'")
+
+    assert guard(later, name, token) == RETRY
+
+
+@pytest.mark.parametrize("level", ISOLATION_LEVELS[1:])
+def test_unrelated_commits_cause_no_retry(server, store, begin, name, level):
+    lock, others = acquire(store, name), [begin(), begin()]
+    assert guard(others[0], f"{name}0", acquire(store, f"{name}0").fencing) is None
+    guard_and_undo(others[1], f"{name}1", acquire(store, f"{name}1").fencing)
+    guard_and_undo(former := begin(), name, lock.fencing)
+    former.execute("COMMIT")
+    server.sql("SELECT shoal.guard(%s, %s)", [name, lock.fencing])
+    token = take_over(store, name, lock).fencing
+    later = begin(level)
+    for other in others:
+        other.execute("COMMIT")
+    store.put(name, b"")
+
+    assert guard(later, name, token) is None
+
+
+def test_many_passes_are_swept_in_parts(server, store):
+    count = "SELECT count(*) FROM shoal.guard_passes"
+    server.sql("INSERT INTO shoal.guard_passes SELECT 0, generate_series(1, 100001)")
+    with server.connect() as admin, admin.transaction():
+        admin.execute("""UPDATE shoal.head SET swept = 0; SELECT shoal.apply('[]', NULL, NULL)""")
+        assert 0 < admin.execute(count).fetchone()[0] < 100000
+
+    wait_until(lambda: store.put("a", b"") and server.sql(count) == 0)
 
 
 def test_a_guard_that_was_rolled_back_lasts_until_a_prepared_transaction_ends(store, begin, name):
@@ -186,7 +277,7 @@ def test_a_deadlock_with_a_guard_that_was_rolled_back_raises(store, begin, pool,
 
     outcomes = set(pool.map(guard, apps, names[::-1], tokens[::-1], timeout=60))
 
-    assert {SerializationFailure.sqlstate} <= outcomes <= {SerializationFailure.sqlstate, None}
+    assert {RETRY} <= outcomes <= {RETRY, None}
 
 
 def test_only_the_last_savepoints_leave_advisory_locks_in_a_session(store, begin, name):
@@ -250,9 +341,8 @@ def test_a_later_holder_waits_for_a_transaction_that_has_passed(
     assert not later.done()
     former.execute(end)
 
-    if later.result() is not None:
-        assert (later.result(), level != "READ COMMITTED") == (SerializationFailure.sqlstate, True)
-        assert guard(begin(level), name, successor) is None
+    is_stale = end == "COMMIT" and level != "READ COMMITTED"
+    assert later.result() == (RETRY if is_stale else None)
 
 
 @pytest.mark.parametrize("level", ISOLATION_LEVELS)
@@ -273,7 +363,7 @@ def test_an_old_snapshot_does_not_pass_after_a_later_holder(
         later.execute(end)
     former.execute("SET LOCAL lock_timeout = '1s'")
 
-    expected = NOT_HELD if level == "READ COMMITTED" else SerializationFailure.sqlstate
+    expected = NOT_HELD if level == "READ COMMITTED" else RETRY
     assert guard(former, name, token) == expected
 
 
@@ -304,7 +394,7 @@ def test_a_hold_that_ends_during_the_wait_does_not_pass(server, store, begin, po
 def test_a_snapshot_from_before_the_hold_asks_for_a_retry(store, begin, name, level):
     app = begin(level)
 
-    assert guard(app, name, acquire(store, name).fencing) == SerializationFailure.sqlstate
+    assert guard(app, name, acquire(store, name).fencing) == RETRY
 
 
 @pytest.mark.parametrize("level", ISOLATION_LEVELS)

@@ -20,10 +20,11 @@ from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.interop
 
-#: The last code that creates each old level.
-CODE = {1: "0.4.0", 2: "ad4fde00"}
+#: The release that creates each old level.
+CODE = {1: "0.4.0", 3: "1e79c297"}
 
 FROM_LEVEL_1 = pytest.mark.parametrize("old_level", [1], indirect=True)
+FROM_LEVEL_3 = pytest.mark.parametrize("old_level", [3], indirect=True)
 
 #: One client keeps running, and another restarts. Any exception ends the process.
 OLD_CLIENTS = """
@@ -51,6 +52,25 @@ with shoal.sync.connect(sys.argv[1]) as store:
     while runs():
         step(store)
     thread.join()
+"""
+
+#: The client's own timers are too long to find the job.
+OLD_WORKER = """
+import sys, threading, time, psycopg, shoal.sync
+from shoal.coordination import idle
+from shoal.remote.postgresql import hints
+
+def enqueue():
+    while not store._original._backend._hints._alarm:
+        time.sleep(0.01)
+    with psycopg.connect(sys.argv[1].partition("?")[0]) as db:
+        db.execute(f"SELECT {sys.argv[2]}.enqueue('mail', 'job')")
+
+hints.LISTENING_INTERVAL = idle.RECHECK = 600
+with shoal.sync.connect(sys.argv[1]) as store:
+    threading.Thread(target=enqueue).start()
+    with store.queue("mail", ttl=600).take(timeout=30) as job:
+        print(job.value)
 """
 
 
@@ -233,7 +253,48 @@ def test_the_missing_functions_say_what_to_run_if_the_role_can_create_them(
     assert server.sql(f"{stubs} 'guest'::regrole", [schema]) == 3 * (schema_owner == "guest")
 
 
-@pytest.mark.parametrize("old_level", [2], indirect=True)
+@FROM_LEVEL_3
+def test_an_idle_old_worker_polls_for_enqueued_jobs(server, schema, old):
+    server.sql(install_sql(schema))
+
+    command = [sys.executable, "-c", OLD_WORKER, server.url(schema), schema]
+
+    assert subprocess.check_output(command, text=True, **old) == "b'job'\n"
+
+
+@FROM_LEVEL_3
+def test_the_old_script_leaves_an_upgraded_schema_unchanged(server, schema, old_sql):
+    routines = "SELECT array_agg(prosrc ORDER BY oid) FROM pg_proc WHERE proowner = 'app'::regrole"
+    server.sql(install_sql(schema))
+    before = server.sql(routines)
+
+    server.sql(old_sql.replace('"shoal"', f'"{schema}"'))
+
+    assert server.sql(routines) == before
+
+
+@FROM_LEVEL_3
+def test_a_snapshot_must_include_a_transaction_that_passed_the_old_guard(server, schema):
+    guard = f"SELECT {schema}.guard('lock', %s)"
+    with (
+        shoal.sync.connect(server.url(schema, "guest")) as store,
+        server.connect("guest") as former,
+        server.connect("guest") as later,
+    ):
+        with store.lock("lock", ttl=60) as hold:
+            former.execute(guard, [hold.fencing])
+            former.execute("BEGIN")
+            former.execute(guard, [hold.fencing])
+        server.sql(install_sql(schema))
+        with store.lock("lock", ttl=60) as hold:
+            later.execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+            former.execute("COMMIT")
+
+            with pytest.raises(psycopg.errors.SerializationFailure, match="snapshot may lack"):
+                later.execute(guard, [hold.fencing])
+
+
+@FROM_LEVEL_3
 def test_the_upgrade_does_not_wait_for_the_applications_transactions(server, schema):
     with shoal.sync.connect(server.url(schema, "guest")) as store, server.connect("guest") as app:
         with store.lock("lock", ttl=60) as hold:

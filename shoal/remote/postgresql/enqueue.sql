@@ -1,4 +1,5 @@
 -- `enqueue` runs in the application's transaction, so it takes no lock that the store needs.
+-- That includes the server-wide lock of NOTIFY, which is held until the commit is durable.
 
 -- Adds a job if the transaction commits, and returns its ID. Durations are in seconds.
 CREATE OR REPLACE FUNCTION "shoal".enqueue(
@@ -31,7 +32,6 @@ DECLARE
     h "shoal".head;
     due bigint;
     job text;
-    place tid;
 BEGIN
     IF problem IS NOT NULL THEN
         RAISE invalid_parameter_value USING MESSAGE = problem;
@@ -59,13 +59,6 @@ BEGIN
             coalesce('.delayed/' || lpad(due::text, 16, '0') || '/0/', '/') || job, 'UTF8'),
         value, hashed, ceil(deduplication_window * 1000));
     INSERT INTO "shoal".commits VALUES (writer, jobs, now()) ON CONFLICT DO NOTHING;
-    IF FOUND AND h.channel IS NOT NULL AND pg_notification_queue_usage() < 0.1 THEN
-        -- A hint without a revision. The reads of the watches that it wakes call `admit`.
-        INSERT INTO "shoal".scratch VALUES (
-            h.channel, json_build_array(0, 0, 0, ARRAY[encode(substr(jobs, 1, 100), 'hex')]))
-        RETURNING ctid INTO place;
-        DELETE FROM "shoal".scratch WHERE ctid = place;
-    END IF;
     RETURN job;
 END $$;
 
@@ -80,14 +73,3 @@ CREATE OR REPLACE FUNCTION "shoal".enqueue(
     SELECT "shoal".enqueue(
         queue, pg_catalog.convert_to(value, 'UTF8'), delay, deduplication_key, deduplication_window)
 $$;
-
--- A deferred trigger, because PostgreSQL cannot prepare a transaction that has sent a notification.
-CREATE OR REPLACE FUNCTION "shoal".send_hint() RETURNS trigger LANGUAGE plpgsql AS $$
-BEGIN
-    IF current_setting('max_prepared_transactions') = '0'
-        OR (current_query() ~* 'prepare[[:space:]]+transaction') IS NOT TRUE
-    THEN
-        PERFORM pg_notify(NEW.channel, NEW.hint);
-    END IF;
-    RETURN NULL;
-END $$;

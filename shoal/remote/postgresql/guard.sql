@@ -82,19 +82,17 @@ LANGUAGE sql STABLE AS $$
         AND t.database = (SELECT oid FROM pg_database WHERE datname = current_database())
 $$;
 
--- Takes the markers for the name with the hash `wanted`, if the caller is in a subtransaction.
+-- Records a pass of the name with the hash `wanted`. In a subtransaction, also takes its markers.
 CREATE OR REPLACE FUNCTION "shoal".mark_passed(wanted int) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     own int := pg_current_xact_id()::text::bigint::bit(32)::int;
     writer int;
-    place tid;
     held int[] := '{}';
     ended record;
 BEGIN
-    INSERT INTO "shoal".scratch DEFAULT VALUES
-    RETURNING ctid, xmin::text::bigint::bit(32)::int INTO place, writer;
-    DELETE FROM "shoal".scratch WHERE ctid = place;
-    IF writer = own THEN RETURN; END IF;
+    INSERT INTO "shoal".guard_passes VALUES (pg_current_xact_id()::text::bigint, wanted)
+    ON CONFLICT DO NOTHING RETURNING xmin::text::bigint::bit(32)::int INTO writer;
+    IF NOT FOUND OR writer = own THEN RETURN; END IF;
     FOR ended IN
         SELECT xid, is_open, array_agg(hash) AS hashes FROM "shoal".markers()
         WHERE pid = pg_backend_pid() GROUP BY xid, is_open
@@ -118,7 +116,39 @@ BEGIN
     PERFORM pg_advisory_lock_shared(own # 1936224098, wanted);
 END $$;
 
--- Waits until no other open transaction has a marker with the hash `wanted`.
+-- Whether a transaction that has committed since the caller's snapshot may have passed the guard of
+-- the name with the hash `wanted`. The transactions in `marked` are known to have passed it.
+CREATE OR REPLACE FUNCTION "shoal".misses_pass(wanted int, marked int[]) RETURNS boolean
+LANGUAGE plpgsql AS $$
+DECLARE
+    seen pg_snapshot := pg_current_snapshot();
+    missed bigint[] := ARRAY(
+        SELECT id FROM (
+            SELECT pg_snapshot_xip(seen)::text::bigint
+            UNION ALL
+            SELECT generate_series(
+                pg_snapshot_xmax(seen)::text::bigint, pg_current_xact_id()::text::bigint)
+        ) unseen (id) WHERE pg_xact_status(id::text::xid8) = 'committed');
+BEGIN
+    IF cardinality(missed) = 0 THEN RETURN false; END IF;
+    BEGIN
+        -- Unlike a query, a unique index sees the rows that the snapshot lacks.
+        INSERT INTO "shoal".guard_passes SELECT unnest(missed), wanted;
+        RAISE SQLSTATE 'SH001';
+    EXCEPTION
+        WHEN unique_violation THEN RETURN true;
+        WHEN SQLSTATE 'SH001' THEN
+    END;
+    -- A crash, `sweep` and the upgrade from level 3 leave earlier transactions without their rows.
+    -- Each of them rewrites `recovered`.
+    RETURN EXISTS (
+        SELECT FROM unnest(missed) id WHERE id::bit(32)::int = ANY (marked) OR NOT EXISTS (
+            SELECT FROM "shoal".recovered WHERE NOT "shoal".is_outdated(xmax)
+                AND age(xmin) NOT BETWEEN 0 AND age(id::text::xid8::xid)));
+END $$;
+
+-- Waits until no other open transaction has a marker with the hash `wanted`. Then raises unless the
+-- caller's next statement will see all transactions that have passed the guard.
 CREATE OR REPLACE FUNCTION "shoal".await_marked(name text, wanted int) RETURNS void
 LANGUAGE plpgsql AS $$
 DECLARE
@@ -127,12 +157,15 @@ DECLARE
     waited interval;
     must_wait boolean;
     may_deadlock boolean;
+    marked int[];
 BEGIN
     LOOP
         -- PostgreSQL cannot see this wait. In a cycle of waits, either one of the awaited
         -- transactions waits for a lock, or all have markers.
-        SELECT bool_or(xid <> own), bool_or(xid = own OR is_blocked) INTO must_wait, may_deadlock
-        FROM "shoal".markers() WHERE is_open AND (hash = wanted OR xid = own);
+        SELECT bool_or(is_open AND xid <> own), bool_or(is_open AND (xid = own OR is_blocked)),
+            coalesce(marked, array_agg(xid))
+        INTO must_wait, may_deadlock, marked
+        FROM "shoal".markers() WHERE hash = wanted OR xid = own;
         EXIT WHEN must_wait IS NOT TRUE;
         waited := clock_timestamp() - began;
         IF waited > nullif(current_setting('lock_timeout'), '0')::interval THEN
@@ -145,6 +178,12 @@ BEGIN
         END IF;
         PERFORM pg_sleep(least(0.001 + extract(epoch FROM waited) / 4, 0.1));
     END LOOP;
+    IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable')
+        AND "shoal".misses_pass(wanted, marked)
+    THEN
+        RAISE serialization_failure USING MESSAGE = format(
+            'the snapshot may lack a transaction that has passed the guard of %L', name);
+    END IF;
 END $$;
 
 -- Raises unless the lock or leadership `name` is held with the token `fencing`. Transactions of
@@ -156,7 +195,8 @@ DECLARE
     line bytea := "shoal".check_hold(name, fencing);
     hash int := ('x' || encode(sha256('"shoal"' || line), 'hex'))::bit(32)::int;
 BEGIN
-    -- Only a holder's first transaction locks the row exclusively.
+    -- Only a holder's first transaction locks the row exclusively. A snapshot that includes that
+    -- transaction also includes those of all earlier holders.
     PERFORM FROM "shoal".guards g WHERE prefix = line AND g.fencing = guard.fencing FOR SHARE;
     IF NOT FOUND THEN
         INSERT INTO "shoal".guards AS g VALUES (line, guard.fencing, "shoal".clock())

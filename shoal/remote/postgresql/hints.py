@@ -1,7 +1,7 @@
 """Wakes the watches whose keys may have changed. The watches then read the history themselves.
 
 Hints arrive as notifications, and from one poll that all watches of a client share. A poll also
-makes the database delete what has expired.
+makes the database delete what has expired, and admit the jobs that `enqueue` has added.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from shoal.errors import ShoalError
 from shoal.remote.base import RemoteStore
 from shoal.remote.postgresql.sender import Sender
 
-#: Seconds between polls while notifications arrive.
+#: Maximum seconds between polls while notifications arrive. A hint can ask for an earlier poll.
 LISTENING_INTERVAL = 5.0
 
 #: The shortest and the longest interval between polls without notifications, in seconds. Between

@@ -27,7 +27,7 @@ _NO_ROOM: Final = re.compile("too many (connections|clients)|connection slots|no
 
 _LACKS: Final = {
     1: "`enqueue`, `guard` and fast queues",
-    2: "a `guard` that survives a rollback to a savepoint",
+    3: "an `enqueue` that delays no other commit, and a `guard` that detects stale snapshots",
 }
 
 _Sender: TypeAlias = Sender[Connection]

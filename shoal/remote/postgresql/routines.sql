@@ -74,15 +74,19 @@ RETURNS TABLE (key bytea, k "shoal".keys) LANGUAGE sql STABLE AS $$
         AND (is_current OR is_past)
 $$;
 
--- Tells watchers what to read: [since, revision, time until `due`, changed keys or null for any].
+-- Tells watchers what to read: [since, revision, time until the next poll, changed keys or null for
+-- any]. A poll deletes what has expired, and admits the jobs of `enqueue`, which notifies nobody.
 CREATE OR REPLACE FUNCTION "shoal".hint(since bigint, head "shoal".head, now bigint) RETURNS json
 LANGUAGE plpgsql STABLE AS $$
 DECLARE
     names text[] := ARRAY(
-        SELECT encode(substr(key, 1, 100), 'hex') FROM "shoal".history
-        WHERE revision > since ORDER BY revision LIMIT 33);
+        SELECT encode(substr(key, 1, 100), 'hex') FROM (
+            (SELECT key FROM "shoal".history WHERE revision > since ORDER BY revision LIMIT 33)
+            UNION ALL
+            SELECT prefix FROM "shoal".pending(head)
+        ) changed LIMIT 33);
 BEGIN
-    RETURN json_build_array(since, head.revision, head.due - now, CASE
+    RETURN json_build_array(since, head.revision, least(head.due - now, 1000), CASE
         WHEN cardinality(names) < 33 AND since BETWEEN head.compacted AND head.revision THEN names
     END);
 END $$;
@@ -420,7 +424,11 @@ END $$;
 
 -- Deletes what is no longer needed. This scans whole tables, so it runs every ten minutes.
 CREATE OR REPLACE FUNCTION "shoal".sweep(INOUT head "shoal".head, now bigint) LANGUAGE plpgsql AS $$
+DECLARE
+    passes tid[] := ARRAY(SELECT ctid FROM "shoal".guard_passes LIMIT 100000);
 BEGIN
+    DELETE FROM "shoal".guard_passes WHERE ctid = ANY (passes);
+    IF FOUND THEN UPDATE "shoal".recovered SET started = started; END IF;  -- see `misses_pass`
     DELETE FROM "shoal".receipts WHERE at < now - 3600000;
     DELETE FROM "shoal".history WHERE revision <= head.compacted;
     DELETE FROM "shoal".guards WHERE ctid = ANY (ARRAY(
@@ -428,7 +436,7 @@ BEGIN
         ORDER BY at LIMIT 100000 FOR UPDATE SKIP LOCKED));
     DELETE FROM "shoal".cursors;
     DELETE FROM "shoal".ticket_cache WHERE revision < head.compacted;
-    head.swept := now;
+    head.swept := now - CASE cardinality(passes) WHEN 100000 THEN 599000 ELSE 0 END;
 END $$;
 
 -- Loading a dump changes the table's OID or the system identifier.

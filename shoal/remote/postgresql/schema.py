@@ -13,14 +13,14 @@ from shoal.remote.postgresql.url import check_schema
 VERSION: Final = 1
 
 #: The current level; see level.sql.
-LEVEL: Final = 3
+LEVEL: Final = 4
 
 #: The first level with queue operations, `enqueue` and `guard`.
-QUEUES_LEVEL: Final = 2
+QUEUES_LEVEL: Final = 3
 
 TABLES: Final = (
     *("head", "recovered", "status", "keys", "history", "leases", "receipts"),
-    *("cursors", "incoming", "commits", "guards", "ticket_cache", "scratch"),
+    *("cursors", "incoming", "commits", "guards", "ticket_cache", "guard_passes"),
 )
 
 

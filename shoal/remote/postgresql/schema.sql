@@ -76,10 +76,10 @@ IF to_regclass('"shoal".head') IS NULL THEN
         results json NOT NULL
     );
 ELSE
-    -- Requests would wait behind the locks that level 2 takes, so see whether other users leave.
+    -- Requests would wait behind the locks that level 3 takes, so see whether other users leave.
     FOR attempt IN 0 .. 10 LOOP
         EXECUTE level_query INTO level;
-        IF level >= 3 THEN RETURN; END IF;
+        IF level >= 4 THEN RETURN; END IF;
         readers := ARRAY(
             SELECT virtualtransaction FROM pg_locks
             WHERE relation IN ('"shoal".head'::regclass, '"shoal".history'::regclass,
@@ -97,7 +97,7 @@ ELSE
     PERFORM set_config('lock_timeout', '2s', true);
     PERFORM pg_advisory_xact_lock(1936224097, '"shoal".head'::regclass::oid::int);
     EXECUTE level_query INTO level;
-    IF level >= 3 THEN
+    IF level >= 4 THEN
         PERFORM set_config('lock_timeout', caller_timeout, true);
         RETURN;
     END IF;
@@ -111,11 +111,11 @@ END IF;
 SELECT coalesce(array_agg(oid), '{}'), array_agg(ctid) INTO old_routines, old_places
 FROM pg_proc WHERE pronamespace = '"shoal"'::regnamespace;
 
-IF level < 2 THEN
-    -- The tables of level 2.
+IF level < 3 THEN
+    -- The tables of level 3.
 
     ALTER TABLE "shoal".head
-        ADD level int NOT NULL DEFAULT 2,              -- for earlier clients; see level.sql
+        ADD level int NOT NULL DEFAULT 2,              -- unused, but in the data of 0.5
         ADD updates bigint NOT NULL DEFAULT 0,
         ADD generation bigint NOT NULL DEFAULT 0,      -- updates / 32, so that most updates are HOT
         ADD written bigint NOT NULL DEFAULT 0,         -- the bytes ever added to the history
@@ -178,6 +178,14 @@ IF level < 2 THEN
     );
     CREATE INDEX ON "shoal".guards (at);
 
+    -- A cache for `tickets`: a wait queue's keys were created after `revision`, or at `earlier`.
+    CREATE UNLOGGED TABLE "shoal".ticket_cache (
+        prefix bytea,
+        revision bigint,
+        earlier bigint[] NOT NULL,
+        PRIMARY KEY (prefix, revision)
+    );
+
     -- The routines of level 1 read this view first. A call that was waiting during the upgrade
     -- therefore fails before it uses a changed table, and its client retries.
     CREATE FUNCTION "shoal".restart_call() RETURNS boolean LANGUAGE plpgsql AS $$
@@ -188,18 +196,12 @@ IF level < 2 THEN
     SELECT head, "shoal".restart_call() AS is_recovered FROM "shoal".head;
 END IF;
 
--- The tables of level 3. They are unlogged, so publications and their subscribers are unaffected.
+-- The table of level 4. It is unlogged, so publications and their subscribers are unaffected.
+-- The table `scratch` of 0.5 stays, because dropping it would wait for the application.
 
--- A cache for `tickets`: a wait queue's keys were created after `revision`, or at one of `earlier`.
-CREATE UNLOGGED TABLE "shoal".ticket_cache (
-    prefix bytea,
-    revision bigint,
-    earlier bigint[] NOT NULL,
-    PRIMARY KEY (prefix, revision)
-);
-
--- Rows that are deleted at once: to queue `send_hint`, or to learn a subtransaction's ID.
-CREATE UNLOGGED TABLE "shoal".scratch (channel text, hint text);
+-- The transactions that have passed `guard`, with the hash of each name.
+CREATE UNLOGGED TABLE "shoal".guard_passes (xid bigint, hash int, PRIMARY KEY (xid, hash));
+UPDATE "shoal".recovered SET started = started;  -- see `misses_pass`
 
 -- include tickets.sql
 
@@ -211,10 +213,6 @@ CREATE UNLOGGED TABLE "shoal".scratch (channel text, hint text);
 
 -- include guard.sql
 
-CREATE CONSTRAINT TRIGGER send_hint AFTER INSERT ON "shoal".scratch INITIALLY DEFERRED
-FOR EACH ROW WHEN (NEW.channel IS NOT NULL) EXECUTE FUNCTION "shoal".send_hint();
-ALTER TABLE "shoal".scratch ENABLE ALWAYS TRIGGER send_hint;
-
 -- OR REPLACE must not have replaced a function of the application.
 SELECT proname INTO statement FROM pg_proc
 WHERE oid = ANY (old_routines) AND ctid <> ALL (old_places) AND CASE level
@@ -222,9 +220,7 @@ WHERE oid = ANY (old_routines) AND ctid <> ALL (old_places) AND CASE level
     WHEN 1 THEN proname NOT IN (
         'clock', 'bytes', 'entry', 'snapshot', 'hint', 'events', 'list', 'names', 'compare',
         'query', 'branches', 'expire', 'compact', 'recover', 'read', 'transact', 'apply', 'write')
-    ELSE proname IN (
-        'wait_queue', 'tickets', 'cache_tickets', 'send_hint', 'markers', 'mark_passed',
-        'await_marked')
+    ELSE proname = 'misses_pass'
 END;
 IF FOUND THEN
     RAISE duplicate_function USING MESSAGE = format('function %I already exists', statement);
@@ -243,8 +239,8 @@ END LOOP;
 SELECT * INTO store FROM pg_class WHERE oid = '"shoal".keys'::regclass;
 FOR statement IN
     WITH objects (kind, name) AS (
-        SELECT 'TABLE', '"shoal".' || unnest('{ticket_cache, scratch}'::text[]
-            || CASE WHEN level < 2 THEN '{cursors, incoming, commits, guards}'::text[] END)
+        SELECT 'TABLE', '"shoal".' || unnest('{guard_passes}'::text[] || CASE WHEN level < 3
+            THEN '{cursors, incoming, commits, guards, ticket_cache}'::text[] END)
         UNION ALL
         SELECT 'ROUTINE', oid::regprocedure::text FROM pg_proc
         WHERE pronamespace = store.relnamespace AND oid <> ALL (old_routines)
@@ -261,9 +257,11 @@ LOOP
     EXECUTE statement;
 END LOOP;
 
--- This calls the function as the table's owner, so it must follow the change of owners.
-CREATE INDEX ON "shoal".keys ("shoal".wait_queue(key), created)
-WHERE "shoal".wait_queue(key) IS NOT NULL;
+IF level < 3 THEN
+    -- This calls the function as the table's owner, so it must follow the change of owners.
+    CREATE INDEX ON "shoal".keys ("shoal".wait_queue(key), created)
+    WHERE "shoal".wait_queue(key) IS NOT NULL;
+END IF;
 
 PERFORM set_config('lock_timeout', caller_timeout, true);
 END $install$;
