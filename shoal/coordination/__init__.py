@@ -13,6 +13,7 @@
 | `lock`, `election`, `queue`, `barrier`, `registration`, `view`, `watch` | the public objects |
 | `queue_keys`, `producer`, `jobs`, `retry` | a queue's keys; adding, holding and retrying jobs |
 | `free_keys`, `idle`, `worker` | claiming without `ClaimFirst`, waiting for jobs, `Queue.work` |
+| `isolation` | running jobs that may have killed a worker apart from others |
 | `metrics`, `contenders` | what operators see: metrics, and the holders and waiters of a lock |
 | `counter` | atomic counters, based on compare-and-swap |
 | `txn` | operations and conditions for `transact` |

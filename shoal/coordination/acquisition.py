@@ -300,9 +300,11 @@ class Acquisition:
     def _start_cleanup(self, claim: Claim) -> None:
         if claim.session.is_alive:
             self._cleanup = self.resource.store.spawn(claim.release())
+            self._cleanup.add_done_callback(lambda _: claim.close())
         else:  # the store deletes the claim's keys when the session expires
             for session in claim.sessions:
                 session.remove_user()
+            claim.close()
 
     def _start_monitor(self) -> None:
         if self.is_held:

@@ -45,6 +45,7 @@ from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
 from shoal.coordination.errors import Conflict, QuotaExceeded, StoreRefused, WatchLost
 from shoal.coordination.free_keys import FreeKeys
 from shoal.coordination.idle import IdleWorkers
+from shoal.coordination.isolation import Isolation
 from shoal.coordination.lease import LeasePool
 from shoal.coordination.metrics import QUEUES_MAX, RecipeMetrics
 from shoal.errors import Refused
@@ -123,6 +124,7 @@ class Backend(ABC):
             the same request.
         sessions: The client's sessions.
         idle_workers: The client's callers that wait for a job.
+        isolation: Decides which jobs the client's workers may run together.
         metrics: The metrics of the client's recipes.
         bare_locks: The names of some locks whose key held no stored value at the last attempt.
     """
@@ -138,6 +140,7 @@ class Backend(ABC):
         self.name = name
         self.sessions = LeasePool(self, name)
         self.idle_workers = IdleWorkers(self)
+        self.isolation = Isolation()
         self.metrics = RecipeMetrics()
         self.bare_locks: set[str] = set()
         self._tasks: dict[asyncio.Task[Any], None] = {}

@@ -408,6 +408,9 @@ class Claim(Ticket):
     def record_failure(self, error: BaseException) -> None:
         """Note the exception that ended the holder's block, without keeping its traceback alive."""
 
+    def close(self) -> None:
+        """Free local state, after the release or the loss of the session."""
+
     def proof(self) -> Check:
         """Return a transaction condition that is true only while this contender holds the resource.
 

@@ -22,7 +22,7 @@ from shoal.coordination.free_keys import Listing, name_of
 from shoal.coordination.lease import RENEWALS, RETRY_PAUSE, Lease
 from shoal.coordination.queue_keys import QueueKeys, Slot, due_in
 from shoal.coordination.retry import RetryPolicy, backoff, is_exhausted
-from shoal.errors import ShoalError
+from shoal.errors import Refused, ShoalError
 
 LOGGER = logging.getLogger("shoal.node")
 
@@ -228,7 +228,8 @@ class JobClaim(Claim):
         assert self.slot is not None
         assert self.job is not None
         due = due_in(delay)
-        slot = Slot(self.slot.id, due - (due == self.slot.due), attempts)  # another key
+        due -= due == self.slot.due  # another key
+        slot = Slot(self.slot.id, due, attempts, self.slot.is_suspect and not delay)
         move = self._move(Put(self._keys.delayed_key(slot), self.job.value))
         return [move, self._withhold(delay)] if delay else [move]
 
@@ -274,3 +275,74 @@ class JobClaim(Claim):
         assert self.slot is not None
         names = self.store.name, self.slot.id, self._keys.name
         LOGGER.log(level, "%s: job %s of the queue %r %s", *names, text)
+
+
+class WorkerClaim(JobClaim):
+    """A claim of `Queue.work`, which keeps suspects apart; see `isolation`."""
+
+    _counting: asyncio.Task[bool] | None = None
+
+    async def acquire(self, on_wait: OnWait) -> bool:
+        if not await super().acquire(on_wait):
+            return False
+        store, slot = self.store, self.slot
+        assert slot is not None
+        if not slot.is_suspect:
+            return True
+        is_last = is_exhausted(self._retry, slot.attempts + 1)
+        if not await store.isolation.isolate(self, self.session.ttl, is_exclusive=is_last):
+            raise TicketLost  # the release hands the job back, for a worker that is free
+        # The request outlives a cancellation, because the release must know the job's key.
+        self._counting = store.spawn(self._count_attempt())
+        await asyncio.wait([self._counting])
+        if self._counting.cancelled() or not self._counting.result():
+            raise TicketLost
+        how = "alone" if is_last else "apart from other such jobs"
+        self._log(logging.WARNING, f"may have killed an earlier worker, and runs {how}")
+        return True
+
+    async def _claim(self) -> bool:
+        await self.store.isolation.enter(self)
+        if not (is_taken := await super()._claim()):
+            self.store.isolation.leave(self)
+        return is_taken
+
+    def _adopt(self, claim: Entry, job: Entry) -> None:
+        super()._adopt(claim, job)
+        assert self.slot is not None
+        interrupted = job.version - 2
+        recorded = self.slot.attempts - interrupted
+        if self.slot.is_suspect:
+            limit = 0
+        else:  # after earlier attempts, a second interruption may be the last
+            limit = 1 if recorded and is_exhausted(self._retry, recorded + 2) else 2
+        if interrupted >= limit:
+            self.slot = self.slot._replace(attempts=recorded + limit, is_suspect=True)
+
+    async def _count_attempt(self) -> bool:
+        """Move the job to a key that includes this attempt, and return whether it may run."""
+        job, slot = self.job, self.slot
+        assert job is not None
+        assert slot is not None
+        key = self._keys.delayed_key(slot._replace(due=due_in(0), attempts=slot.attempts + 1))
+        move = self._if_ours(Txn((Check(job.key),), (Put(key, job.value), Delete(job.key))))
+        while self.session.is_alive:
+            try:
+                result = expect(await self.store.write(move), TxnOk)
+            except (NoSpace, Refused):  # the job stays in place, where only its version counts
+                self.slot = slot._replace(attempts=self._keys.slot(job).attempts - 1)
+                return not is_exhausted(self._retry, self.slot.attempts)
+            except (NoAnswer, OutcomeUnknown):
+                await asyncio.sleep(RETRY_PAUSE)
+            else:
+                self.job = job._replace(key=key)
+                return result.branch
+        return False
+
+    async def release(self) -> bool | None:
+        if self._counting is not None:
+            await asyncio.wait([self._counting])
+        return await super().release()
+
+    def close(self) -> None:
+        self.store.isolation.leave(self)

@@ -19,7 +19,7 @@ from shoal.coordination.acquisition import Acquisition, Resource
 from shoal.coordination.arguments import check_text, check_timeout, delay_ms
 from shoal.coordination.backend import Backend, expect, now_ms
 from shoal.coordination.free_keys import FIRST_PAGE, Listing, name_of
-from shoal.coordination.jobs import ERROR_MAX, JobClaim
+from shoal.coordination.jobs import ERROR_MAX, JobClaim, WorkerClaim
 from shoal.coordination.lease import Lease
 from shoal.coordination.lock import Acquirable, Hold, HoldState
 from shoal.coordination.producer import Producer
@@ -211,6 +211,9 @@ class Queue(PublicObject):
         A job is deleted when its handler returns. If the handler raises, the error is logged, and
         the job is retried by the queue's `retry` policy, or else by `RetryPolicy()`.
 
+        A job that loses its worker twice in a row may have killed the process. A client runs such
+        jobs one at a time, and runs no other job during their last attempt.
+
         Setting `stop` or cancelling the call stops the worker. It takes no more jobs, cancels the
         handlers that outlast `grace`, and hands their jobs back without using an attempt. A second
         cancellation ends the grace period.
@@ -235,7 +238,7 @@ class Queue(PublicObject):
     def _worker(
         self, concurrency: int, grace: float | None, is_stop_set: Callable[[], bool]
     ) -> Worker[Job]:
-        take = partial(self._take, self._retry or RetryPolicy())
+        take = partial(self._take, WorkerClaim, self._retry or RetryPolicy())
         label = f"{self._store.name}: queue {self.name!r}"
         return Worker(take, label, concurrency, grace, is_stop_set)
 
@@ -251,23 +254,27 @@ class Queue(PublicObject):
             timeout: Seconds to wait for a job before `LockTimeout` is raised; 0 for a single
                 attempt.
         """
-        return self._take(self._retry, timeout)
+        return self._take(JobClaim, self._retry, timeout)
 
-    def _take(self, retry: RetryPolicy | None, timeout: float | None = None) -> Acquirable[Job]:
+    def _take(
+        self, kind: type[JobClaim], retry: RetryPolicy | None, timeout: float | None = None
+    ) -> Acquirable[Job]:
         resource = Resource(
             self._store,
             "queue",
             self.name,
-            partial(self._make_claim, retry),
+            partial(self._make_claim, kind, retry),
             ttl=self._ttl,
             timeout=check_timeout(timeout),
             is_exclusive=False,
         )
         return Acquirable(resource, Job)
 
-    def _make_claim(self, retry: RetryPolicy | None, session: Lease) -> JobClaim:
+    def _make_claim(
+        self, kind: type[JobClaim], retry: RetryPolicy | None, session: Lease
+    ) -> JobClaim:
         self._track_here()
-        return JobClaim(self._store, session, self._keys, retry)
+        return kind(self._store, session, self._keys, retry)
 
     def _track_here(self) -> None:
         store = self._store

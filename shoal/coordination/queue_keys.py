@@ -14,6 +14,9 @@ A job's key holds only the application's value, so a job of the maximum size can
 claim increments that key's version, which added to `ATTEMPTS` counts the attempts. A due job is
 claimed where it is. Keys of any other form belong to nested queues, or to workers of version 0.5,
 which write `claims/markers/UUID`.
+
+A leading zero in `ATTEMPTS` marks a suspect; see `isolation`. A suspect may be claimed without
+running, so `Queue.work` ignores its version, and counts an attempt by moving it to a new key.
 """
 
 from __future__ import annotations
@@ -46,6 +49,7 @@ class Slot(NamedTuple):
     id: str
     due: int
     attempts: int
+    is_suspect: bool = False
 
 
 def due_in(milliseconds: int) -> int:
@@ -70,14 +74,15 @@ class QueueKeys:
         return [self.name[: found.start()] + _MARKER for found in _AMONG_JOBS.finditer(self.name)]
 
     def delayed_key(self, slot: Slot) -> str:
-        return f"{self.delayed}{slot.due:016d}/{slot.attempts}/{slot.id}"
+        return f"{self.delayed}{slot.due:016d}/{'0' * slot.is_suspect}{slot.attempts}/{slot.id}"
 
     def slot(self, entry: Entry) -> Slot:
         """Describe a ready or delayed job, given its entry."""
         if entry.key.startswith(self.ready):
             return Slot(entry.key.removeprefix(self.ready), 0, entry.version - 1)
         due, attempts, id_ = entry.key.removeprefix(self.delayed).split("/", 2)
-        return Slot(id_, int(due), int(attempts) + entry.version - 1)
+        is_suspect = attempts.startswith("0") and attempts != "0"
+        return Slot(id_, int(due), int(attempts) + entry.version - 1, is_suspect)
 
     def claim_first(self, session: str = "", ticket: bytes = b"") -> ClaimFirst:
         return ClaimFirst(self.ready, self.claims, session, ticket, self.delayed, now_ms())
