@@ -1,14 +1,22 @@
 """The examples of docs/how-to/transactions.md."""
 
+import asyncio
+import json
 import os
+import re
 import subprocess
 import sys
 from contextlib import closing
 
+import asyncpg
+import pg8000.dbapi
 import pytest
+from sqlalchemy import LargeBinary, NullPool, cast, create_engine, func, select
 
+import shoal.sync
 from tests.interop.postgresql import PASSWORD, Postgres
-from tests.manual import blocks
+from tests.manual import blocks, page
+from tests.support.waiting import wait_until
 
 pytestmark = pytest.mark.interop
 
@@ -91,3 +99,154 @@ def test_an_example_adds_jobs_and_guards_writes(server, tmp_path, place):
     printed = subprocess.check_output(command, env=environment, text=True)
 
     assert printed.splitlines() == ["23505", "confirm 1", "0", "SH002", "[(1,)]"]
+
+
+@pytest.fixture
+def store(server):
+    server.sql("DROP SCHEMA IF EXISTS shoal CASCADE")
+    with shoal.sync.connect(server.url()) as store:
+        yield store
+
+
+def with_psycopg(server, statement, value):
+    with server.connect("app") as db:
+        db.execute(statement, [value])
+
+
+def with_pg8000(server, statement, value):
+    with pg8000.dbapi.connect("app", "127.0.0.1", "app", server.port, PASSWORD) as db:
+        db.cursor().execute(statement, [value])
+        db.commit()
+
+
+def with_asyncpg(server, statement, value):
+    async def run():
+        db = await asyncpg.connect(server.url().partition("?")[0])
+        try:
+            await db.execute(statement.replace("%s", "$1"), value)
+        finally:
+            await db.close()
+
+    asyncio.run(run())
+
+
+def next_value(store):
+    with store.queue("mail").take(timeout=0) as job:
+        return job.value
+
+
+TEXTS = ["", "\\x7b7d", "é 'a' \\\\ \"b\" %s\n"]
+BYTES = [b"", b"\\x7b7d", bytes(range(256))]
+
+
+@pytest.mark.parametrize("execute", [with_psycopg, with_asyncpg, with_pg8000])
+def test_the_statements_work_with_each_driver(server, store, execute):
+    def stored(statement, value):
+        execute(server, statement, value)
+        return next_value(store)
+
+    guide = page("how-to/transactions.md")
+    text, binary, dumped, built = re.findall(r"\| `(SELECT .*)` \|", guide)
+
+    assert [stored(text, it).decode() for it in TEXTS] == TEXTS
+    assert [stored(binary, it) for it in BYTES] == BYTES
+    assert json.loads(stored(dumped, json.dumps(TEXTS))) == TEXTS
+    assert json.loads(stored(built, 17)) == {"order": 17}
+
+    guard = re.search(r'"(SELECT shoal.guard.*)"', guide)[1]
+    server.sql("UPDATE shoal.head SET revision = 1e15")
+    with store.lock("billing", ttl=60) as hold:
+        execute(server, guard, hold.fencing)
+    with pytest.raises(Exception, match="is not held"):
+        execute(server, guard, hold.fencing)
+
+
+@pytest.mark.parametrize("driver", ["psycopg", "pg8000"])
+def test_sqlalchemy_passes_text_and_bytes(server, store, driver):
+    url = server.url().partition("?")[0].replace(":", f"+{driver}:", 1)
+    with create_engine(url, poolclass=NullPool).begin() as db:
+        for value in [*TEXTS, *(cast(it, LargeBinary) for it in BYTES)]:
+            db.execute(select(func.shoal.enqueue("mail", value)))
+
+    assert [next_value(store).decode() for _ in TEXTS] == TEXTS
+    assert [next_value(store) for _ in BYTES] == BYTES
+
+
+SETTINGS = """
+INSTALLED_APPS = ["shop"]
+DEFAULT_AUTO_FIELD = "django.db.models.AutoField"
+EMAIL_BACKEND = "django.core.mail.backends.locmem.EmailBackend"
+"""
+
+ORDER = """
+from django.db import models
+
+class Order(models.Model):
+    billed = models.BooleanField(null=True)
+"""
+
+JOBS = """
+from django.core import mail
+from shop.models import Order
+
+mail.message.DNS_NAME._fqdn = "localhost"  # prevents a DNS query
+
+def send_mail(job):
+    Order.objects.update(billed=True)
+    mail.send_mail(job.value.decode(), "", "shop@localhost", ["customer@localhost"])
+"""
+
+#: Runs before the guide's test.
+UNTIDY_TEST = """
+    def test_abandoned_jobs(self):
+        from django.db import connection
+
+        connection.cursor().execute(
+            "SELECT shoal.enqueue('mail', 'left', n % 2 * 60) FROM generate_series(1, 2500) n")
+"""
+
+
+def django_project(server, folder, **database):
+    """Write a project with the guide's modules, and return its management command."""
+    _, orders, _, worker, tests = blocks("how-to/transactions.md", "python")
+    database |= {"ENGINE": "django.db.backends.postgresql", "NAME": "app", "USER": "app"}
+    database |= {"PASSWORD": PASSWORD, "HOST": "127.0.0.1", "PORT": server.port}
+    modules = {"__init__": "", "models": ORDER, "jobs": JOBS, "orders": orders}
+    modules |= {"management/commands/work": worker, "tests": tests + UNTIDY_TEST}
+    modules["settings"] = f"{SETTINGS}DATABASES = dict(default={database})"
+    (folder / "shop/management/commands").mkdir(parents=True)
+    for name, source in modules.items():
+        (folder / f"shop/{name}.py").write_text(source)
+    options = "--settings=shop.settings", f"--pythonpath={folder}"
+    return lambda *arguments: [sys.executable, "-m", "django", *arguments, *options]
+
+
+@pytest.mark.parametrize("max_age", [0, None])
+def test_the_django_worker_recovers_from_a_restart(server, store, tmp_path, max_age):
+    def finish_jobs():
+        store.queue("mail").put_many([b"confirm"] * 16)
+        wait_until(lambda: worker.poll() is not None or not store.queue("mail").size())
+
+    manage = django_project(server, tmp_path, CONN_MAX_AGE=max_age)
+    with server.connect("app") as db:
+        db.execute("CREATE TABLE IF NOT EXISTS shop_order (id int, billed boolean)")
+    with subprocess.Popen(manage("work")) as worker:
+        try:
+            finish_jobs()
+            server.restart()
+            finish_jobs()
+        finally:
+            worker.terminate()
+
+    assert (worker.returncode, store.queue("mail").size()) == (0, 0)
+
+
+def test_the_django_tests_run_only_their_own_jobs(server, store, tmp_path):
+    server.sql("ALTER ROLE app CREATEDB")
+    store.queue("mail").put(b"not in the test database")
+    command = django_project(server, tmp_path)("test", "shop")
+
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert (done.returncode, "Ran 2 tests" in done.stderr) == (0, True), done.stderr
+    assert store.queue("mail").size() == 1
