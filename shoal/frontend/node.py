@@ -9,6 +9,7 @@ from typing import Any, Final, TypeVar, cast
 
 from memberlist import PingCompleted, PingFailed
 from raft import Raft, Role
+from raft.discovery.roster import keeps_quorum
 from raft.statemachine import ReplicatedStateMachine
 from shoal.errors import NotRunning, Refused
 from shoal.frontend.replica import FrontendReplica
@@ -16,7 +17,6 @@ from shoal.net.turns import loop_turns
 from shoal.node.client.local import Pending
 from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
-from shoal.node.cluster.roster import keeps_quorum
 from shoal.node.embedded import EmbeddedNode
 from shoal.node.platform import InlinePlatform
 from shoal.node.server.metrics import Timings

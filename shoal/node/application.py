@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from typing import Any
 
 from memberlist import Keyring
+from raft.discovery.roster import Roster
 from shoal.drivers.asyncio_driver import Driver
 from shoal.member.application import Application
 from shoal.node.cluster.machine import NodeMachine
-from shoal.node.cluster.roster import Roster
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.server.gateway import GatewayDriver
 from shoal.node.state.replica import Replica

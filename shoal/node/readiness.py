@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 
+from raft.discovery.bootstrap import is_bootstrapped
 from shoal.errors import NotRunning
 from shoal.node.admin.service import REMOVED
-from shoal.node.cluster.bootstrap import is_bootstrapped
-from shoal.node.cluster.server_tag import ServerInfo, name_in
+from shoal.node.cluster.server_tag import ServerInfo, as_peers, name_in
 from shoal.node.core import NodeCore, is_disk_full
 
 
@@ -20,7 +20,8 @@ def why_not_ready(core: NodeCore) -> str:
         return "waiting for free disk space" if is_disk_full(error) else str(error)
     if core.server is None:
         alive = {id_: known for id_, known in core.machine.servers.items() if known.is_alive}
-        return "" if is_bootstrapped(alive) else "waiting for a server of a bootstrapped cluster"
+        exists = is_bootstrapped(as_peers(alive))
+        return "" if exists else "waiting for a server of a bootstrapped cluster"
     return _cluster_problem(core) or core.server.problem
 
 
@@ -56,7 +57,7 @@ def describe_bootstrap_wait(servers: Mapping[str, ServerInfo], expect: int) -> s
     here = [known for known in servers.values() if known.is_alive]
     if not expect and len(here) < 2:
         return "waiting to join a cluster: no other server is reachable"
-    if not expect or is_bootstrapped(servers):
+    if not expect or is_bootstrapped(as_peers(servers)):
         members = ", ".join(sorted(known.name for known in here if known.server.joined))
         return (
             f"waiting for the leader to add this server to the cluster (alive: {members or 'none'})"

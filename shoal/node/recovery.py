@@ -20,13 +20,13 @@ from typing import Final
 from attrs import evolve, frozen
 
 from raft import Config, Configuration, HardState, Persist, Raft, RaftError, Snapshot, Stored
+from raft.discovery.bootstrap import BootstrapState
 from raft.entries import NO_ENTRIES
 from raft.wal import Files, SnapshotMissing, WalDamaged, read_log, salvage
 from raft.wal.names import snapshot_names
 from shoal.errors import CannotStart, describe_os_error
 from shoal.member.platform import forget_members
 from shoal.node.admin.backup_file import Header
-from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.node.cluster.lineage import successor_id
 from shoal.node.cluster.server_tag import name_in
 from shoal.node.objects.replica import without_objects

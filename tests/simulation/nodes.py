@@ -15,9 +15,9 @@ from memberlist import Config
 from memberlist.testing import Birth, Cluster
 from raft import Config as RaftConfig
 from raft import EntriesCommitted, Message, Persist, SendMessage
+from raft.discovery.bootstrap import BootstrapState
 from raft.testing import Disk
 from serfevents import Config as EventsConfig
-from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.node.cluster.machine import NodeMachine, ServerOptions
 from shoal.node.cluster.outputs import SaveBootstrapState
 from shoal.node.state.replica import Replica

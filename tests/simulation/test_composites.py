@@ -15,10 +15,10 @@ import serfevents
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Get, Put
 from raft import Configuration
+from raft.discovery.bootstrap import BootstrapState
 from raft.sessions import Command, Register, encode_request
 from raft.testing import Birth, Chaos, Cluster, InvariantBroken
 from raft.testing.mixes import THEMES
-from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.node.cluster.machine import NodeMachine, ServerOptions
 from shoal.node.state.replica import Replica
 from shoal.node.state.replicated_store import ReplicatedStore

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.cluster.roster import Assignment
+from raft.discovery.roster import Assignment
 from shoal.node.cluster.server_tag import name_in
 from tests.simulation.nodes import Nodes
 

@@ -9,6 +9,7 @@ from typing import Final
 
 from memberlist import MemberlistError
 from raft import RaftError, Role
+from raft.discovery.roster import keeps_quorum
 from serfevents import SerfEventsError
 from serfevents.status import Status
 from shoal.errors import Refused
@@ -16,7 +17,6 @@ from shoal.node.admin.errors import TryAgain
 from shoal.node.admin.overview import followers
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.removals import is_removed, record_removal, removed_servers
-from shoal.node.cluster.roster import keeps_quorum
 from shoal.node.cluster.server_tag import name_in
 from shoal.node.server.server import StoreServer
 

@@ -31,16 +31,17 @@ from raft import (
     Message,
     Stored,
 )
+from raft.discovery.bootstrap import (
+    BootstrapState,
+    is_chosen,
+    join_instead,
+    missing_servers,
+    next_bootstrap_state,
+)
+from raft.discovery.roster import Roster
 from serfevents import MembersChanged, NameConflictDecided, NameConflictSeen, Status
 from shoal.member.remote_member import decode_member
 from shoal.node.cluster.affinity import Affinity
-from shoal.node.cluster.bootstrap import (
-    BootstrapState,
-    is_chosen,
-    is_stuck,
-    join_instead,
-    next_bootstrap_state,
-)
 from shoal.node.cluster.clone_detection import DETECTION_TIMEOUT, CloneDetector
 from shoal.node.cluster.lineage import are_related
 from shoal.node.cluster.outputs import (
@@ -50,11 +51,12 @@ from shoal.node.cluster.outputs import (
     SaveBootstrapState,
 )
 from shoal.node.cluster.reconciler import Reconciler
-from shoal.node.cluster.roster import Roster
 from shoal.node.cluster.server_tag import (
     TAG,
     ServerInfo,
+    ServerTag,
     Stage,
+    as_peers,
     by_id,
     find_clone,
     list_servers,
@@ -81,7 +83,7 @@ class ServerOptions:
 
     Attributes:
         memory: The persisted bootstrap state: the cluster ID, and the initial voters with which
-            this server has agreed to form a cluster; see `bootstrap`.
+            this server has agreed to form a cluster; see `raft.discovery.bootstrap`.
         port: The TCP port that serves the store.
         expect: Number of servers needed to bootstrap a cluster; 0 to only join an existing cluster.
         config: The configuration of Raft.
@@ -498,7 +500,7 @@ class NodeMachine(SerfAgent):
         memory, store = self._memory, self.store
         if memory is None or store is None or not memory.cluster:
             return
-        if store.raft.term or store.raft.last_index or is_chosen(memory, self.servers):
+        if store.raft.term or store.raft.last_index or is_chosen(memory, as_peers(self.servers)):
             self._enter(now)
 
     def _enter(self, now: float) -> None:
@@ -538,7 +540,7 @@ class NodeMachine(SerfAgent):
         if not self._cluster:
             self._enter_if_chosen(self._now)
         if not self._cluster:
-            if (joining := join_instead(memory, self.servers)) is not None:
+            if (joining := join_instead(memory, as_peers(self.servers))) is not None:
                 self._remember(joining)
             return
         is_led = self._is_led or store.raft.leader is not None or store.raft.commit_index > 1
@@ -560,15 +562,13 @@ class NodeMachine(SerfAgent):
         """
         expect, delay = options.expect, options.majority_after
         is_late = delay is not None and self._now >= self._started_at + delay
-        following = next_bootstrap_state(memory, expect, self.servers, accept_majority=is_late)
+        peers = as_peers(self.servers)
+        following = next_bootstrap_state(memory, expect, peers, accept_majority=is_late)
         if following is not None:
             self._remember(following)
-        if following is not None or not is_stuck(memory, expect, self.servers):
             return
-        here = {id_ for id_, known in self.servers.items() if known.is_alive}
-        needed = {id_ for promise in memory.promises for id_ in promise.servers}
-        missing = tuple(sorted(needed - here))
-        if (ids := " ".join(missing)) not in self._reported:
+        missing = missing_servers(memory, expect, peers)
+        if missing is not None and (ids := " ".join(missing)) not in self._reported:
             self._reported.add(ids)
             self._outputs.append(BootstrapStuck(missing))
 
@@ -640,10 +640,9 @@ class NodeMachine(SerfAgent):
         if saved is None or self._server_options is None:
             return dict(self._tags)
         keeping = self._server_options
-        server = saved.describe(keeping.port, keeping.expect, is_led=self._is_led)
+        own = saved.describe(keeping.expect, is_led=self._is_led, has_regressed=self._has_regressed)
+        server = ServerTag(own.id, keeping.port, own.expect, own.stage, own.cluster, own.ballot)
         server = server._replace(has_objects=keeping.has_objects, has_versions=True)
-        if self._has_regressed:
-            server = server._replace(stage=Stage.REGRESSED)
         if not self.takes_part:
             server = server._replace(stage=Stage.LOOKING, cluster=saved.cluster)
         return self._tags | {TAG: server.encode()}

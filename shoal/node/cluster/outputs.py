@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from attrs import frozen
 
-from shoal.node.cluster.bootstrap import BootstrapState
+from raft.discovery.bootstrap import BootstrapState
 from shoal.node.cluster.lineage import Relation
 
 

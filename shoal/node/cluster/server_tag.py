@@ -6,10 +6,11 @@ separate configuration.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from enum import Enum
+from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from raft.discovery.peers import Liveness, Peer, server_name
+from raft.discovery.peers import Stage as Stage  # noqa: PLC0414
 from serfevents.status import Status
 from shoal.node.cluster.lineage import recovered_at
 
@@ -22,29 +23,9 @@ if TYPE_CHECKING:
 #: tags belong to the application.
 TAG: Final = "shoal"
 
+name_in = server_name
 
-class Stage(Enum):
-    """A server's progress in joining a cluster, as advertised in the server's gossip tag."""
-
-    NEW = "new"
-    """The server belongs to no cluster, and has not yet agreed to bootstrap a new cluster."""
-    PROMISED = "pledged"
-    """The server has promised to bootstrap a cluster with a specific set of servers."""
-    BOOTSTRAPPING = "founding"
-    """The server belongs to a Raft cluster, but does not yet know of any elected leader."""
-    MEMBER = "member"
-    """The server belongs to a cluster that has elected a leader at least once."""
-    REGRESSED = "regressed"
-    """The server's log has lost entries.
-
-    The server must catch up as a learner before it votes again.
-    """
-    LOOKING = "looking"
-    """The server does not participate in Raft, because it was removed or might have a clone.
-
-    A clone is another server that runs from a copy of the same data directory. The server is still
-    checking for a clone, or has found one; see `clone_detection`.
-    """
+_LIVENESS: Final = {Status[each.name]: each for each in Liveness}
 
 
 class ServerTag(NamedTuple):
@@ -118,15 +99,6 @@ def parse_server(text: str) -> ServerTag | None:
         return None
 
 
-def name_in(id_: str) -> str:
-    """Return the member name contained in a server ID.
-
-    >>> name_in("n1.8f03")
-    'n1'
-    """
-    return id_.rpartition(".")[0]
-
-
 def _flagged(number: int, *, flag: bool) -> str:
     """Shoal 0.4 reads two flags as leading zeros. New information belongs in its own tag."""
     return f"0{number}" if flag else str(number)
@@ -169,6 +141,12 @@ class ServerInfo(NamedTuple):
         return self.status is Status.ALIVE
 
     @property
+    def peer(self) -> Peer:
+        """The server as `raft.discovery` sees it."""
+        tag, liveness = self.server, _LIVENESS.get(self.status, Liveness.LEAVING)
+        return Peer(tag.id, self.name, tag.expect, tag.stage, tag.cluster, tag.ballot, liveness)
+
+    @property
     def has_formed(self) -> bool:
         """Whether the server's cluster has had a leader, or results from a recovery."""
         tag = self.server
@@ -204,6 +182,10 @@ def by_id(servers: Iterable[ServerInfo], cluster: str = "") -> dict[str, ServerI
     """
     ranked = sorted(servers, key=lambda it: (it.server.id, not _is_foreign(it, cluster), it.rank))
     return {known.server.id: known for known in ranked}
+
+
+def as_peers(servers: Mapping[str, ServerInfo]) -> dict[str, Peer]:
+    return {id_: known.peer for id_, known in servers.items()}
 
 
 def servers_of(cluster: str, servers: Iterable[ServerInfo]) -> dict[str, ServerInfo]:

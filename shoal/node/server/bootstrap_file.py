@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from typing import Final
 
-import msgpack
-
+from raft.discovery.bootstrap import BootstrapState
 from raft.wal.files import Files
 from raft.wal.record_file import RecordFile
-from shoal.node.cluster.bootstrap import BootstrapState, Promise
 
 NAME: Final = "cluster"
 
@@ -36,14 +34,14 @@ class BootstrapFile:
     def __init__(self, files: Files, name: str, log_id: bytes) -> None:
         self._file = RecordFile(files, NAME)
         data = self._file.load()
-        self.memory = BootstrapState("") if data is None else decode_bootstrap_state(data)
+        self.memory = BootstrapState("") if data is None else BootstrapState.decode(data)
         self.was_there = self.memory.id.endswith(id_suffix(log_id))
         if not self.was_there:
             self.write(BootstrapState(f"{name}{id_suffix(log_id)}"))
 
     def write(self, memory: BootstrapState) -> None:
         """Make `memory` durable."""
-        self._file.save(encode_bootstrap_state(memory))
+        self._file.save(memory.encode())
         self.memory = memory
 
 
@@ -55,21 +53,4 @@ def id_suffix(log_id: bytes) -> str:
 def read_bootstrap_state(files: Files) -> BootstrapState | None:
     """Return the latest persisted bootstrap state, or None, without modifying the files."""
     data = RecordFile(files, NAME).peek()
-    return None if data is None else decode_bootstrap_state(data)
-
-
-def encode_bootstrap_state(memory: BootstrapState) -> bytes:
-    """Encode a bootstrap state with MessagePack.
-
-    >>> state = BootstrapState("n1.8f03", (Promise(1, ("n1.8f03",)),))
-    >>> decode_bootstrap_state(encode_bootstrap_state(state)) == state
-    True
-    """
-    promises = tuple((promise.ballot, promise.servers) for promise in memory.promises)
-    return bytes(msgpack.packb((memory.id, promises, memory.cluster, memory.founds)))
-
-
-def decode_bootstrap_state(data: bytes) -> BootstrapState:
-    """Decode a server's bootstrap state. The caller must already have verified the checksum."""
-    id_, promises, cluster, founds = msgpack.unpackb(data, use_list=False)
-    return BootstrapState(id_, tuple(Promise(*promise) for promise in promises), cluster, founds)
+    return None if data is None else BootstrapState.decode(data)

@@ -27,10 +27,10 @@ from typing import Final
 from attrs import evolve
 
 from raft import Stored
+from raft.discovery.bootstrap import BootstrapState
 from raft.wal import Files, WalDamaged, read_log
 from raft.wal.names import WATERMARK, segment_numbers, snapshot_names
 from shoal.errors import CannotStart
-from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.node.cluster.lineage import numeric_id
 from shoal.node.server import bootstrap_file
 from shoal.node.server.bootstrap_file import BootstrapFile, id_suffix, read_bootstrap_state

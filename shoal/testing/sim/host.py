@@ -12,10 +12,10 @@ from random import Random
 from typing import Any, Final, TypeVar, cast
 
 from raft import Persist, Stored
+from raft.discovery.bootstrap import BootstrapState
 from raft.testing import Disk
 from shoal.engine.backend import CHOSEN
 from shoal.engine.calls import Pending
-from shoal.node.cluster.bootstrap import BootstrapState
 from shoal.testing.errors import refuse
 from shoal.testing.sim.calls import Call, current_call
 from shoal.testing.sim.disk import Disk as Files

@@ -17,11 +17,11 @@ import pytest
 import shoal
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Range
+from raft.discovery.bootstrap import BootstrapState, Promise
 from serfevents.members import Status
 from shoal import Node
 from shoal.engine.backend import CHOSEN
 from shoal.node.client.client import StoreClient
-from shoal.node.cluster.bootstrap import BootstrapState, Promise
 from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
 from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.inbound import InboundConnection

@@ -8,7 +8,7 @@ import pytest
 
 import memberlist
 import serfevents
-from shoal.node.cluster.bootstrap import BootstrapState
+from raft.discovery.bootstrap import BootstrapState
 from shoal.node.cluster.clone_detection import CloneDetector
 from shoal.node.cluster.machine import NodeMachine, ServerOptions
 from shoal.node.cluster.outputs import SaveBootstrapState
@@ -53,8 +53,9 @@ def test_set_tags_advertises_only_the_saved_bootstrap_state() -> None:
         assert advertised(machine) == before
 
         machine.bootstrap_state_saved(save.number, now)
-        saved = save.memory.describe(8300, 1, is_led=False)
-        assert advertised(machine) == saved._replace(has_versions=True)
+        cluster = save.memory.promises[-1].cluster
+        saved = ServerTag("n1.1", 8300, 1, stage, cluster, 1, has_versions=True)
+        assert advertised(machine) == saved
         assert machine.servers["n1.1"].server.stage is stage
         assert machine.events.members[0].tags["step"] == stage.value
 

@@ -1,11 +1,4 @@
-"""The operator's decisions about which servers vote.
-
-`shoal.Node` and Shoal's Consul and etcd servers normally leave these decisions to the autopilot,
-the component that changes the Raft configuration automatically. In ZooKeeper, the operator lists
-the voters in `zoo.cfg`. Shoal's ZooKeeper server therefore gives the autopilot a `Roster`. With a
-roster, the autopilot does not choose voters, and instead applies the operator's decisions in a safe
-order.
-"""
+"""The operator's choice of voters, which the autopilot applies in a safe order."""
 
 from __future__ import annotations
 

@@ -1,13 +1,11 @@
 """Decides which servers vote, by choosing the leader's Raft configuration changes one at a time.
 
-Given the state of Raft and of gossip, the autopilot returns the next change, or None. Gossip
-identifies a member by its name, whereas Raft identifies a server by its ID. A member that loses its
-disk keeps its name, but gets a new server ID.
+Discovery identifies a member by its name, whereas Raft identifies a server by its ID. A member that
+loses its disk keeps its name, but gets a new server ID.
 
 - A live server that is not in the configuration becomes a learner, unless the server belongs to
-  another cluster or is in `Stage.LOOKING`. In that stage, the server is still checking whether
-  another server runs from a copy of its data directory, or has found such a server.
-- A learner that has caught up is promoted, if `Replica.may_vote` allows it. If a voter is dead, the
+  another cluster or is in `Stage.LOOKING`.
+- A learner that has caught up is promoted, if `may_vote` allows it. If a voter is dead, the
   learner replaces that voter. If several voters are dead, the learner preferably replaces the one
   that has the same member name. While a voter is unresponsive and no voter has been declared dead,
   the promotion waits for up to `SILENT_VOTER_TIMEOUT` seconds. If that voter is declared dead in
@@ -15,22 +13,18 @@ disk keeps its name, but gets a new server ID.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
   a learner as soon as a majority of the other voters is reachable. The server is promoted again
   once it has the whole log.
-- A server that an operator has removed (see `removals`) leaves the configuration as soon as a
+- A server that an operator has removed leaves the configuration as soon as a
   majority of the remaining voters is reachable, and is not added again.
 - A server that has left is removed, and so is a dead learner. The old server ID of a member that
   has lost its disk is removed once the member's new server ID is a voter.
 
-A server is identified by its disk, not by its name. A server's ID contains the random ID of the
-server's log. A member that has lost its disk is therefore a new server that has never voted. A
-configuration change replaces the old ID with the new ID. Until a majority of the old voters has
-committed that change, the old ID is treated as a voter that is down. The new server does not vote
-until it has caught up with the leader's log. Every majority that can elect a leader thus still has
-each committed entry on at least one disk.
+A member that has lost its disk is a new server that has never voted. Until a majority of the old
+voters has committed its replacement, the old ID is a voter that is down. The new server does not
+vote until it has caught up. Every majority that can elect a leader thus still has each committed
+entry on at least one disk.
 
-When a member returns with a new disk, the member advertises its new server ID, so the old ID
-disappears from gossip. A server is considered dead if its ID is absent from gossip and the server
-does not respond to Raft messages. This rule also covers a server whose member has been reaped from
-the member list.
+A server is dead if discovery lists it as failed, or if nobody announces its ID and it does not
+respond to Raft messages.
 
 A dead voter without a replacement stays in the configuration, because the voter may return and its
 removal would reduce the cluster's fault tolerance. However, a dead voter is removed if the number
@@ -49,71 +43,115 @@ Source: Raft dissertation 4.2; Consul's autopilot.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Final
+from contextlib import suppress
+from typing import Final, Protocol
 
-from raft import (
+from raft.discovery.peers import Liveness, Peer, Stage, server_name
+from raft.discovery.roster import Assignment, Roster, keeps_quorum
+from raft.errors import CampaignRefused, ChangePending, ProposalDropped
+from raft.membership.changes import (
     AddLearner,
     Change,
-    Configuration,
+    ChangeRefused,
     DemoteVoter,
     PromoteLearner,
     RemoveMember,
-    Role,
-    Status,
 )
+from raft.membership.configuration import Configuration
+from raft.outputs import Role
 from raft.promotion import CatchUp, Readiness
-from serfevents.members import Status as MemberStatus
-from shoal.node.cluster.roster import Assignment, Roster, keeps_quorum
-from shoal.node.cluster.server_tag import ServerInfo, Stage, name_in
+from raft.raft import Raft
+from raft.status import Status
 
-#: The number of election timeouts without a Raft response after which a server that gossip does not
-#: list is considered dead. After a full cluster restart, gossip may discover a server later than
-#: Raft does.
+#: Election timeouts without a Raft response after which an unlisted server is dead. After a full
+#: cluster restart, discovery may find a server later than Raft does.
 FORGOTTEN_AFTER: Final = 5
 
-#: Seconds for which a promotion waits for a silent voter that gossip has not declared dead.
+#: Seconds for which a promotion waits for a silent voter that has not been declared dead.
 SILENT_VOTER_TIMEOUT: Final = 60.0
 
 
+class Server(Protocol):
+    raft: Raft
+
+    def campaign(self, now: float) -> object:
+        """See `Raft.campaign`."""
+
+    def change(self, change: Change, now: float) -> object:
+        """See `Raft.change`."""
+
+
 class Autopilot:
-    """Chooses which Raft membership changes to propose while the local server is the leader.
+    """Proposes membership changes while `server` is the leader.
 
     Args:
-        cluster: The cluster's ID.
-        election_timeout: Raft's election timeout, in seconds.
-        may_vote: A function that returns whether a learner may be promoted to a voter; see
-            `Replica.may_vote`.
-        roster: A function that returns a server's operator-assigned role, such as voter. If
-            `roster` is None, the autopilot chooses the voters.
-        is_removed: A function that returns whether an operator has removed a server.
+        server: The local server.
+        confirm: Proposes any entry, and returns whether it was accepted. Servers persist their
+            commit index only with an entry. Without one after a change, an election after a power
+            failure could need a majority of the old voters, whose disks may no longer exist.
+        may_vote: Called as `may_vote(learner, replaces=...)` before a promotion.
+        roster: Returns the role that an operator has assigned to a server. If None, the autopilot
+            chooses the voters.
+        is_removed: Returns whether an operator has removed a server.
     """
 
     def __init__(
         self,
-        cluster: str,
-        election_timeout: float,
+        server: Server,
+        *,
+        confirm: Callable[[float], bool],
         may_vote: Callable[..., bool],
         roster: Roster | None = None,
         is_removed: Callable[[str], bool] = lambda _: False,
     ) -> None:
-        self._is_removed = is_removed
-        self._roster = roster
-        self._cluster = cluster
+        self._server = server
+        self._confirm = confirm
         self._may_vote = may_vote
-        self._election_timeout = election_timeout
+        self._roster = roster
+        self._is_removed = is_removed
+        self.knew_leader = False
+        self._confirmed = 1  # the index of a configuration; the initial one needs no confirmation
         self._rounds: dict[str, CatchUp] = {}
-        # When each learner was first seen.
         self._learner_since: dict[str, float] = {}
 
-    def is_settled(self, configuration: Configuration, servers: Mapping[str, ServerInfo]) -> bool:
-        """Return True only if the Raft configuration certainly needs no change.
+    @property
+    def _election_timeout(self) -> float:
+        return self._server.raft.config.election_timeout
 
-        If the result is True, `next_change` would propose nothing for this configuration and these
-        servers. The result is always False if an operator chooses the voters (through a `Roster`).
-        The result is also False if the known servers are not exactly the voters, or if the number
-        of voters is even. The same applies if a server has left the cluster, or has lost log
-        entries. This check is much cheaper than building the `Status` for `next_change`.
+    def campaign_early(self, cluster: str, servers: Mapping[str, Peer], now: float) -> None:
+        """Save the election timeout after a bootstrap or a restart.
+
+        The live voter with the lowest ID campaigns as soon as a majority is alive.
         """
+        raft = self._server.raft
+        self.knew_leader = self.knew_leader or raft.leader is not None
+        if self.knew_leader or raft.role is not Role.FOLLOWER:
+            return
+        voters = raft.configuration.voters
+        listed = (servers[id_] for id_ in voters if id_ in servers)
+        alive = [peer.id for peer in listed if peer.is_alive and peer.cluster == cluster]
+        if 2 * len(alive) > len(voters) and min(alive) == raft.id:
+            with suppress(CampaignRefused):
+                self._server.campaign(now)
+
+    def reconcile(self, cluster: str, servers: Mapping[str, Peer], now: float) -> None:
+        """Propose the next change, if any. The next call retries a rejected proposal."""
+        raft = self._server.raft
+        if raft.role is not Role.LEADER:
+            return
+        changed_at = raft.configuration_index
+        is_confirmed = changed_at <= self._confirmed
+        if is_confirmed and self._is_settled(raft.configuration, servers):
+            return
+        status = raft.status()
+        if not is_confirmed and self._confirm(now):
+            self._confirmed = changed_at
+        if (change := self.next_change(cluster, status, servers, now)) is not None:
+            with suppress(ChangePending, ChangeRefused, ProposalDropped):
+                self._server.change(change, now)
+
+    def _is_settled(self, configuration: Configuration, servers: Mapping[str, Peer]) -> bool:
+        """Return True only if `next_change` would return None, without the cost of a `Status`."""
         voters = configuration.voters
         if self._roster is not None or configuration.learners or configuration.is_joint:
             return False
@@ -121,30 +159,24 @@ class Autopilot:
             return False
         if len(voters) % 2 == 0 or len(voters) != len(servers):
             return False
-        for id_, known in servers.items():
-            has_left = known.status is MemberStatus.LEFT
-            if id_ not in voters or has_left or known.server.stage is Stage.REGRESSED:
+        for id_, peer in servers.items():
+            has_left = peer.liveness is Liveness.LEFT
+            if id_ not in voters or has_left or peer.stage is Stage.REGRESSED:
                 return False
         return not any(map(self._is_removed, voters))
 
     def next_change(
-        self, status: Status, servers: Mapping[str, ServerInfo], now: float
+        self, cluster: str, status: Status, servers: Mapping[str, Peer], now: float
     ) -> Change | None:
-        """Return the Raft configuration change that the leader should propose now, or None.
-
-        Args:
-            status: Raft's status at the leader.
-            servers: All servers that gossip lists, by ID.
-            now: The current time.
-        """
+        """Return the change that the leader with this status should propose now, or None."""
         configuration = status.configuration
-        if status.role is not Role.LEADER or configuration.is_joint:
+        if configuration.is_joint:
             self._rounds.clear()
             self._learner_since.clear()
             return None
         voters, learners = set(configuration.voters), set(configuration.learners)
         dead = self._dead(status, servers)
-        gone = self._gone(servers, voters, learners, dead - {status.id})
+        gone = self._gone(cluster, servers, voters, learners, dead - {status.id})
         if gone is not None:
             return Change([RemoveMember(gone)])
         ordered = self._ordered_change(status, servers)
@@ -153,24 +185,19 @@ class Autopilot:
         regressed = self._regressed(status, servers)
         if regressed is not None:
             return Change([DemoteVoter(regressed)])
-        for id_, known in servers.items():
-            is_new = id_ not in voters | learners and self._may_join(known)
+        for id_, peer in servers.items():
+            is_new = id_ not in voters | learners and _may_join(peer, cluster)
             if is_new and self._assignment(id_, servers) is not Assignment.REMOVED:
                 return Change([AddLearner(id_)])
         return self._promotion(status, servers, dead, now)
 
-    def _assignment(self, id_: str, servers: Mapping[str, ServerInfo]) -> Assignment:
+    def _assignment(self, id_: str, servers: Mapping[str, Peer]) -> Assignment:
         if self._roster is None:
             return Assignment.REMOVED if self._is_removed(id_) else Assignment.VOTER
-        return self._roster(id_, servers[id_].name if id_ in servers else name_in(id_))
+        return self._roster(id_, servers[id_].name if id_ in servers else server_name(id_))
 
-    def _ordered_change(self, status: Status, servers: Mapping[str, ServerInfo]) -> Change | None:
-        """Return the next demotion or removal that the operator has requested, or None.
-
-        The `roster` callback reports the role that the operator has assigned to each server.
-
-        A voter is demoted or removed only if a majority of the remaining voters is reachable.
-        """
+    def _ordered_change(self, status: Status, servers: Mapping[str, Peer]) -> Change | None:
+        """Return the next safe demotion or removal that the operator has requested, or None."""
         voters, learners = status.configuration.voters, status.configuration.learners
         # A new leader has not yet detected unresponsive servers, so count only the servers that
         # have acknowledged its entries.
@@ -194,70 +221,44 @@ class Autopilot:
         recent = (peer.id for peer in status.peers if peer.silent_for < self._election_timeout)
         return {status.id, *recent}
 
-    def _may_join(self, known: ServerInfo) -> bool:
-        """Return whether a server may be added to the Raft configuration.
-
-        The server must be alive, and must not belong to another cluster. The server must also not
-        be in `Stage.LOOKING`, which means that another server might run from a copy of the same
-        data directory.
-        """
-        server = known.server
-        is_ours = server.stage in (Stage.NEW, Stage.PROMISED) or server.cluster == self._cluster
-        return known.is_alive and server.stage is not Stage.LOOKING and is_ours
-
-    def _dead(self, status: Status, servers: Mapping[str, ServerInfo]) -> set[str]:
-        """Return the IDs of the peers that are considered dead.
-
-        A peer is dead if gossip lists it as failed, or if gossip does not list it and it has
-        stopped responding to Raft messages.
-        """
-        here = {known.name for known in servers.values() if known.is_alive}
+    def _dead(self, status: Status, servers: Mapping[str, Peer]) -> set[str]:
+        here = {peer.name for peer in servers.values() if peer.is_alive}
         dead = set()
         for peer in status.peers:
             if peer.id in servers:
-                if servers[peer.id].status is MemberStatus.FAILED:
+                if servers[peer.id].liveness is Liveness.FAILED:
                     dead.add(peer.id)
                 continue
-            timeouts = 1 if name_in(peer.id) in here else FORGOTTEN_AFTER
+            timeouts = 1 if server_name(peer.id) in here else FORGOTTEN_AFTER
             if peer.silent_for >= timeouts * self._election_timeout:
                 dead.add(peer.id)
         return dead
 
     def _gone(
         self,
-        servers: Mapping[str, ServerInfo],
+        cluster: str,
+        servers: Mapping[str, Peer],
         voters: set[str],
         learners: set[str],
         dead: set[str],
     ) -> str | None:
-        """Return the ID of a server to remove from the Raft configuration, or None.
-
-        A server that has left is removed, and so is a learner that has joined another cluster. A
-        dead server is removed in any of these cases:
-
-        - The server is a learner.
-        - A new server with the same name is already a voter.
-        - The number of voters is even and at least four, and no operator has chosen the voters
-          through a `Roster`.
-
-        If there is only one voter, that voter is never removed.
-        """
+        """Return the ID of a server to remove without a replacement, or None."""
         is_one_too_many = self._roster is None and len(voters) > 2 and len(voters) % 2 == 0
         voting = {servers[id_].name for id_ in voters if id_ in servers}
         for id_ in sorted(voters | learners):
             if id_ in voters and len(voters) == 1:
                 continue
-            has_left = id_ in servers and servers[id_].status is MemberStatus.LEFT
-            is_replaced = id_ not in servers and name_in(id_) in voting
+            has_left = id_ in servers and servers[id_].liveness is Liveness.LEFT
+            is_replaced = id_ not in servers and server_name(id_) in voting
             is_useless = id_ in learners or is_one_too_many or is_replaced
             if id_ in learners and id_ in servers:
-                tag = servers[id_].server
-                has_left |= tag.stage is Stage.MEMBER and tag.cluster != self._cluster
+                peer = servers[id_]
+                has_left |= peer.stage is Stage.MEMBER and peer.cluster != cluster
             if has_left or (id_ in dead and is_useless):
                 return id_
         return None
 
-    def _regressed(self, status: Status, servers: Mapping[str, ServerInfo]) -> str | None:
+    def _regressed(self, status: Status, servers: Mapping[str, Peer]) -> str | None:
         """Return the ID of a voter that has lost log entries and can be demoted safely, or None.
 
         The demotion is safe if a majority of the remaining voters is reachable.
@@ -266,12 +267,12 @@ class Autopilot:
         reachable = self._reachable(status)
         for id_ in sorted((reachable - {status.id}) & voters & servers.keys()):
             is_enough = keeps_quorum(voters, reachable, without=id_)
-            if servers[id_].server.stage is Stage.REGRESSED and is_enough:
+            if servers[id_].stage is Stage.REGRESSED and is_enough:
                 return id_
         return None
 
     def _promotion(
-        self, status: Status, servers: Mapping[str, ServerInfo], dead: set[str], now: float
+        self, status: Status, servers: Mapping[str, Peer], dead: set[str], now: float
     ) -> Change | None:
         """Return a configuration change that promotes a caught-up learner to a voter, or None.
 
@@ -290,11 +291,11 @@ class Autopilot:
             readiness = rounds.observe(status, now)
             if readiness is Readiness.TOO_SLOW:
                 del self._rounds[id_]  # restart the catch-up rounds
-            is_behind = id_ in servers and servers[id_].server.stage is Stage.REGRESSED
+            is_behind = id_ in servers and servers[id_].stage is Stage.REGRESSED
             if readiness is not Readiness.READY or is_behind:
                 continue
-            name = name_in(id_)
-            former = {voter for voter in configuration.voters if name_in(voter) == name}
+            name = server_name(id_)
+            former = {voter for voter in configuration.voters if server_name(voter) == name}
             if former - dead - servers.keys():
                 continue  # the member's previous disk is about to be declared dead
             if not self._may_vote(id_, replaces=bool(former)):
@@ -309,18 +310,13 @@ class Autopilot:
         return None
 
 
+def _may_join(peer: Peer, cluster: str) -> bool:
+    is_ours = peer.stage in (Stage.NEW, Stage.PROMISED) or peer.cluster == cluster
+    return peer.is_alive and peer.stage is not Stage.LOOKING and is_ours
+
+
 def _awaits_voter(status: Status, dead: set[str], waited: float) -> bool:
-    """Return whether to delay a learner's promotion because a voter is unresponsive.
-
-    The promotion waits if a voter has not responded since the learner was added. The wait ends
-    after `SILENT_VOTER_TIMEOUT` seconds. The wait also ends when any voter is declared dead,
-    because the learner may then replace that voter.
-
-    Args:
-        status: Raft's status at the leader.
-        dead: The IDs of the servers that are considered dead.
-        waited: Seconds since this leader first saw the learner.
-    """
+    """Return whether a voter has been silent since a learner was added, `waited` seconds ago."""
     voters = [peer for peer in status.peers if not peer.is_learner]
     if waited >= SILENT_VOTER_TIMEOUT or any(peer.id in dead for peer in voters):
         return False  # the learner replaces the dead voter

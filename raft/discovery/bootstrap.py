@@ -1,8 +1,7 @@
 """The bootstrap protocol, by which new servers agree to form exactly one cluster.
 
-The functions in this module read no clock and do no network I/O. Each server reads the gossip tags
-of all other servers and derives its next state. The server persists that state before advertising
-it in its own tag.
+Each server derives its next state from the announcements of all servers, and persists that state
+before announcing it.
 
 Servers that have discovered each other promise to bootstrap a cluster together. A promise names a
 set of servers. When all servers in that set have made the same promise, each starts Raft with
@@ -46,9 +45,11 @@ from __future__ import annotations
 from collections.abc import Mapping
 from hashlib import blake2b
 
+import msgpack
 from attrs import evolve, frozen
 
-from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
+from raft.discovery.peers import Peer, Stage, server_name
+from raft.membership.changes import MEMBERS_MAX
 
 
 @frozen
@@ -74,9 +75,6 @@ class Promise:
 class BootstrapState:
     """A server's cluster ID and bootstrap promises.
 
-    A bootstrap promise is the server's agreement to form a new cluster with a specific set of
-    servers. The server saves this state to disk before advertising the state through gossip.
-
     Attributes:
         id: The server's ID.
         promises: All bootstrap promises that the server has made, in ascending ballot order.
@@ -91,11 +89,7 @@ class BootstrapState:
 
     @property
     def promise(self) -> Promise | None:
-        """This server's latest bootstrap promise, or None if the server has made no promise.
-
-        A promise is a commitment to bootstrap a cluster with a given set of servers. The latest
-        promise supersedes the earlier promises.
-        """
+        """The latest promise, which supersedes the earlier ones."""
         return self.promises[-1] if self.promises else None
 
     @property
@@ -105,151 +99,127 @@ class BootstrapState:
             return ()
         return next(promise.servers for promise in self.promises if promise.cluster == self.cluster)
 
-    def describe(self, port: int, expect: int, *, is_led: bool) -> ServerTag:
-        """Return the gossip tag that advertises this server's ID, port and bootstrap progress.
-
-        Args:
-            port: The port on which this server accepts store connections.
-            expect: Number of servers needed to bootstrap a cluster.
-            is_led: Whether the server's cluster has had a leader.
-        """
-        promise = self.promise
-        ballot = 0 if promise is None else promise.ballot
+    def describe(self, expect: int, *, is_led: bool, has_regressed: bool = False) -> Peer:
+        """Return what the server announces. `is_led`: whether its cluster has had a leader."""
+        own = Peer(self.id, server_name(self.id), expect, Stage.NEW)
+        if (promise := self.promise) is not None:
+            own = own._replace(stage=Stage.PROMISED, cluster=promise.cluster, ballot=promise.ballot)
         if self.cluster:
             stage = Stage.MEMBER if is_led else Stage.BOOTSTRAPPING
-            return ServerTag(self.id, port, expect, stage, self.cluster, ballot)
-        if promise is None:
-            return ServerTag(self.id, port, expect, Stage.NEW)
-        return ServerTag(self.id, port, expect, Stage.PROMISED, promise.cluster, ballot)
+            own = own._replace(stage=stage, cluster=self.cluster)
+        return own._replace(stage=Stage.REGRESSED) if has_regressed else own
+
+    def encode(self) -> bytes:
+        promises = tuple((promise.ballot, promise.servers) for promise in self.promises)
+        return bytes(msgpack.packb((self.id, promises, self.cluster, self.founds)))
+
+    @classmethod
+    def decode(cls, data: bytes) -> BootstrapState:
+        id_, promises, cluster, founds = msgpack.unpackb(data, use_list=False)
+        return cls(id_, tuple(Promise(*promise) for promise in promises), cluster, founds)
 
 
 def next_bootstrap_state(
-    memory: BootstrapState,
+    state: BootstrapState,
     expect: int,
-    servers: Mapping[str, ServerInfo],
+    servers: Mapping[str, Peer],
     *,
     accept_majority: bool = False,
 ) -> BootstrapState | None:
     """Return the next bootstrap state that a server must persist, or None if nothing changes.
 
-    The state records the server's progress in forming a new cluster with the other servers.
-
     Args:
-        memory: The most recently persisted state.
+        state: The most recently persisted state.
         expect: Number of servers needed to bootstrap a cluster; 0 if this server only joins an
             existing cluster.
         servers: All known servers by ID, including this server.
         accept_majority: Whether a majority of `expect` servers is enough.
     """
-    if memory.cluster or not expect:
+    if state.cluster or not expect:
         return None
     if is_bootstrapped(servers):
         return None  # the existing cluster's leader adds this server
-    found = _complete(memory, servers)
+    found = _complete(state, servers)
     if found is not None:
-        return evolve(memory, cluster=found.cluster, founds=True)
+        return evolve(state, cluster=found.cluster, founds=True)
     minimum = expect // 2 + 1 if accept_majority else expect
-    promise = _next_promise(memory, expect, minimum, servers)
-    return None if promise is None else evolve(memory, promises=(*memory.promises, promise))
+    promise = _next_promise(state, expect, minimum, servers)
+    return None if promise is None else evolve(state, promises=(*state.promises, promise))
 
 
-def is_chosen(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> bool:
+def is_chosen(state: BootstrapState, servers: Mapping[str, Peer]) -> bool:
     """Return whether a server with a cluster ID may start Raft in that cluster."""
-    if not memory.founds:
+    if not state.founds:
         return True
     stages = {
-        id_: known.server.stage
-        for id_, known in servers.items()
-        if known.server.cluster == memory.cluster and known.server.stage is not Stage.PROMISED
+        id_: peer.stage
+        for id_, peer in servers.items()
+        if peer.cluster == state.cluster and peer.stage is not Stage.PROMISED
     }
-    started = {memory.id, *stages}.intersection(memory.founders)
-    return Stage.MEMBER in stages.values() or 2 * len(started) > len(memory.founders)
+    started = {state.id, *stages}.intersection(state.founders)
+    return Stage.MEMBER in stages.values() or 2 * len(started) > len(state.founders)
 
 
-def join_instead(
-    memory: BootstrapState, servers: Mapping[str, ServerInfo]
-) -> BootstrapState | None:
+def join_instead(state: BootstrapState, servers: Mapping[str, Peer]) -> BootstrapState | None:
     """Return the state in which a server whose cluster is not chosen joins an existing cluster."""
-    for known in servers.values():
-        if known.is_alive and known.server.stage is Stage.MEMBER:
-            return evolve(memory, cluster=known.server.cluster, founds=False)
+    for peer in servers.values():
+        if peer.is_alive and peer.stage is Stage.MEMBER:
+            return evolve(state, cluster=peer.cluster, founds=False)
     return None
 
 
-def is_bootstrapped(servers: Mapping[str, ServerInfo]) -> bool:
-    """Return whether the known servers show that a cluster already exists.
-
-    A cluster is assumed to exist if the stage of any server is `MEMBER`, `REGRESSED` or `LOOKING`.
-    A `LOOKING` server is checking whether a copy of its data directory is in use, or has found such
-    a copy. A `BOOTSTRAPPING` server does not count, because its cluster is not yet known to have
-    had a leader.
-    """
+def is_bootstrapped(servers: Mapping[str, Peer]) -> bool:
+    """Return whether a cluster may have had a leader."""
     members = (Stage.MEMBER, Stage.REGRESSED, Stage.LOOKING)
-    return any(known.server.stage in members for known in servers.values())
+    return any(peer.stage in members for peer in servers.values())
 
 
-def is_stuck(memory: BootstrapState, expect: int, servers: Mapping[str, ServerInfo]) -> bool:
-    """Return whether bootstrap is blocked because servers named in an earlier promise are missing.
-
-    A promise names a set of servers with which this server has agreed to bootstrap a cluster. A new
-    promise must include a majority of the servers in each earlier promise (rule 3 in the module
-    docstring). The result is True if at least `expect` live servers are ready to bootstrap, but
-    those servers do not include such a majority.
-    """
+def missing_servers(
+    state: BootstrapState, expect: int, servers: Mapping[str, Peer]
+) -> tuple[str, ...] | None:
+    """Return the absent servers of earlier promises, if only rule 3 prevents a new promise."""
     present = _present(expect, servers)
-    return (
-        not memory.cluster
-        and len(present) >= expect > 0
-        and not _takes_along_majorities(memory, present)
-    )
+    if state.cluster or not 0 < expect <= len(present) or _keeps_majorities(state, present):
+        return None
+    needed = {id_ for promise in state.promises for id_ in promise.servers}
+    return tuple(sorted(needed - {id_ for id_, peer in servers.items() if peer.is_alive}))
 
 
-def _complete(memory: BootstrapState, servers: Mapping[str, ServerInfo]) -> Promise | None:
-    """Return the promise whose cluster this server may bootstrap now; None if there is none.
-
-    A promise is a server's commitment to bootstrap a cluster with a given set of servers. Return
-    this server's latest promise if every server in its set has made the same promise.
-
-    Otherwise, return an earlier promise of this server that meets both of these conditions:
-
-    - At least one server is already bootstrapping that promise's cluster.
-    - Every later promise includes such a server, so no later promise can lead to a cluster.
-    """
-    last = memory.promise
+def _complete(state: BootstrapState, servers: Mapping[str, Peer]) -> Promise | None:
+    """Return the promise whose cluster this server may bootstrap now (rule 2), or None."""
+    last = state.promise
     if last is None:
         return None
-    present = [servers[id_].server for id_ in last.servers if id_ in servers]
+    present = [servers[id_] for id_ in last.servers if id_ in servers]
     if len(present) == len(last.servers) and all(
         server.cluster == last.cluster for server in present
     ):
         return last
     # A later promise can never complete if it includes a server that is bootstrapping an earlier
     # cluster.
-    announced = {known.server.id: known.server.cluster for known in _bootstrapping(servers)}
-    for at, promise in enumerate(memory.promises):
+    announced = {peer.id: peer.cluster for peer in _bootstrapping(servers)}
+    for at, promise in enumerate(state.promises):
         elsewhere = {id_ for id_, cluster in announced.items() if cluster == promise.cluster}
-        if elsewhere and all(elsewhere & set(later.servers) for later in memory.promises[at + 1 :]):
+        if elsewhere and all(elsewhere & set(later.servers) for later in state.promises[at + 1 :]):
             return promise
     return None
 
 
-def _bootstrapping(servers: Mapping[str, ServerInfo]) -> list[ServerInfo]:
-    return [known for known in servers.values() if known.server.stage is Stage.BOOTSTRAPPING]
+def _bootstrapping(servers: Mapping[str, Peer]) -> list[Peer]:
+    return [peer for peer in servers.values() if peer.stage is Stage.BOOTSTRAPPING]
 
 
 def _next_promise(
-    memory: BootstrapState, expect: int, minimum: int, servers: Mapping[str, ServerInfo]
+    state: BootstrapState, expect: int, minimum: int, servers: Mapping[str, Peer]
 ) -> Promise | None:
-    """Return the new bootstrap promise that this server should make now, or None.
-
-    A promise is a server's commitment to bootstrap a cluster with a given set of servers.
-    """
     present = _present(expect, servers)
-    if len(present) < minimum or not _takes_along_majorities(memory, present):
+    if state.id not in present or not minimum <= len(present) <= MEMBERS_MAX:
         return None
-    last = memory.promise
+    if not _keeps_majorities(state, present):
+        return None
+    last = state.promise
     ballot = 0 if last is None else last.ballot
-    others = [known.server for known in servers.values()]
+    others = servers.values()
     # If another server promised the same set with a higher ballot, adopt that ballot.
     same = [
         other.ballot
@@ -263,23 +233,19 @@ def _next_promise(
     return Promise(max([ballot, *(other.ballot for other in others)]) + 1, present)
 
 
-def _present(expect: int, servers: Mapping[str, ServerInfo]) -> tuple[str, ...]:
+def _present(expect: int, servers: Mapping[str, Peer]) -> tuple[str, ...]:
     """Return the IDs of the live servers that have no cluster yet and the same `expect` setting."""
     free = (Stage.NEW, Stage.PROMISED)
     return tuple(
         id_
-        for id_, known in sorted(servers.items())
-        if known.is_alive and known.server.stage in free and known.server.expect == expect
+        for id_, peer in sorted(servers.items())
+        if peer.is_alive and peer.stage in free and peer.expect == expect
     )
 
 
-def _takes_along_majorities(memory: BootstrapState, present: tuple[str, ...]) -> bool:
-    """Return whether `present` includes a majority of the servers in each earlier promise.
-
-    A promise is this server's agreement to bootstrap a cluster with a particular set of servers.
-    `present` holds the IDs of the servers for a new promise.
-    """
+def _keeps_majorities(state: BootstrapState, present: tuple[str, ...]) -> bool:
+    """Return whether a promise to `present` satisfies rule 3."""
     return all(
         2 * len(set(promise.servers) & set(present)) > len(promise.servers)
-        for promise in memory.promises
+        for promise in state.promises
     )

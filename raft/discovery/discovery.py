@@ -1,0 +1,181 @@
+"""Runs the bootstrap protocol and the autopilot for a `ReplicatedStateMachine`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import Final
+
+from attrs import evolve, frozen
+
+from raft.arguments import check_time, check_type
+from raft.discovery.autopilot import Autopilot
+from raft.discovery.bootstrap import BootstrapState, is_chosen, join_instead, next_bootstrap_state
+from raft.discovery.identity import Identity, check_storage, load_identity
+from raft.discovery.peers import Liveness, Peer, parse_announcement, server_name
+from raft.discovery.problems import find_problems
+from raft.errors import AlreadyBootstrapped, ProposalDropped
+from raft.membership.changes import MEMBERS_MAX
+from raft.membership.configuration import Configuration
+from raft.statemachine.machine import ReplicatedStateMachine
+from raft.statemachine.state import MEMBERSHIP
+
+#: A learner is promoted only if it is seen to catch up within one election timeout.
+_CHECKS_PER_ELECTION_TIMEOUT: Final = 5
+
+
+@frozen
+class Announce:
+    """Publish `text` in place of this server's previous announcement."""
+
+    text: str
+
+
+@frozen
+class DiscoveryProblem:
+    """A condition that an operator should correct. It is reported once, when it appears."""
+
+    reason: str
+
+
+class Discovery:
+    """Bootstraps a server's cluster, and changes its membership while the server is the leader.
+
+    New servers form one cluster if fewer than `2 * expect` of them are started. A server that
+    returns with an empty storage counts as another one. The leader adds each later server as a
+    learner, and promotes it once it has caught up, in place of its former ID or of a dead voter.
+
+    The leader also adds a removed server again while that server is alive, so this class turns on
+    `Config.reuse_ids`.
+
+    Args:
+        server: A server with `storage=`, and an ID from `server_id`.
+        expect: The number of servers needed to form a cluster; 0 to only join an existing one.
+
+    Raises:
+        ValueError: The server has no storage, or its ID does not come from that storage.
+    """
+
+    def __init__(self, server: ReplicatedStateMachine, *, expect: int) -> None:
+        check_type(server, ReplicatedStateMachine, "server")
+        if type(expect) is not int or not 0 <= expect <= MEMBERS_MAX:
+            raise ValueError(f"expect must be an integer from 0 to {MEMBERS_MAX}, not {expect!r}")
+        self._storage = check_storage(server.storage)
+        identity, raft = load_identity(self._storage), server.raft
+        if identity is None or identity.state.id != raft.id:
+            raise ValueError(
+                f"the server's ID must be `server_id(name, storage, rng)`, not {raft.id!r}"
+            )
+        if " " in raft.cluster_id:
+            raise ValueError(f"the cluster ID must not contain a space: {raft.cluster_id!r}")
+        self._server, self._expect, self._identity = server, expect, identity
+        self._autopilot = Autopilot(
+            server, confirm=self._confirm, may_vote=lambda id_, **_: server.may_promote(id_)
+        )
+        self._is_led = False
+        self._due = server.now
+        self._announcements: dict[str | bytes, Liveness] = {}
+        self._reported: set[Announce | DiscoveryProblem] = set()
+
+    def next_timeout(self) -> float:
+        """Return the time at which `update` is due, even if no announcement changes."""
+        return self._due
+
+    def update(
+        self,
+        alive: Iterable[str | bytes | None],
+        now: float,
+        *,
+        left: Iterable[str | bytes | None] = (),
+    ) -> list[Announce | DiscoveryProblem]:
+        """Act on the servers' announcements. Call this method before each `server.pump`.
+
+        The call blocks while the storage saves a promise, and only then returns its `Announce`.
+
+        Args:
+            alive: The latest announcement of each live server, as text or UTF-8. It may be out of
+                date. None and empty values are ignored, and malformed ones are reported.
+            now: The current time.
+            left: The last announcements of servers that have left, which the leader removes.
+        """
+        now = check_time(now)
+        announcements = _tagged(left, Liveness.LEFT) | _tagged(alive, Liveness.ALIVE)
+        if now < self._due and announcements == self._announcements:
+            return []
+        server, raft = self._server, self._server.raft
+        if not raft.config.reuse_ids:
+            server.reload(evolve(raft.config, reuse_ids=True), now)
+        self._is_led = self._is_led or raft.leader is not None or raft.commit_index > 1
+        peers, problems = self._parse(announcements)
+        self._bootstrap(peers, now)
+        if raft.cluster_id:
+            self._autopilot.campaign_early(raft.cluster_id, peers, now)
+            self._autopilot.reconcile(raft.cluster_id, peers, now)
+        problems += find_problems(raft, self._identity.state, peers)
+        self._announcements = announcements
+        self._due = now + raft.config.election_timeout / _CHECKS_PER_ELECTION_TIMEOUT
+        outputs: list[Announce | DiscoveryProblem] = [Announce(peers[raft.id].announcement)]
+        outputs += map(DiscoveryProblem, problems)
+        reported, self._reported = self._reported, set(outputs)
+        return [output for output in outputs if output not in reported]
+
+    def _parse(
+        self, announcements: dict[str | bytes, Liveness]
+    ) -> tuple[dict[str, Peer], list[str]]:
+        own, peers, problems = self._server.raft.id, {}, []
+        for text, liveness in announcements.items():
+            if (peer := parse_announcement(text, liveness)) is None:
+                problems.append(f"ignoring the malformed announcement {text[:80]!r}")
+            elif peer.id == own or peer.name != server_name(own):
+                peers[peer.id] = peer
+            elif peer.is_alive:
+                problems.append(f"ignoring {peer.id!r}, which has this server's name")
+        return dict(sorted(peers.items())), sorted(problems)
+
+    def _bootstrap(self, peers: dict[str, Peer], now: float) -> None:
+        """Advance the protocol as far as possible, and update this server's item in `peers`."""
+        raft = self._server.raft
+        liveness = peers[raft.id].liveness if raft.id in peers else Liveness.ALIVE
+        has_log = self._identity.has_log or raft.status().durable_index > 0
+        state: BootstrapState | None = self._identity.state
+        while state is not None:
+            if (identity := Identity(state, has_log)) != self._identity:
+                identity.save(self._storage)
+                self._identity = identity
+            own = state.describe(self._expect, is_led=self._is_led, has_regressed=raft.regressed)
+            peers[raft.id] = own._replace(liveness=liveness)
+            state = self._next_state(state, peers)
+        state = self._identity.state
+        if state.founds and not raft.cluster_id and is_chosen(state, peers):
+            # If this server has already voted, the leader will send the log.
+            with suppress(AlreadyBootstrapped):
+                first = Configuration(voters=state.founders, cluster_id=state.cluster)
+                self._server.bootstrap(first, now)
+
+    def _next_state(self, state: BootstrapState, peers: dict[str, Peer]) -> BootstrapState | None:
+        # Only a chosen cluster sends Raft messages, so the ID that Raft has adopted is final.
+        if cluster := self._server.raft.cluster_id:
+            return (
+                None if cluster == state.cluster else evolve(state, cluster=cluster, founds=False)
+            )
+        if not state.cluster:
+            return next_bootstrap_state(state, self._expect, peers)
+        return None if is_chosen(state, peers) else join_instead(state, peers)
+
+    def _confirm(self, now: float) -> bool:
+        try:
+            self._server.raft.propose(MEMBERSHIP, now)  # an empty request, which has no effect
+        except ProposalDropped:
+            return False
+        return True
+
+
+def _tagged(texts: Iterable[str | bytes | None], liveness: Liveness) -> dict[str | bytes, Liveness]:
+    if isinstance(texts, (str, bytes, dict)):
+        raise TypeError(f"pass a list of announcements, not {type(texts).__name__}")
+    tagged = {}
+    for text in filter(None, texts):
+        if not isinstance(text, (str, bytes)):
+            raise TypeError(f"an announcement must be str or bytes, not {type(text).__name__}")
+        tagged[text] = liveness
+    return tagged

@@ -1,0 +1,175 @@
+"""The leader adds, promotes, replaces and removes servers."""
+
+from copy import deepcopy
+
+import pytest
+from attrs import evolve
+
+from raft import AddLearner, Configuration, DemoteVoter, PromoteLearner, RemoveMember
+from raft.discovery.autopilot import SILENT_VOTER_TIMEOUT, Autopilot
+from raft.discovery.peers import Liveness, Peer, Stage
+from raft.discovery.roster import Assignment
+from raft.promotion import ROUNDS_MAX
+from tests.raft.discovery.hosts import Hosts, Journal
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def hosts():
+    hosts = Hosts("abc").settle()
+    hosts.servers["a"].submit(b"x", hosts.now)
+    hosts.run(1)
+    return hosts
+
+
+def test_every_disk_can_be_lost_in_turn(hosts):
+    for name in "abc":
+        before = hosts.servers[name].raft.id
+        hosts.empty(name)
+        hosts.settle()
+        assert hosts.servers[name].raft.id != before
+        assert hosts.data(name) == b"x"
+    assert len(hosts.clusters) == 1
+    assert not hosts.problems
+
+
+def test_a_dead_voter_stays_until_it_is_replaced_and_may_return(hosts):
+    hosts.crash("c")
+    hosts.run(10)
+    assert len(hosts.servers["a"].raft.configuration.voters) == 3
+
+    hosts.start("d")
+    hosts.settle()
+    hosts.start("c")
+    hosts.settle()
+
+
+@pytest.mark.parametrize("name", "ab")
+def test_a_server_that_left_is_removed(hosts, name):
+    hosts.left[name] = hosts.registry[name]
+    hosts.settle(set("abc") - {name})
+
+
+def test_a_change_is_known_after_a_power_failure(hosts):
+    hosts.start("d")
+    hosts.settle()
+    hosts.crash("c")
+    hosts.settle().run(1)
+    for name in "abd":
+        hosts.crash(name)
+    for name in "bd":  # a majority of the new voters only
+        hosts.start(name)
+    hosts.run(10)
+    assert hosts.leader
+
+
+def test_a_change_during_a_leadership_transfer_is_confirmed_later(hosts):
+    leader = hosts.servers["a"]
+    lost = hosts.servers["c"].raft.id
+    hosts.crash("c")
+    leader.change([AddLearner("z.1")], hosts.now)
+    leader.transfer(lost, hosts.now)
+    hosts.run(0.8)
+    assert leader.raft.last_index == leader.raft.configuration_index
+    hosts.run(2)
+    assert leader.raft.last_index == leader.raft.configuration_index + 1
+
+
+def test_a_server_with_an_old_copy_of_its_disk_catches_up_and_votes_again(hosts):
+    copy = deepcopy(hosts.disks["c"])
+    hosts.servers["a"].submit(b"y", hosts.now)
+    hosts.run(1)
+    hosts.crash("c")
+    hosts.disks["c"] = copy
+    hosts.start("c")
+    hosts.run_until(lambda: hosts.servers["c"].raft.regressed)
+
+    hosts.run(5)
+
+    assert hosts.settle().data("c") == b"xy"
+    assert not hosts.servers["c"].raft.regressed
+
+
+def test_a_server_without_the_active_version_does_not_vote():
+    class Newer(Journal):
+        supported_versions = (2, 2)
+
+        def apply(self, index, command, _version):
+            return super().apply(index, command)
+
+    hosts = Hosts()
+    hosts.start("a", 1, application=Newer)
+    hosts.run(3)
+    hosts.start("b", 0)
+    hosts.run(5)
+    assert hosts.servers["a"].raft.configuration.learners == (hosts.servers["b"].raft.id,)
+
+
+class Leader:
+    """The decisions of the leader "a.1" in a constructed situation."""
+
+    def __init__(self, hosts, voters, learners="", **options):
+        server = hosts.servers["a"]
+        self.autopilot = Autopilot(server, confirm=bool, may_vote=lambda *_, **__: True, **options)
+        members = Configuration(voters=voters.split(), learners=learners.split())
+        self.status = evolve(server.raft.status(), id="a.1", configuration=members)
+        self.peers = {id_: Peer(id_, id_[0], 3, Stage.MEMBER, "ours") for id_ in members.members}
+        self.progress = {
+            id_: evolve(self.status.peers[0], id=id_, is_learner=id_ in members.learners)
+            for id_ in sorted(set(members.members) - {"a.1"})
+        }
+
+    def sees(self, id_, **fields):
+        self.peers[id_] = Peer(id_, id_[0], 3, Stage.MEMBER, "ours")._replace(**fields)
+        return self
+
+    def measures(self, id_, **fields):
+        self.progress[id_] = evolve(self.progress[id_], **fields)
+        return self
+
+    def decides(self, now=0.0, **fields):
+        status = evolve(self.status, peers=tuple(self.progress.values()), **fields)
+        change = self.autopilot.next_change("ours", status, self.peers, now)
+        return list(change.changes) if change else []
+
+
+def test_useless_servers_are_removed(hosts):
+    failed, removal = {"liveness": Liveness.FAILED}, [RemoveMember("d.1")]
+    assert Leader(hosts, "a.1 b.1 c.1 d.1").sees("d.1", **failed).decides() == removal
+    assert Leader(hosts, "a.1", "d.1").sees("d.1", **failed).decides() == removal
+    assert Leader(hosts, "a.1", "d.1").sees("d.1", cluster="other").decides() == removal
+    assert Leader(hosts, "a.1").sees("a.1", liveness=Liveness.LEFT).decides() == []
+
+
+def test_a_roster_is_applied_only_with_a_reachable_majority(hosts):
+    roles = {"a": Assignment.VOTER, "b": Assignment.VOTER, "c": Assignment.OBSERVER}
+    options = {"roster": lambda _, name: roles.get(name, Assignment.REMOVED)}
+    leader = Leader(hosts, "a.1 b.1 c.1", **options)
+    assert leader.decides() == [DemoteVoter("c.1")]
+    assert leader.measures("b.1", silent_for=2).decides() == []
+    assert Leader(hosts, "a.1 b.1", "c.1", **options).sees("d.1").decides() == []
+    assert Leader(hosts, "a.1 b.1 d.1", **options).decides() == [RemoveMember("d.1")]
+
+
+def test_a_promotion_waits_for_a_silent_voter(hosts):
+    leader = Leader(hosts, "a.1 b.1 c.1", "d.1").measures("c.1", match=0, silent_for=100)
+    assert leader.decides() == []
+    assert leader.decides(SILENT_VOTER_TIMEOUT) == [PromoteLearner("d.1")]
+
+
+def test_a_new_id_waits_to_replace_the_old_one(hosts):
+    leader = Leader(hosts, "a.1 b.1 c.1", "c.2")
+    del leader.peers["c.1"]
+    assert leader.decides() == []
+    leader.measures("c.1", silent_for=1)
+    assert leader.decides() == [PromoteLearner("c.2"), RemoveMember("c.1")]
+
+
+def test_a_learner_that_was_too_slow_gets_another_chance(hosts):
+    leader = Leader(hosts, "a.1", "b.1")
+    for index in range(1, ROUNDS_MAX + 2):
+        leader.measures("b.1", match=index - 1)
+        assert leader.decides(2.0 * index, last_index=index, commit_index=index) == []
+    leader.measures("b.1", match=index)
+    assert leader.decides(100.0, last_index=index) == [PromoteLearner("b.1")]
