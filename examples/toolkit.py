@@ -1,0 +1,265 @@
+"""A small Consul-like service from all five packages, on its own transport.
+
+    python examples/toolkit.py                                  three servers, and a failover
+    python examples/toolkit.py DIRECTORY IP:PORT [SEED ...]     one server
+
+`Agent` combines the packages into one sans-I/O state machine, which `test_toolkit.py` simulates.
+`Driver` gives it a UDP socket and a clock, and `work` is the application. Messages are not
+authenticated, so use a private network.
+"""
+
+import multiprocessing
+import os
+import signal
+import socket
+import sys
+from collections import deque
+from collections.abc import Callable, Sequence
+from contextlib import ExitStack, closing, suppress
+from functools import partial
+from multiprocessing.connection import Connection, wait
+from random import Random
+from tempfile import TemporaryDirectory
+from threading import Thread
+from time import monotonic
+from typing import Any
+
+import kvstore as kv
+import memberlist
+import raft
+import serfevents
+import vivaldi
+from raft.discovery import Announce, Discovery, DiscoveryProblem, server_id, server_name
+from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed
+from raft.wal import WalStorage
+from shoal import SerfAgent
+from shoal.disk import LogDirectory
+
+GOSSIP, RAFT = b"g", b"r"  # the first byte of a message
+# Every message must fit in a datagram.
+GOSSIP_CONFIG = memberlist.Config.lan(message_size=8192, app_versions=(2, 5, 5))
+RAFT_CONFIG = raft.Config(append_size_max=8192, payload_size_max=7168)
+
+
+class Agent:
+    """Membership, events, coordinates and a replicated store, without sockets or clocks."""
+
+    def __init__(
+        self, name: str, storage: WalStorage, *, rng: Random, now: float, **options: Any
+    ) -> None:
+        self.gossip = SerfAgent(
+            name, None, GOSSIP_CONFIG, rng=rng, now=now, coordinates=vivaldi.Config()
+        )
+        self.replica = kv.Replica()
+        raft_id = server_id(name, storage, rng)
+        self.server = InlineStateMachine(
+            self.replica, raft_id, RAFT_CONFIG, storage=storage, rng=rng, now=now, **options
+        )
+        self.discovery = Discovery(self.server, expect=3)
+        self._outputs: deque[object] = deque()
+
+    def join(self, seeds: Sequence[str], now: float) -> int:
+        request = self.gossip.join(seeds, now)
+        self.handle_timeout(now)
+        return request
+
+    def write(self, command: kv.Command, now: float) -> int:
+        request = self.server.submit(kv.encode_command(command), now)
+        self.handle_timeout(now)
+        return request
+
+    def read(self, command: kv.Command, now: float) -> int:
+        request = self.server.query(kv.encode_command(command), now)
+        self.handle_timeout(now)
+        return request
+
+    def receive_message(self, data: bytes, now: float) -> None:
+        receive = self.server.receive if data[:1] == RAFT else self.gossip.receive_message
+        receive(data[1:], now)
+        self.handle_timeout(now)
+
+    def next_timeout(self) -> float:
+        parts = self.gossip, self.discovery, self.server, self.replica.watches
+        return min(due for part in parts if (due := part.next_timeout()) is not None)
+
+    def handle_timeout(self, now: float) -> None:
+        """Fire the timers that are due, and let each part act on its inputs."""
+        self.gossip.handle_timeout(now)
+        announcements = [member.tags.get("raft") for member in self.gossip.members]
+        for output in self.discovery.update(announcements, now):
+            if isinstance(output, Announce):
+                self.gossip.set_tags({"raft": output.text}, now)
+            else:
+                self._outputs.append(output)
+        for end in self.server.pump(now, lambda to, data: self._send(server_name(to), RAFT + data)):
+            match end:
+                case RequestCompleted(request, bytes(result)):
+                    self._outputs.append(RequestCompleted(request, kv.decode_result(result)))
+                case _:
+                    self._outputs.append(end)
+        for event in iter(self.gossip.poll, None):
+            if isinstance(event, memberlist.SendMessage):
+                self._send(event.name, GOSSIP + event.data)
+            else:
+                self._outputs.append(event)
+        self._outputs.extend(self.replica.watches.drain(now))
+
+    def poll(self) -> object | None:
+        """Return the next message to send, outcome of a request, or event."""
+        return self._outputs.popleft() if self._outputs else None
+
+    def _send(self, name: str, data: bytes) -> None:
+        self._outputs.append(memberlist.SendMessage((name, 0), data))
+
+
+class Driver:
+    """Runs an agent on a UDP socket. A member's name is its address."""
+
+    def __init__(self, agent: Agent, udp: socket.socket, log: Callable[[str], object]) -> None:
+        self.agent, self.udp, self.log = agent, udp, log
+        self._outcomes: dict[int, RequestCompleted | RequestFailed] = {}
+
+    def run_until(self, condition: Callable[[], object]) -> None:
+        while True:
+            self.agent.handle_timeout(monotonic())
+            while (output := self.agent.poll()) is not None:
+                self._handle(output)
+            if condition():
+                return
+            self.udp.settimeout(max(self.agent.next_timeout() - monotonic(), 0.001))
+            with suppress(TimeoutError, ConnectionResetError):  # Windows reports a dead peer here
+                self.agent.receive_message(self.udp.recv(65536), monotonic())
+
+    def sleep(self, seconds: float) -> None:
+        end = monotonic() + seconds
+        self.run_until(lambda: monotonic() >= end)
+
+    def call(self, method: Callable[[kv.Command, float], int], command: kv.Command) -> Any:
+        """Return the result of a command that is safe to repeat."""
+        while True:
+            request = method(command, monotonic())
+            self.run_until(lambda: self._outcomes)
+            if isinstance(outcome := self._outcomes.pop(request), RequestCompleted):
+                return outcome.result
+            self.log(f"retrying: {outcome.reason}")
+            self.sleep(0.5)
+
+    def _handle(self, output: object) -> None:
+        match output:
+            case memberlist.SendMessage(name, data):
+                with suppress(OSError, ValueError):  # the protocols tolerate lost messages
+                    self.udp.sendto(data, parse_address(name))
+            case RequestCompleted() | RequestFailed():
+                self._outcomes[output.request] = output
+            case kv.WatchBatch():
+                for event in output.events:
+                    state = "held" if event.entry and event.entry.lock_session else "free"
+                    self.log(f"watch: {event.key!r} is {state}")
+            case serfevents.UserEventReceived():
+                self.log(f"event {output.name!r} from {output.payload.decode(errors='replace')}")
+            case DiscoveryProblem():
+                self.log(output.reason)
+
+
+def work(driver: Driver) -> None:
+    """Whichever server leads takes a lock, reads its predecessor's note, and leaves its own."""
+    agent, log = driver.agent, driver.log
+    name, state = agent.gossip.name, agent.server.raft
+    read, write = partial(driver.call, agent.read), partial(driver.call, agent.write)
+    agent.replica.watches.watch(kv.WatchSpec(key="lock"), monotonic())
+
+    driver.run_until(lambda: state.leader and agent.gossip.nearest())
+    log(f"in cluster {state.cluster_id}; nearest peer: {agent.gossip.nearest()[0][0]}")
+
+    while True:
+        driver.run_until(lambda: state.role is raft.Role.LEADER)
+        log(f"leader of term {state.term}")
+        session = write(kv.SessionOpen(ttl=kv.seconds(3), lock_delay=0)).session.id
+        is_held = False
+        while not write(kv.SessionRenew((session,))).missing:
+            if not is_held and isinstance(write(kv.Lock("lock", session)), kv.LockOk):
+                is_held = True
+                note = read(kv.Get("note")).entry
+                write(kv.Put("note", f"{name} was here".encode()))
+                log(f"took the lock, and found the note {note and note.value.decode()!r}")
+                agent.gossip.fire("hello", name.encode(), monotonic())
+            driver.sleep(0.5)
+
+
+def serve(path: str, address: str, *seeds: str, log: Callable[[str], object]) -> None:
+    own, *_ = map(parse_address, (address, *seeds))  # also checks the seeds
+    with socket.socket(type=socket.SOCK_DGRAM) as udp, closing(LogDirectory(path)) as storage:
+        udp.bind(own)
+        name = "{}:{}".format(*udp.getsockname())
+        agent = Agent(name, storage, rng=Random(), now=monotonic())
+        log(f"listening on {name}")
+        if seeds:
+            agent.join(seeds, monotonic())
+        work(Driver(agent, udp, log))
+
+
+def parse_address(name: str) -> tuple[str, int]:
+    host, _, port = name.rpartition(":")
+    if not (host and port.isdecimal() and int(port) < 65536):
+        raise ValueError(f"an address must be IP:PORT, not {name!r}")
+    return host, int(port)
+
+
+def child(path: str, seeds: list[str], pipe: Connection) -> None:
+    def exit_with_parent() -> None:
+        with suppress(EOFError, OSError):
+            pipe.recv()
+        os._exit(1)
+
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent handles Ctrl-C
+    Thread(target=exit_with_parent, daemon=True).start()
+    serve(path, "127.0.0.1:0", *seeds, log=pipe.send)
+
+
+def demo(cleanup: ExitStack) -> None:
+    """Start three servers, and kill the leader while it holds the lock."""
+    context = multiprocessing.get_context("spawn")
+    directory = cleanup.enter_context(TemporaryDirectory())
+    names: dict[Any, str] = {}  # by pipe
+    processes, lines = {}, []
+
+    def print_until(text: str, count: int) -> Any:
+        """Print the logs until `count` lines contain `text`; return the last one's pipe."""
+        while len(found := [pipe for pipe, line in lines if text in line]) < count:
+            for pipe in wait(list(names), 30) or sys.exit(f"timed out waiting for {text!r}"):
+                lines.append((pipe, pipe.recv()))
+                print(f"{names[pipe]}  {lines[-1][1]}", flush=True)
+        return found[-1]
+
+    for number in range(3):
+        pipe, theirs = context.Pipe()
+        seeds = list(names.values())[:1]
+        process = context.Process(target=child, args=(f"{directory}/{number}", seeds, theirs))
+        process.start()
+        for step in (pipe.close, process.join, process.kill):  # run in reverse order
+            cleanup.callback(step)
+        theirs.close()
+        processes[pipe], names[pipe] = process, pipe.recv().removeprefix("listening on ")
+        print(f"{names[pipe]}  started as process {process.pid}", flush=True)
+
+    print_until("nearest peer", 3)
+    print_until("event", 3)
+    leader = print_until("took the lock", 1)
+    print(f"\nKilling the leader, {names.pop(leader)}.\n", flush=True)
+    processes[leader].kill()
+    lines.clear()
+    print_until("was here", 1)
+    print("\nThe note survived, and the dead leader's lock was freed.")
+
+
+if __name__ == "__main__":
+    for stop in (signal.SIGINT, signal.SIGTERM):
+        signal.signal(stop, lambda number, _: sys.exit(128 + number))
+    with ExitStack() as stack:
+        match sys.argv[1:]:
+            case []:
+                demo(stack)
+            case [path, address, *seeds]:
+                serve(path, address, *seeds, log=partial(print, flush=True))
+            case _:
+                sys.exit(__doc__)

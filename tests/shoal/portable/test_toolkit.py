@@ -1,0 +1,67 @@
+"""`examples/toolkit.py` in real processes."""
+
+import re
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+from tests.manual import ROOT
+from tests.shoal.portable.helpers import ENVIRONMENT, TIMEOUT, Background, run
+from tests.support.ports import free_place
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+EXAMPLE = str(ROOT / "examples" / "toolkit.py")
+
+
+def test_the_note_and_the_lock_pass_to_the_next_leader(tmp_path):
+    done = run([sys.executable, EXAMPLE], tmp_path, env=ENVIRONMENT | {"TMPDIR": str(tmp_path)})
+
+    assert (done.returncode, done.stderr) == (0, "")
+    before, killed, after = re.split(r"Killing the leader, (\S+)\.", done.stdout)
+    names, clusters, nearest = zip(
+        *re.findall(r"(\S+)  in cluster (\w+); nearest peer: (\S+)", before), strict=True
+    )
+    assert (len(set(names)), len(set(clusters))) == (3, 1)
+    assert all(peer in set(names) - {name} for name, peer in zip(names, nearest, strict=True))
+    assert all(f"{name}  event 'hello'" in before for name in names)
+    assert "watch: 'lock' is free" in after
+    assert f"took the lock, and found the note '{killed} was here'" in after
+    assert not list(tmp_path.iterdir())
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
+@pytest.mark.parametrize("name", ["SIGINT", "SIGTERM", "SIGKILL"])
+def test_a_signal_leaves_no_process_behind(tmp_path, name):
+    with subprocess.Popen(
+        [sys.executable, EXAMPLE],
+        env=ENVIRONMENT | {"TMPDIR": str(tmp_path)},
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+    ) as demo:
+        for _ in range(3):
+            assert b"started" in demo.stdout.readline()
+        demo.send_signal(getattr(signal, name))
+        _, errors = demo.communicate(timeout=TIMEOUT)  # until the servers close the pipes too
+
+    assert demo.returncode
+    if name != "SIGKILL":
+        assert (errors, list(tmp_path.iterdir())) == (b"", [])
+
+
+def test_the_note_survives_a_kill_of_all_servers(tmp_path):
+    seeds = [free_place() for _ in range(3)]
+
+    def run_until(text):
+        with ExitStack() as stack:
+            servers = [
+                stack.enter_context(Background(tmp_path, EXAMPLE, str(number), address, *seeds))
+                for number, address in enumerate(seeds)
+            ]
+            servers[0].until(lambda: any(text in server.output() for server in servers))
+
+    run_until("took the lock")
+    run_until("was here")
