@@ -29,7 +29,7 @@ protocol:
 Messages are objects; `raft.codec` converts them to bytes and back. `raft.wal` stores the log and
 streams large snapshots, `raft.sessions` ensures that a retried command is executed only once, and
 `raft.promotion` reports when a learner has caught up. `raft.groups` runs many Raft groups in one
-process.
+process, and `raft.discovery` forms a cluster from servers that find each other.
 
 `raft.raft` defines all inputs and queries, `raft.outputs` all outputs, and `raft.messages` the
 messages between servers. `raft.server` implements the algorithm, with one module for each part,

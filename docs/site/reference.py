@@ -50,6 +50,7 @@ MODULES = {
     "vivaldi.testing": "",
     "raft": "Raft Config",
     "raft.statemachine": "ReplicatedStateMachine InlineStateMachine",
+    "raft.discovery": "Discovery",
     "raft.groups": "Groups",
     "raft.sessions": "",
     "raft.promotion": "",
