@@ -27,9 +27,11 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import suppress
 from inspect import isawaitable, iscoroutinefunction
+from itertools import pairwise
 from typing import Any
 
-from attrs import frozen
+from attrs import evolve, frozen
+from hypothesis import currently_in_test_context, event
 from hypothesis import strategies as st
 from hypothesis.strategies import SearchStrategy
 
@@ -89,6 +91,7 @@ class Scenario:
         faults: The faults, in order of time.
         servers: The number of hosts.
         virtual_minutes: The duration of the run, in minutes of virtual time.
+        short_logs: Whether servers compact their logs so often that a lagging one needs a snapshot.
     """
 
     seed: int
@@ -96,6 +99,7 @@ class Scenario:
     faults: tuple[Fault, ...]
     servers: int
     virtual_minutes: float
+    short_logs: bool = False
 
     async def run(self, cluster: Cluster) -> None:
         """Start a Shoal server on each host, and run each of `self.calls` at its scheduled time.
@@ -233,17 +237,37 @@ def scenarios(
     seconds = 60 * virtual_minutes
     if seconds < sum(CALM) + 5.0:
         raise ValueError(f"virtual_minutes must be at least 0.75, not {virtual_minutes}")
-    used = st.lists(
-        st.one_of([use(seconds, servers) for use in uses]), max_size=calls_max if uses else 0
+    call = st.one_of([use(seconds, servers) for use in uses])
+    gap = st.sampled_from([None, None, 0.0, 0.002, 0.01])
+    used = st.lists(st.tuples(call, gap), max_size=calls_max if uses else 0)
+    # Each kind is rare among `faults`, so these three get a second chance.
+    start, span = CALM[0], min(10.0, seconds - sum(CALM))
+    skew = st.tuples(*[_times(*KINDS["clock"].seconds)] * (servers - 1)).map(
+        lambda offsets: [Fault(start, "clock", f"n{at}", by) for at, by in enumerate(offsets, 2)]
+    )
+    loss = st.just([Fault(start, "loss", "n1", span)])
+    cut = _hosts(servers).map(lambda host: [Fault(start, "cut", host, span)])
+    parts = st.tuples(
+        st.lists(faults(seconds, servers), max_size=faults_max),
+        *(st.just([]) | each for each in (cut, loss, skew)),
     )
     return st.builds(
         Scenario,
         st.integers(0, 0xFFFF),
-        used.map(lambda drawn: tuple(sorted(drawn, key=lambda call: call.at))),
-        st.lists(faults(seconds, servers), max_size=faults_max).map(_bearable),
+        used.map(_overlapping),
+        parts.map(lambda drawn: _bearable([it for part in drawn for it in part][:faults_max])),
         st.just(servers),
         st.just(virtual_minutes),
+        st.booleans(),
     )
+
+
+def _overlapping(drawn: list[tuple[Call, float | None]]) -> tuple[Call, ...]:
+    """Move each call that has a gap to that many seconds after the previous call."""
+    moved: list[Call] = []
+    for call, gap in drawn:
+        moved.append(evolve(call, at=moved[-1].at + gap) if moved and gap is not None else call)
+    return tuple(sorted(moved, key=lambda call: call.at))
 
 
 def _bearable(drawn: list[Fault]) -> tuple[Fault, ...]:
@@ -269,6 +293,7 @@ def play(scenario: Scenario, test: Test) -> Cluster:
     """Run `test` under the faults of `scenario`, and return the simulated cluster.
 
     If the test fails, its exception is raised with the failure report attached as a note.
+    `pytest --hypothesis-show-statistics` shows how many scenarios had each kind of fault.
 
     `play` runs a single scenario, so it cannot check that a `sometimes` condition is true in at
     least one of a test's scenarios. If a condition is never true in this scenario, `play` emits an
@@ -280,13 +305,23 @@ def play(scenario: Scenario, test: Test) -> Cluster:
     """
     names = tuple(f"n{number}" for number in range(1, scenario.servers + 1))
     try:
-        cluster = decorator.play(test, scenario.seed, names, planned=scenario.faults)
+        cluster = decorator.play(
+            test, scenario.seed, names, planned=scenario.faults, short_logs=scenario.short_logs
+        )
     except Failed as failed:
         error = failed.__cause__
         assert error is not None
         error.add_note(format_failure(failed.cluster))
         raise error from error.__cause__
-    conditions = cluster._world.conditions  # noqa: SLF001
+    world = cluster._world  # noqa: SLF001
+    if currently_in_test_context():
+        for kind in world.injected:
+            event(f"fault: {kind}")
+        if any(second.at - first.at < 0.005 for first, second in pairwise(scenario.calls)):
+            event("calls overlapped")
+        if world.snapshots_installed:
+            event("a server received a snapshot")
+    conditions = world.conditions
     if never := sorted(repr(name) for name, was_true in conditions.items() if not was_true):
         warnings.warn(
             f"these `sometimes` conditions were never true in this scenario: {', '.join(never)}; "

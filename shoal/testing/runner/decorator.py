@@ -172,6 +172,7 @@ def play(
     picture: tuple[str | PathLike[str], float] | None = None,
     planned: Sequence[Fault] | None = None,
     without: Collection[str] = (),
+    short_logs: bool = False,
 ) -> Cluster:
     """Run a test with one seed, and return the simulated cluster after the run.
 
@@ -186,6 +187,7 @@ def play(
         planned: The faults to inject instead of the faults that the seed generates. If this
             argument is given, `kept` and `without` are ignored.
         without: The kinds of faults to leave out.
+        short_logs: See `Scenario.short_logs`.
 
     Raises:
         Failed: The test failed; `__cause__` is its error.
@@ -194,6 +196,7 @@ def play(
     rng = Random(seed)
     plan_seed = rng.getrandbits(32)
     world = World(rng.getrandbits(32), (*names, TEST))
+    world.short_logs = short_logs
     every: list[Fault] = []  # the faults are numbered across all calls of `run`
 
     def choose(seconds: float) -> list[Fault]:

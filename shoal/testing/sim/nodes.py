@@ -21,7 +21,7 @@ from attrs import define, evolve
 
 import memberlist
 from memberlist import Address
-from raft import Persist, SendMessage
+from raft import Persist, SendMessage, SnapshotInstalled
 from shoal.drivers.asyncio_driver import Driver
 from shoal.errors import CannotStart, Unreachable
 from shoal.member.core import MemberCore
@@ -65,6 +65,7 @@ CARE_INTERVAL = 1.5
 #: The number of log entries between two snapshots. The number is lower than in production, so that
 #: a restarted server has little log to replay.
 COMPACT_EVERY = 100
+COMPACT_SHORT_LOGS_EVERY = 2
 
 #: The maximum timeout of a program's call, in seconds. With the default of 30 seconds, no simulated
 #: fault would last long enough to cause an `OutcomeUnknown`, which a longer outage does cause in
@@ -205,6 +206,8 @@ class SimulatedService(StoreServer):
     def take(self, output: object) -> None:
         if self._network.witness is not None and type(output) is SendMessage:
             self._network.report_raft(self.name, output.message)
+        if type(output) is SnapshotInstalled and self._store.raft.stats.snapshots_installed:
+            current().world.snapshots_installed += 1
         super().take(output)
 
     def receive(self, server: str, body: bytes) -> None:
@@ -360,10 +363,12 @@ class SimulatedPlatform(NodePlatform):
     def server_options(self, options: ServerOptions) -> ServerOptions:
         config = options.config
         rare = max(config.heartbeat_interval, config.election_timeout / HEARTBEATS)
+        if is_short := current().world.short_logs:
+            config = evolve(config, trailing_entries=0)
         return evolve(
             options,
             config=evolve(config, heartbeat_interval=rare),
-            compact_every=COMPACT_EVERY,
+            compact_every=COMPACT_SHORT_LOGS_EVERY if is_short else COMPACT_EVERY,
             reconcile_interval=CARE_INTERVAL,
         )
 

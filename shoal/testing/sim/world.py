@@ -96,6 +96,10 @@ class World:
         self.trace = Trace()
         self.ambushes: dict[str, Callable[[Host, str], None]] = {}
         self.calm = inf
+        #: Whether servers take frequent snapshots, and keep no entries that those cover.
+        self.short_logs = False
+        #: The number of snapshots that servers have received from a leader.
+        self.snapshots_installed = 0
         self.injected: Counter[str] = Counter()
         self.healed = self.duration = 0.0
         self.dead_tasks = 0

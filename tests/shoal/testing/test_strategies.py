@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable
 from functools import partial
 
@@ -135,3 +136,22 @@ def test_a_clock_offset_is_not_a_duration() -> None:
 
     assert _bearable([early, disk]) == (early, disk)
     assert _bearable([near, disk]) == (near,)
+
+
+def test_the_statistics_show_overlaps_losses_clocks_and_snapshots(monkeypatch):
+    seen = []
+    monkeypatch.setattr("shoal.testing.strategies.event", seen.append)
+
+    async def put(node):
+        await node.put("key", b"")
+
+    @settings(max_examples=40, derandomize=True, database=None)
+    @given(scenarios(calls(put)))
+    def run(scenario):
+        play(scenario, scenario.run)
+
+    run()
+
+    counts = Counter(seen)
+    for text in ("calls overlapped", "fault: loss", "fault: clock", "a server received a snapshot"):
+        assert counts[text] >= 4, text
