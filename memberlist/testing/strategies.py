@@ -172,6 +172,7 @@ def scenarios(
     few = st.lists(_one_of(use, fault), max_size=3)
     outages = [
         st.just([CrashAll(), Recover(3.0)]),
+        st.tuples(st.builds(CrashOnWrite, names, st.integers(1, 3)), use, use),
         st.builds(  # A member falls behind, and catches up.
             lambda name, missed: [Isolate(name), Wait(3.0), *missed, Heal()],
             names,
@@ -187,7 +188,7 @@ def scenarios(
         st.tuples(use, use),
         few,
     )
-    group = _one_of(*[st.tuples(use)] * 2, *[st.tuples(fault)] * 3, burst, _one_of(*outages))
+    group = _one_of(*[st.tuples(use)] * 3, *[st.tuples(fault)] * 3, burst, *[_one_of(*outages)] * 2)
     clocks = st.permutations(_CLOCKS).map(lambda drawn: tuple((drawn * members)[:members]))
     start = st.tuples(st.builds(Start, clocks, st.sampled_from([True, False])))
     nothing = st.just(())
