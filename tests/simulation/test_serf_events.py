@@ -391,6 +391,12 @@ def test_the_cluster_converges_after_random_faults(seed: int) -> None:
         assert [statistics[f"{kind}_queue"] for kind in ("intent", "event", "query")] == ["0"] * 3
 
 
+@pytest.mark.smoke
+@pytest.mark.parametrize("number", [1, 2, 3])
+def test_a_few_seeds_of_random_faults(number: int) -> None:
+    test_the_cluster_converges_after_random_faults(number)
+
+
 def test_chaos_is_the_same_chaos_under_any_hash_seed() -> None:
     code = "from tests.simulation.test_serf_events import Chaos; print(Chaos(1).run(40).digest())"
     digests = {

@@ -88,6 +88,13 @@ def test_invariants_hold_among_liars_that_mix_extremes(seed: int, dimensions: in
         node.check_invariants()
 
 
+@pytest.mark.slow
+@pytest.mark.smoke
+@pytest.mark.parametrize("number", [1, 2])
+def test_a_few_more_seeds_of_liars(number: int) -> None:
+    test_invariants_hold_among_liars_that_mix_extremes(number, 8)
+
+
 @pytest.mark.parametrize(
     "config",
     [
