@@ -23,7 +23,7 @@ from raft import Config, Configuration, HardState, Persist, Raft, RaftError, Sna
 from raft.discovery.bootstrap import BootstrapState
 from raft.entries import NO_ENTRIES
 from raft.wal import Files, SnapshotMissing, WalDamaged, read_log, salvage
-from raft.wal.names import snapshot_names
+from raft.wal.names import segment_numbers, snapshot_names
 from shoal.errors import CannotStart, describe_os_error
 from shoal.member.platform import forget_members
 from shoal.node.admin.backup_file import Header
@@ -161,7 +161,8 @@ def restore(directory: Path, name: str, header: Header, data: bytearray) -> None
         raise CannotStart(f"a server's name must have 1 to {_NAME_BYTES_MAX} bytes")
     try:
         finish_replacement(path)
-        if path.exists() and any(path.iterdir()):
+        is_store = segment_numbers(each.name for each in directory.glob("*"))
+        if is_store or (path.exists() and any(path.iterdir())):
             raise CannotStart(f"{directory} already has a store: restore into an empty directory")
         if staged.exists():
             with closing(Directory(staged)) as files:  # fails while another restore is running

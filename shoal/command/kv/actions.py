@@ -5,6 +5,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import os
+import sys
 from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack, suppress
 from typing import Any, Final, TypeAlias
@@ -78,7 +79,10 @@ async def delete(store: Client, options: argparse.Namespace) -> int:
     Return the exit code 1 if no key was deleted.
     """
     with report_if_slow("waiting for the store"):
-        if options.prefix:
+        if options.prefix and not options.name:
+            print("warning: the prefix is empty, so every key is deleted", file=sys.stderr)
+            count = await store.delete_all(everything=True)
+        elif options.prefix:
             count = await store.delete_all(options.name)
         else:
             count = int(await store.delete(options.name, if_revision=options.if_revision))

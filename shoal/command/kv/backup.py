@@ -69,6 +69,8 @@ async def export(store: Client, options: argparse.Namespace) -> int:
     """
     with report_if_slow("waiting for the store"):
         entries = await store.list(options.name)
+    if options.name and not entries:
+        print(f"warning: no key begins with {options.name!r}", file=sys.stderr)
     rows: list[dict[str, object]] = []
     if _is_etcd(store):
         entries = await _with_ttls(store, entries)

@@ -169,6 +169,8 @@ def read_value(options: argparse.Namespace) -> None:
             options.value = file.read()
     elif options.value is None:
         options.value = sys.stdin.buffer.read()
+        if not options.value:
+            print("warning: no VALUE was given, and standard input is empty", file=sys.stderr)
     else:
         options.value = os.fsencode(options.value)
 

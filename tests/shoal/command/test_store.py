@@ -12,12 +12,14 @@ import termios
 import time
 from array import array
 from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import IO
 
 import pytest
 
 from shoal.command.main import main
+from tests.support.ports import free_place
 from tests.support.serve import ENVIRONMENT, SHOAL, TIMEOUT, Process, serve
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -352,3 +354,34 @@ def test_a_server_that_finds_no_cluster_to_join_says_so(tmp_path: Path) -> None:
 
     server.wait_for("waiting to join a cluster: no other server is reachable$")
     assert server.end()[0] == 0
+
+
+@pytest.mark.parametrize(
+    ("words", "warning"),
+    [
+        (["export", "typo"], "no key begins with 'typo'"),
+        (["put", "key"], "standard input is empty"),
+        (["delete", "--prefix", ""], "every key is deleted"),
+    ],
+)
+def test_a_likely_mistake_is_reported(words, warning, at, capsys, monkeypatch):
+    monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO()))
+    assert main(["kv", "put", "key", "value", *at]) == 0
+    assert main(["kv", *words, *at]) == 0
+    assert warning in capsys.readouterr().err
+
+
+def test_a_backup_is_not_restored_inside_a_store(at, tmp_path):
+    backup = str(tmp_path / "backup")
+    assert main(["store", "backup", backup, *at]) == 0
+    assert main(["store", "restore", backup, str(tmp_path / "new")]) == 0
+    assert main(["store", "restore", backup, str(tmp_path / "new/store")]) == 1
+
+
+@pytest.mark.slow
+def test_a_server_joins_a_list_of_addresses(tmp_path):
+    with ExitStack() as stack:
+        stack.callback((first := serve(tmp_path / "a", "--name", "a")).end)
+        seeds = f"{free_place()}, " + first.wait_for(r"listens on ([\d.:]+)")[1]
+        stack.callback((second := serve(tmp_path / "b", "--name", "b", "--join", seeds)).end)
+        assert second.wait_for("the store is ready, and a leads")
