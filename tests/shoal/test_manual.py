@@ -5,12 +5,13 @@ from __future__ import annotations
 import os
 import re
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
+from itertools import product
 
 import pytest
 
 import shoal
-from shoal.command.main import COMMANDS
+from shoal.command.main import COMMANDS, main
 from tests.manual import ROOT, blocks, page
 from tests.shoal.portable.helpers import FreeAddresses, run, shoal_commands
 from tests.support.ports import free_place
@@ -84,6 +85,28 @@ def test_every_command_is_listed():
     first_column = " ".join(re.findall(r"^\| (.*?) \|", section, re.MULTILINE))
 
     assert sorted(re.findall(r"`([\w-]+)`", first_column)) == sorted(COMMANDS)
+
+
+@pytest.mark.slow
+def test_every_subcommand_is_listed(capsys):
+    def leaves(*words):
+        with suppress(SystemExit):
+            main([*words, "--help"])
+        text = capsys.readouterr().out
+        if not re.match(r"[Uu]sage: [a-z -]+(COMMAND|<(sub)?command>)", text):
+            forms = re.findall(rf"shoal {' '.join(words)} ([a-z][a-z-]*) [A-Z\[]", text)
+            return {" ".join(words), *(" ".join((*words, name)) for name in forms)}
+        names = re.findall(r"(?m)^ {2,4}([a-z][a-z-]*(?: [a-z-]+)?)  +\w", text)
+        return set().union(*(leaves(*words, *name.split()) for name in names))
+
+    section = page("reference/cli.md").partition("## Subcommands")[2].partition("\n## ")[0]
+    listed = {
+        " ".join(words)
+        for row in re.findall(r"(?m)^\| (.*) \| (.*) \|$", section)
+        for words in product(*(re.findall(r"`(.*?)`", cell) for cell in row))
+    }
+
+    assert listed == leaves() - set(COMMANDS)
 
 
 def test_every_exception_is_in_the_tree_and_in_a_table():
