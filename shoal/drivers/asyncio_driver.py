@@ -19,6 +19,10 @@ from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, se
 #: if the event loop stopped earlier.
 ACCEPTING = 4
 
+#: The connections to accept per iteration, and those that may wait. A burst then waits in the
+#: kernel, instead of exceeding `Config.streams_max` and displacing the streams of members.
+ACCEPT_BATCH, BACKLOG = 32, 1024
+
 _M = TypeVar("_M", bound=Machine)
 _T = TypeVar("_T")
 
@@ -72,8 +76,11 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             # Create and start the server in two steps. If a single call were cancelled, the driver
             # could not close the server.
             accept = driver._accept
-            driver._server = await asyncio.start_server(accept, sock=tcp, start_serving=False)
+            driver._server = await asyncio.start_server(
+                accept, sock=tcp, backlog=ACCEPT_BATCH, start_serving=False
+            )
             await driver._server.start_serving()
+            tcp.listen(BACKLOG)  # asyncio has set it to the batch size
         except BaseException:  # `make` rejected its arguments, or this task was cancelled
             if driver is not None:
                 driver._stop_listening()

@@ -33,6 +33,7 @@ async def race(
     attempts: Iterable[Callable[[], Coroutine[Any, Any, _T]]],
     expected: type[Exception],
     discard: Callable[[_T], object] = bool,
+    stagger: float = STAGGER,
 ) -> _T:
     """Return the result of the first attempt that succeeds, and cancel the others.
 
@@ -48,7 +49,7 @@ async def race(
             if waiting:
                 tasks.append(asyncio.create_task(waiting.pop(0)()))
                 running.append(tasks[-1])
-            pause = STAGGER if waiting else None
+            pause = stagger if waiting else None
             await asyncio.wait(running, timeout=pause, return_when=asyncio.FIRST_COMPLETED)
             for task in [each for each in running if each.done()]:
                 running.remove(task)

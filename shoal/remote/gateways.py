@@ -8,9 +8,10 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from memberlist.node import Address
-from shoal.net.race import AllFailed, addresses_of, race
+from shoal.net.race import STAGGER, AllFailed, addresses_of, race
 from shoal.net.sockets import tcp_socket
 from shoal.node.cluster.server_tag import ServerInfo
+from shoal.node.wire.connection import CONNECT_TIMEOUT
 from shoal.node.wire.tunnel import ACCEPTED, encode_tunnel_request
 
 
@@ -45,8 +46,10 @@ class Gateways:
         gateways = dict.fromkeys(filter(None, (self.latest, *self._addresses)))
         request = encode_tunnel_request(known.server.id)
         attempts = [partial(self._tunnel, gateway, request) for gateway in gateways]
+        # If other servers need no tunnel, this one is probably busy, and tunnels add to its load.
+        stagger = CONNECT_TIMEOUT / 2 if self._direct else STAGGER
         try:
-            return await race([partial(self._reach, known), *attempts], OSError, _close)
+            return await race([partial(self._reach, known), *attempts], OSError, _close, stagger)
         except AllFailed as failed:
             raise failed.errors[0] from None
 

@@ -20,6 +20,7 @@ from shoal.member.list_remote import list_remote_members
 from shoal.member.remote_member import decode_member
 from shoal.net.addresses import format_address
 from shoal.net.race import AllFailed, addresses_of, race
+from shoal.node.client.backoff import Backoff
 from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.affinity import Affinity
@@ -35,13 +36,12 @@ from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.gateways import Gateways
 from shoal.remote.url import Url
 
-#: `START` is the maximum time in seconds to retry a cluster member that does not respond, and
-#: `AGAIN` is the pause in seconds between the attempts.
-START, AGAIN = 10.0, 0.1
+#: The maximum time in seconds to retry a cluster member that does not respond.
+START = 10.0
 
-#: Seconds between updates of the server list. The first updates come sooner, because newly started
-#: servers may not have discovered each other yet.
-REFRESH = 5.0
+#: The seconds between updates of the server list double from `AGAIN` to `REFRESH`, because newly
+#: started servers may not have discovered each other yet.
+AGAIN, REFRESH = 0.1, 5.0
 
 #: The average seconds between updates while a server reports the same status and no request is
 #: retried. An update costs a member a new connection, and the status only a request.
@@ -126,12 +126,12 @@ class ShoalServers(ShoalBackend, RemoteStore):
         self._connection = self._make_client()
         self._connection.why_alone = self._connection.why_replaced = lambda: self._affinity.problem
         now = asyncio.get_running_loop().time
-        until = now() + min(START, self._timeout)
+        until, backoff = now() + min(START, self._timeout), Backoff(self._rng)
         while (errors := await self._discover()) and not self._servers:
             may_recover = any(isinstance(each.__cause__, _TRANSIENT) for each in errors)
             if now() > until or not may_recover:
                 raise Unreachable("; ".join(map(str, errors))) from errors[0].__cause__
-            await asyncio.sleep(AGAIN)
+            await asyncio.sleep(backoff.after_failure(now(), until - now()))
         self._comparing = self.spawn(self._compare(lambda it: it not in self._tried))
         await asyncio.wait([self._comparing], timeout=ADDRESS_TIMEOUT)
         self.spawn(self._refresh())

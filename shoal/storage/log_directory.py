@@ -69,7 +69,11 @@ class LogDirectory(WalStorage):
     """
 
     def __init__(
-        self, path: str | os.PathLike[str], *, segment_bytes: int = SEGMENT_BYTES, trailing: int = 1024
+        self,
+        path: str | os.PathLike[str],
+        *,
+        segment_bytes: int = SEGMENT_BYTES,
+        trailing: int = 1024,
     ) -> None:
         self._directory = Directory(path)
         log_id = os.urandom(16)

@@ -8,6 +8,7 @@ from typing import Any, Protocol, TypeVar
 
 from shoal.engine.deadlines import DeadlineClock, Timer
 from shoal.errors import ShoalError
+from shoal.node.client.backoff import Backoff
 from shoal.node.client.connection import Channel
 from shoal.node.client.leader import LeaderTracker
 from shoal.node.client.pending import Decode, PendingRequest
@@ -20,6 +21,7 @@ T = TypeVar("T")
 class Client(Protocol):
     """What a `Call` needs of its `StoreClient`, which documents these names."""
 
+    backoff: Backoff
     clock: DeadlineClock
     tracker: LeaderTracker
 
@@ -139,6 +141,8 @@ class Call(PendingRequest[T]):
         if outcome is None:
             self._retry(response)
         else:
+            if self.problem:
+                self._client.backoff.reset()
             self.finish(outcome)
 
     def _retry(self, response: Answer | ConnectionError | None) -> None:

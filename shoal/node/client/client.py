@@ -27,6 +27,7 @@ from shoal.engine.deadlines import DeadlineClock
 from shoal.errors import describe_os_error
 from shoal.net.addresses import format_address
 from shoal.node.admission import Admission
+from shoal.node.client.backoff import Backoff
 from shoal.node.client.batch import Batch, next_batch
 from shoal.node.client.call import Call
 from shoal.node.client.connection import Channel, ConnectionPool, Dial, OnResponse, resolve
@@ -55,8 +56,9 @@ if TYPE_CHECKING:
 
 __all__ = ["OversizedResponse", "StoreClient", "data_of"]
 
-#: Minimum and maximum delay between two attempts, in seconds.
-PAUSE: Final = (0.01, 0.1)
+#: A renewal's backoff is at most this fraction of the time for which it has failed, and therefore
+#: of its session's TTL.
+RENEWAL_BACKOFF: Final = 0.03
 
 #: A warning is logged when a request has waited for `TOLD_AFTER` seconds, and at most once in
 #: `TOLD_EVERY` seconds.
@@ -133,6 +135,7 @@ class StoreClient:
         timeout: The default request timeout, in seconds.
         clock: The clock for request deadlines.
         tracker: Chooses the server for each attempt.
+        backoff: Chooses the delay before each retry.
         repeated: Number of retries so far.
         why_alone: Explains why this node has discovered no other member; "" if that is unknown.
     """
@@ -154,7 +157,7 @@ class StoreClient:
         self._servers = servers
         self._local_id = "" if local is None else local[0]
         self._local = None if local is None else LocalChannel(local[1])
-        self._rng = rng
+        self.backoff = Backoff(rng)
         self.clock = DeadlineClock()
         self.timeout = timeout
         self.repeated = 0
@@ -460,7 +463,13 @@ class StoreClient:
             self._told_at = now
             text = "%s: a call is waiting for the store: %s"
             LOGGER.warning(text, self._name, self.explain(call))
-        return self._rng.uniform(*PAUSE)
+        leader = response.leader if isinstance(response, Retry) else None
+        if leader and leader != call.server and self.tracker.is_usable(leader):
+            return self.backoff.after_redirect()
+        limit = (call.request.deadline - now) / 2
+        if call.request.payload.startswith(_RENEWAL):
+            limit = RENEWAL_BACKOFF * (now - call.failing_since)
+        return self.backoff.after_failure(now, limit)
 
     def explain(self, call: Call[Any]) -> str:
         """Return why a call has no outcome yet, with a likely cause if gossip suggests one."""

@@ -68,6 +68,10 @@ class LeaderTracker:
         elif kind is RequestKind.WRITE:
             self.leader = server
 
+    def is_usable(self, server: str) -> bool:
+        """Return whether `choose` follows a redirect to `server`."""
+        return server in self._servers() and server not in self._silent
+
     def choose(self, kind: RequestKind, last: str) -> str:
         """Return the server to contact; "" if none is known.
 

@@ -19,8 +19,8 @@ from shoal.node.wire.watch_messages import WatchResponse, encode_watch_response
 #: server has that history.
 SEARCH_TIME: Final = 10.0
 
-#: Seconds between two rounds of queries to the servers.
-PAUSE: Final = 0.1
+#: The first and the longest pause between two rounds of queries, in seconds.
+PAUSE, PAUSE_MAX = 0.1, 1.0
 
 #: The response to a `WATCH` request if the server has already discarded the requested changes.
 NO_HISTORY: Final = Done(encode_watch_response(WatchResponse((), None)))
@@ -48,7 +48,7 @@ async def find_history(
     now = asyncio.get_running_loop().time
     silent_until = now() + SEARCH_TIME
     lacking: set[str] = set()
-    cluster = ""
+    cluster, pause = "", PAUSE
     while True:
         known = dict(servers())
         for server in sorted(known, key=lambda id_: (not known[id_].is_alive, id_)):
@@ -64,4 +64,5 @@ async def find_history(
         present = {id_ for id_, each in known.items() if cluster in ("", each.server.cluster)}
         if lacking >= present or now() > silent_until:
             return NO_HISTORY
-        await asyncio.sleep(PAUSE)
+        await asyncio.sleep(pause)
+        pause = min(1.5 * pause, PAUSE_MAX)

@@ -311,6 +311,9 @@ class InboundConnection(FramedConnection):
             self._finished(number)
             if self.unread > BACKLOG_MAX:
                 answer = Retry("the client has not read earlier responses on this connection")
+            elif type(answer) is Retry and (delay := self._server.limiter.retry_delay(self)):
+                asyncio.get_running_loop().call_later(delay, self._reply_now, number, answer)
+                return
             elif self.client.feature_level < OWN.feature_level and type(answer) is Done:
                 answer = Done(for_level(answer.result, self.client.feature_level))
             self._reply_now(number, answer)

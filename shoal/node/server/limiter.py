@@ -12,6 +12,7 @@ An evicted client reconnects for its next request, and retries any request that 
 from __future__ import annotations
 
 import asyncio
+from collections import OrderedDict
 from collections.abc import Iterable
 from itertools import islice
 from typing import Final, Protocol
@@ -26,6 +27,10 @@ UNAUTHENTICATED_MAX: Final = 1000
 
 #: Maximum total size of the incomplete frames of all connections, in bytes.
 PARTS_BYTES_MAX: Final = 4 * FRAME_BYTES_MAX
+
+#: If more than `RETRYING_MAX` clients have been told to retry within a second, each further
+#: one adds `RETRY_DELAY` seconds to the delay of such responses, up to `RETRY_DELAY_MAX`.
+RETRYING_MAX, RETRY_DELAY, RETRY_DELAY_MAX = 32, 0.001, 0.25
 
 
 class Limited(Protocol):
@@ -58,6 +63,8 @@ class ConnectionLimiter:
         # The size of each connection's incomplete frame, with the most recently active last.
         self._parts: dict[Limited, int] = {}
         self._parts_size = 0
+        # The time of each client's latest `Retry`, with the most recent last.
+        self._retrying: OrderedDict[Limited, float] = OrderedDict()
 
     def entered(self, connection: Limited) -> None:
         """Register a new inbound connection, and close other connections if a limit is exceeded.
@@ -93,10 +100,20 @@ class ConnectionLimiter:
         while self._parts_size > PARTS_BYTES_MAX:
             self._end(next(iter(self._parts)))
 
+    def retry_delay(self, connection: Limited) -> float:
+        """Return how long to delay a `Retry`, so that many clients leave time for an election."""
+        retrying = self._retrying
+        retrying[connection] = now = self._loop.time()
+        retrying.move_to_end(connection)
+        while now - next(iter(retrying.values())) > 1:
+            retrying.popitem(last=False)
+        return min(max(0, len(retrying) - RETRYING_MAX) * RETRY_DELAY, RETRY_DELAY_MAX)
+
     def left(self, connection: Limited) -> None:
         """Unregister a connection."""
         self._strangers.pop(connection, None)
         self._guests.pop(connection, None)
+        self._retrying.pop(connection, None)
         self.holds(connection, 0)
 
     def _end(self, connection: Limited) -> None:

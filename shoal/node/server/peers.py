@@ -21,6 +21,7 @@ from shoal.node.wire.connection import (
     BACKLOG_MAX,
     CONNECT_TIMEOUT,
     EARLY_MAX,
+    HANDSHAKE_TIMEOUT,
     RECONNECT,
     FramedConnection,
 )
@@ -176,6 +177,7 @@ class PeerConnection(FramedConnection):
             self.session = self._encrypt()
             async with asyncio.timeout(CONNECT_TIMEOUT):
                 await self._loop.create_connection(lambda: self, *address)
+            async with asyncio.timeout(HANDSHAKE_TIMEOUT):  # it may wait behind many clients
                 await self._begun
         except OSError as error:
             self.close()  # the next message tries again

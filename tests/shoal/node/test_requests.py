@@ -151,7 +151,7 @@ def test_a_server_opens_another_session_when_one_is_full_and_then_returns_to_the
 
 def test_waiting_writes_get_a_new_session_when_the_full_one_has_ended(monkeypatch):
     monkeypatch.setattr("shoal.node.client.client.SESSIONS_MAX", 1)
-    monkeypatch.setattr("shoal.node.client.client.PAUSE", (0, 0))
+    monkeypatch.setattr("shoal.node.client.backoff.PAUSE", (0, 0))
 
     async def story():
         server = Server()
