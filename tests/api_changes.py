@@ -21,13 +21,7 @@ ROOT = Path(__file__).parents[1]
 ALLOWED = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE}
 
 #: The beginnings of reports that are no break. Empty this after a release.
-ACCEPTED = (
-    "kvstore.commands.Increment",  # it is not an `Unknown`, as the upgrade guide says
-    *(  # the same value has a name
-        f"raft.groups.groups.Groups.{name}: Parameter default was changed timeout"
-        for name in ("add_replica", "create", "move", "remove_replica")
-    ),
-)
+ACCEPTED = ()
 
 
 def load(root, packages):

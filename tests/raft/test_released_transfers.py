@@ -9,7 +9,6 @@ import raft.groups
 import raft.statemachine
 import raft.testing
 import raft.wal
-from raft.statemachine.membership import Goal, Mode
 from raft.testing import Network
 from raft.testing.group_cluster import Ledger
 from tests.support.released_packages import released
@@ -132,9 +131,3 @@ def test_concurrent_moves_complete(sender, receiver, rate):
     assert pair.completes(12, within=10.0)
     assert [b.machine[group].applier.application.commands for group in groups] == [[state]] * 6
     assert pair.links["b"][1].bytes < 1.3 * 6 * len(state)
-
-
-def test_the_last_release_ignores_a_progress_report():
-    entry = Goal("b", True, mode=Mode.PROGRESS).encode(bytes(8))
-
-    assert package("old").statemachine.membership.Goal.decode(entry) is None

@@ -20,8 +20,10 @@ def released(package, *submodules):
         sys.path.insert(0, unpack(folder))
         current = take()
         try:
-            for name in submodules:
-                importlib.import_module(f"{package}.{name}")
+            for name in (package, *(f"{package}.{name}" for name in submodules)):
+                loaded = importlib.import_module(name)
+                for lazy in getattr(loaded, "__all__", ()):  # would later come from this checkout
+                    getattr(loaded, lazy)
             module = importlib.import_module(package)
             assert module.__file__.startswith(folder)
             return module

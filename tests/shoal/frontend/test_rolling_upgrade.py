@@ -135,8 +135,9 @@ wait_until = partial(waiting.wait_until, ignore=UNAVAILABLE)
 
 
 @pytest.mark.parametrize("kind", [Etcd, Zookeeper, Consul])
-def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
-    old, servers = unpack(tmp_path / "release"), kind()
+@pytest.mark.parametrize(("release", "version"), [("0.4.0", 2), ("0.5.0", 3)])
+def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind, release, version):
+    old, servers = unpack(tmp_path / "release", release), kind()
     processes, acknowledged, is_over = {}, [[], [], []], threading.Event()
 
     def start(number, code):
@@ -185,7 +186,7 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind):
         writers = [pool.submit(keep_writing, number) for number in range(3)]
         for number in range(3):
             wait_for_writes()
-            assert not any("version 3 is active" in text for text in logs())
+            assert version == 3 or not any("version 3 is active" in text for text in logs())
             upgrade(number)
         wait_until(lambda: all("store version 3 is active" in text for text in logs()))
         if kind is Etcd:  # This release stops while its own client writes.

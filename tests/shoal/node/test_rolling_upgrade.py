@@ -1,4 +1,4 @@
-"""`shoal serve` is upgraded from the last release under load: held, reverted, then activated."""
+"""`shoal serve` is upgraded from earlier releases under load: held, reverted, then activated."""
 
 import os
 import subprocess
@@ -23,8 +23,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 QUOTA, HISTORY = 64 << 20, 50_000
 
 
-def test_no_write_and_no_setting_is_lost(tmp_path):
-    old, processes, acknowledged = unpack(tmp_path / "release"), {}, []
+@pytest.mark.parametrize(("release", "version"), [("0.4.0", 2), ("0.5.0", 3)])
+def test_no_write_and_no_setting_is_lost(tmp_path, release, version):
+    old, processes, acknowledged = unpack(tmp_path / "release", release), {}, []
     addresses, pages = ([f"127.0.0.1:{free_port()}" for _ in range(3)] for _ in range(2))
     is_over, newest = threading.Event(), max(VERSIONS)
 
@@ -85,7 +86,7 @@ def test_no_write_and_no_setting_is_lost(tmp_path):
             deploy(number, code)
         for number in range(3):
             deploy(number, ROOT)
-        assert gauges("version") == {newest - 1}
+        assert gauges("version") == {version}
         versions("--release")
         wait_until(lambda: gauges("version") == {newest})
         for _ in range(4):  # more than the history holds

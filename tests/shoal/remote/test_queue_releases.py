@@ -83,7 +83,7 @@ def test_each_attempt_runs_once(server, tmp_path):
         stack.callback(reader.join)
         stack.callback(worker.stdin.close)
         wait_until(lambda: theirs)
-        assert queue.put(b"", deduplication_key="old") is None
+        assert queue.put(b"", deduplication_key="old") == theirs[0][0]
         ids = [theirs[0][0], *queue.put_many([b""] * JOBS), queue.put(b"", delay=0.1)]
         options = {"concurrency": 3, "stop": stop}
         thread = threading.Thread(target=queue.work, args=[handler], kwargs=options)
