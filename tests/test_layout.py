@@ -8,12 +8,16 @@ from __future__ import annotations
 
 import ast
 import re
+import shutil
+import subprocess
 import tomllib
 from collections.abc import Iterable, Mapping
 from functools import cache
+from pathlib import Path
 
 import pytest
 
+from tests.support.releases import REPOSITORY
 from tests.support.source import FIVE, PACKAGES, ROOT, modules
 
 # Without clock, network, disk, threads, processes and global state.
@@ -91,7 +95,7 @@ FUNCTION_LINES_MAX = 60
 ROOT_CONTENTS = frozenset(
     {"pyproject.toml", "README.md", "LICENSE", "docs", "examples", "shoal", "tests", *FIVE}
 )
-BUILD_LEFTOVERS = frozenset({"build", "dist", "__pycache__"})
+
 
 KERNEL_BEGIN = "# --- network kernel"
 KERNEL_END = "# --- end of the network kernel"
@@ -466,8 +470,10 @@ def test_a_function_that_is_too_long_without_its_docstring_is_found() -> None:
 
 
 def test_the_root_holds_nothing_else() -> None:
-    names = {path.name for path in ROOT.iterdir() if not path.name.startswith(".")}
-    names -= {name for name in names if name.endswith((".egg-info", ".so"))} | BUILD_LEFTOVERS
+    if not shutil.which("git") or not Path(REPOSITORY, ".git").exists():
+        pytest.skip("only a Git checkout tells the project's files from a contributor's")
+    tracked = subprocess.check_output(["git", "ls-files", "-z"], cwd=REPOSITORY, text=True)
+    names = {path.partition("/")[0] for path in tracked.split("\0")[:-1] if path[0] != "."}
 
     assert names - ROOT_CONTENTS == set()
     assert {"pyproject.toml", "README.md", "LICENSE", "tests"} - names == set()
