@@ -36,7 +36,7 @@ def commands() -> list[str]:
 def test_there_are_two_commands_the_main_job_and_the_tests() -> None:
     main_job, tests = commands()
 
-    assert main_job.endswith(".venv/bin/shoal cluster --members 5")
+    assert main_job.endswith(".venv/bin/python examples/toolkit.py")
     assert tests.endswith("-m pytest -n auto")
 
 
@@ -79,7 +79,8 @@ def test_the_manual_has_fewer_than_45000_words() -> None:
     assert 0 < words < 45_000
 
 
-PAGES = sorted({ROOT / "README.md", *ROOT.glob("[!.]*/**/*.md")} - {*ROOT.glob("build/**/*.md")})
+FOLDERS = (*PACKAGES, "docs", "examples", "shoal", "tests")
+PAGES = [ROOT / "README.md", *sorted(page for it in FOLDERS for page in (ROOT / it).rglob("*.md"))]
 
 
 @pytest.mark.parametrize("page", PAGES, ids=[str(page.relative_to(ROOT)) for page in PAGES])

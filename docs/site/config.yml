@@ -8,7 +8,13 @@ use_directory_urls: false
 # An entry that ends with a slash stands for the pages of that folder that are not listed by name.
 nav:
   - Overview: index.md
-  - Tutorial: [tutorial/]
+  - Tutorials: [tutorial/toolkit.md, tutorial/]
+  - Packages:
+      - memberlist/index.md
+      - serfevents/index.md
+      - vivaldi/index.md
+      - raft/index.md
+      - kvstore/index.md
   - How-to guides:
       - how-to/recipes.md
       - how-to/connect.md
@@ -21,12 +27,6 @@ nav:
       - examples/index.md
   - Operations: [operations/deploy.md, operations/]
   - Servers: [servers/]
-  - Packages:
-      - memberlist/index.md
-      - serfevents/index.md
-      - vivaldi/index.md
-      - raft/index.md
-      - kvstore/index.md
   - Concepts: [concepts/guarantees.md, concepts/, glossary.md]
   - Reference: [reference/errors.md, reference/]
   - API: [api/]

@@ -10,7 +10,7 @@ from tests.manual import ROOT
 
 pytestmark = [pytest.mark.slow, pytest.mark.smoke]
 
-#: Modules and packages that the README's first example must not load.
+#: Modules and packages that the README's `Node` example must not load.
 UNUSED = (
     *("cryptography", "email", "tempfile", "time_machine"),
     *(f"shoal.{name}" for name in ("command", "consul", "frontend", "remote", "sync", "testing")),
@@ -75,8 +75,8 @@ def finish(process):
     return output
 
 
-def test_the_first_example_imports_only_what_it_uses(tmp_path):
-    example = (ROOT / "README.md").read_text().split("```")[1].removeprefix("python")
+def test_the_readmes_node_imports_only_what_it_uses(tmp_path):
+    example = (ROOT / "README.md").read_text().split("```python")[-1].split("```")[0]
     example = example.replace('"data"', '"data", bind="127.0.0.1:0"')
     program = f"import sys; start = set(sys.modules){example}print(*set(sys.modules) - start)"
 

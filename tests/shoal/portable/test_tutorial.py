@@ -15,6 +15,7 @@ from tests.shoal.portable.helpers import (
     run,
     shoal_commands,
 )
+from tests.support.ports import free_port
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -26,7 +27,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
         "../README.md",
         "tutorial/1-store.md",
         "tutorial/3-leader.md",
-        "tutorial/5-own-transport.md",
         "how-to/membership.md",
         "reference/errors.md",
     ],
@@ -102,3 +102,45 @@ def test_the_simulated_test_fails_until_the_bug_is_fixed(fixed, tmp_path):
 
     expected = ["1 passed"] if fixed else ["more than once", "Repeat it", "Faults", "What happened"]
     assert [text for text in expected if text not in done.stdout] == [], done.stdout
+
+
+def test_the_toolkits_service_runs_alone_and_recovers_on_udp(tmp_path):
+    application, alone, _, serve, client = blocks("tutorial/toolkit.md", "python")
+    shown = blocks("tutorial/toolkit.md", "text")
+    ports = {written: str(free_port()) for written in ("7001", "7002", "7003")}
+    serve, client = (re.sub(r"700\d", lambda it: ports[it[0]], text) for text in (serve, client))
+    serve = serve.replace("while True:", "print('listening', flush=True)\nwhile True:")
+    (tmp_path / "booking.py").write_text(application)
+
+    assert python(tmp_path, "-c", alone) == shown[0]
+    for expected in shown[1], shown[1].replace("reserved", "taken"):
+        with ExitStack() as stack:
+            for port in ports.values():
+                stack.enter_context(Background(tmp_path, "-c", serve, port)).wait_for("listening")
+            assert python(tmp_path, "-c", client) == expected
+
+
+@pytest.mark.parametrize("is_correct", [False, True])
+@pytest.mark.parametrize(
+    ("path", "module", "right", "wrong"),
+    [
+        ("../README.md", "total", "= int(data)", "+= int(data)"),
+        (
+            "tutorial/toolkit.md",
+            "booking",
+            "json.loads(data)",
+            "dict.fromkeys(json.loads(data), 60)",
+        ),
+    ],
+)
+def test_the_property_test_gives_the_right_verdict(
+    path, module, right, wrong, is_correct, tmp_path
+):
+    pytest.importorskip("hypothesis")
+    program, *rest = blocks(path, "python")
+    (tmp_path / f"{module}.py").write_text(program if is_correct else program.replace(right, wrong))
+    (tmp_path / "test_it.py").write_text(next(text for text in rest if "@given" in text))
+
+    done = run([sys.executable, "-m", "pytest", "--hypothesis-seed=1"], tmp_path)
+
+    assert ("1 passed" if is_correct else "InvariantBroken") in done.stdout, done.stdout
