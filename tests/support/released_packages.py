@@ -23,7 +23,7 @@ def released(package, *submodules):
             for name in (package, *(f"{package}.{name}" for name in submodules)):
                 loaded = importlib.import_module(name)
                 for lazy in getattr(loaded, "__all__", ()):  # would later come from this checkout
-                    getattr(loaded, lazy)
+                    setattr(loaded, lazy, getattr(loaded, lazy))
             module = importlib.import_module(package)
             assert module.__file__.startswith(folder)
             return module
