@@ -23,6 +23,7 @@ from raft.membership.configuration import Configuration
 from raft.messages import AppendEntries, InstallSnapshot, Message
 from raft.outputs import ConfigurationChanged, Persist, Role
 from raft.raft import Raft
+from raft.statemachine.inbox import is_rejection
 from raft.statemachine.outputs import RequestFailed
 from raft.stored import HardState
 
@@ -197,6 +198,8 @@ class Group(Generic[M]):
 
     def send(self, message: Message) -> None:
         """Batch a message, preceded by an invitation if its receiver may not exist yet."""
+        if not message.term and is_rejection(message):
+            return  # Hosts explain absent replicas with notices.
         if (credit := self.invited.get(message.to)) and self.raft.role is Role.LEADER:
             self.invited[message.to] -= 1
         elif credit is not None:

@@ -98,6 +98,8 @@ class Core:
         self.streaming = False
         self.role = Role.FOLLOWER
         self.leader: str | None = None
+        # Set when the term, the leader or the configuration changes; `raft.statemachine` clears it.
+        self.has_changed = True
         self.leader_heard_at = now
         self.quiescent = False
         self.down: set[str] = set()
@@ -145,6 +147,7 @@ class Core:
         """Set the known leader (None if unknown), and emit `LeaderChanged` if it has changed."""
         if leader != self.leader:
             self.leader = leader
+            self.has_changed = True
             self.outputs.append(LeaderChanged(leader, self.term))
             self._leader_changed(leader)
 
@@ -161,6 +164,7 @@ class Core:
         """Make `configuration`, whose entry is at `index`, the current configuration."""
         self.configuration = configuration
         self.configuration_index = index
+        self.has_changed = True
         self.is_electable = configuration.is_electable(self.id)
 
     def configuration_at(self, index: int) -> tuple[int, Configuration]:

@@ -131,6 +131,7 @@ class Elections:
         """Set the role, discard the counted votes, and emit `RoleChanged` if the role changed."""
         core = self._core
         self._votes.clear()
+        core.has_changed = True
         previous, core.role = core.role, role
         if role is not previous:
             core.emit(RoleChanged(role, previous, core.term, cause))

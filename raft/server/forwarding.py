@@ -15,9 +15,10 @@ from raft.arguments import Time
 from raft.entries import LogIds
 from raft.errors import Drop, NotLeader, ProposalDropped
 from raft.messages import Propose, ProposeResponse
-from raft.outputs import ForwardFinished, Outcome
+from raft.outputs import ForwardFinished, Outcome, SendMessage
 from raft.server.core import Core
 from raft.server.leading import Leader
+from raft.server.message_size import LENGTH_SIZE, proposal_room
 
 
 class _Batch:
@@ -45,6 +46,31 @@ class Forwarding:
         self._core = core
         self.leader: Leader | None = None
         self.batches: dict[int, _Batch] = {}
+        # The payloads of the queued message that can still grow, its receiver, and its free bytes.
+        self._open: list[bytes] = []
+        self._open_to = ""
+        self._room = 0
+
+    def send(self, leader: str, payload: bytes) -> None:
+        """Forward a proposal without tracking it. Calls before the next `poll` share messages."""
+        size = len(payload) + LENGTH_SIZE
+        core = self._core
+        # A busy leader drops a whole message that exceeds its limits.
+        is_full = size > self._room or len(self._open) >= core.config.uncommitted_entries_max
+        if is_full or leader != self._open_to:
+            self._open, self._open_to = [], leader
+            self._room = proposal_room(core.config, leader, core.id)
+            core.outputs.append((self._render, (leader, core.next_number(), self._open)))
+        self._open.append(payload)
+        self._room -= size
+
+    def _render(self, queued: tuple[str, int, list[bytes]]) -> SendMessage:
+        leader, number, payloads = queued
+        if payloads is self._open:
+            self._open, self._room = [], 0
+        message = Propose(leader, self._core.id, 0, number, tuple(payloads))
+        message.cluster_id = self._core.cluster_id
+        return SendMessage(message)
 
     def forward(self, payloads: tuple[bytes, ...], size: int, now: Time) -> int:
         """Propose `payloads` locally or forward them to the leader; return the request number.

@@ -12,13 +12,14 @@ from itertools import accumulate
 from raft.config import Config
 from raft.entries import Entries
 from raft.membership.configuration import Configuration
+from raft.server.window import WINDOW_FIRST
 
 #: The smallest `Config.append_size_max`, in bytes, that limits the whole encoded message. A smaller
 #: setting leaves too little room for the header, and therefore limits only the payloads.
 ENCODED_LIMIT_MIN = 512
 # Maximum size of all fields except the server IDs, the entries, the chunk and configurations.
 _HEADER_SIZE = 208
-_LENGTH_SIZE = 4
+LENGTH_SIZE = 4
 _MARK_SIZE = 8
 _RUN_SIZE = 16
 
@@ -35,7 +36,7 @@ def _configuration_size(configuration: Configuration) -> int:
     The first copy omits the cluster ID and the IDs of removed servers. The second copy is appended
     to the message, and includes those IDs.
     """
-    return 2 * (len(configuration.encode()) + _LENGTH_SIZE)
+    return 2 * (len(configuration.encode()) + LENGTH_SIZE)
 
 
 def trim_entries(
@@ -51,7 +52,7 @@ def trim_entries(
         return entries
     room = size_max - _header_size(to, source)
     # Every entry for a witness is marked as empty.
-    overhead = _LENGTH_SIZE + _MARK_SIZE if is_witness else _LENGTH_SIZE
+    overhead = LENGTH_SIZE + _MARK_SIZE if is_witness else LENGTH_SIZE
     plain_size = entries.size + overhead * len(entries.payloads) + _RUN_SIZE * len(entries.runs)
     if plain_size <= room and not entries.marks:
         return entries
@@ -65,6 +66,12 @@ def trim_entries(
             sizes[index - first] += _configuration_size(configuration)
     fitting = bisect_right(list(accumulate(sizes)), room)
     return entries.between(first, first + max(fitting, 1) - 1)
+
+
+def proposal_room(config: Config, to: str, source: str) -> int:
+    """Return how many bytes of forwarded proposals may share a message."""
+    limits = config.append_size_max, config.payload_size_max, config.uncommitted_size_max
+    return min(WINDOW_FIRST, *limits) - _header_size(to, source)
 
 
 def chunk_size(config: Config, configuration: Configuration, to: str, source: str) -> int:

@@ -9,7 +9,7 @@ Source: Raft dissertation 6.3.
 from __future__ import annotations
 
 from raft.errors import RaftError
-from raft.sessions.requests import OUTSTANDING_MAX, Command, encode_request
+from raft.sessions.requests import OUTSTANDING_MAX, encode_command
 
 
 class SessionFull(RaftError):
@@ -86,7 +86,7 @@ class ClientSession:
             raise SessionFull(acknowledged)
         self._next += 1
         self._outstanding[serial] = payload
-        return serial, encode_request(Command(self.id, serial, acknowledged, payload))
+        return serial, encode_command(self.id, serial, acknowledged, payload)
 
     def again(self, serial: int) -> bytes:
         """Return the encoded request with which to retry the command numbered `serial`.
@@ -97,7 +97,7 @@ class ClientSession:
         payload = self._outstanding.get(serial)
         if payload is None:
             raise ValueError(f"command {serial} is not in flight")
-        return encode_request(Command(self.id, serial, self._acknowledged, payload))
+        return encode_command(self.id, serial, self._acknowledged, payload)
 
     def answered(self, serial: int) -> None:
         """Record that the command with the serial number `serial` has received its response.

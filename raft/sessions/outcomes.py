@@ -12,7 +12,7 @@ import attrs
 
 @attrs.frozen
 class _OfCommand:
-    """The fields that every outcome of a command has.
+    """The fields of the outcomes of a command that is not executed.
 
     Attributes:
         session: The id of the session.
@@ -47,14 +47,18 @@ class SessionClosed:
     session: int
 
 
-@attrs.frozen
-class Execute(_OfCommand):
+@attrs.define(unsafe_hash=True)  # not frozen, for speed
+class Execute:
     """The command is new, so the caller must execute it and then call `Sessions.executed`.
 
     Attributes:
+        session: The id of the session.
+        serial: The command's serial number within the session.
         payload: The command to execute.
     """
 
+    session: int
+    serial: int
     payload: bytes
 
 

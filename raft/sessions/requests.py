@@ -21,6 +21,7 @@ OUTSTANDING_MAX = 256
 
 _VERSION = 1
 _REGISTER, _CLOSE, _COMMAND = 0, 1, 2
+_COMMAND_LENGTH = 6
 _SERIAL_MAX = 2**63 - 1
 _MALFORMED = f"not a request of version {_VERSION}"
 
@@ -122,17 +123,22 @@ def encode_request(request: Request) -> bytes:
     >>> decode_request(encode_request(Close(7)))
     Close(session=7)
     """
-    elements: tuple[object, ...]
     if isinstance(request, Command):
-        session, serial, acknowledged = request.session, request.serial, request.acknowledged
-        elements = (_VERSION, _COMMAND, session, serial, acknowledged, request.payload)
-    elif isinstance(request, Close):
-        elements = (_VERSION, _CLOSE, request.session)
-    elif isinstance(request, Register):
-        elements = (_VERSION, _REGISTER)
-    else:
-        assert_never(request)
-    data: bytes = msgpack.Packer().pack(elements)
+        return encode_command(
+            request.session, request.serial, request.acknowledged, request.payload
+        )
+    if isinstance(request, Close):
+        return bytes(msgpack.packb((_VERSION, _CLOSE, request.session)))
+    if isinstance(request, Register):
+        return bytes(msgpack.packb((_VERSION, _REGISTER)))
+    assert_never(request)
+
+
+def encode_command(session: int, serial: int, acknowledged: int, payload: bytes) -> bytes:
+    """Encode the `Command` with these fields."""
+    data: bytes = msgpack.Packer().pack(
+        (_VERSION, _COMMAND, session, serial, acknowledged, payload)
+    )
     return data
 
 
@@ -159,20 +165,20 @@ def read_request(data: bytes) -> CommandFields | Register | Close:
     """
     try:
         elements = msgpack.unpackb(data, use_list=False, max_array_len=6, max_map_len=0)
+        if len(elements) == _COMMAND_LENGTH:  # A pattern would take twice as long.
+            version, kind, session, serial, acknowledged, payload = elements
+            if (
+                version == _VERSION
+                and kind == _COMMAND
+                and session > 0
+                and 0 < acknowledged <= serial <= _SERIAL_MAX
+                and type(session + serial + acknowledged) is int
+                and type(payload) is bytes
+            ):
+                return session, serial, acknowledged, payload
     except (ValueError, TypeError):
         raise ValueError(_MALFORMED) from None
     match elements:
-        case (1, 2, session, serial, acknowledged, payload):
-            if not (  # Class patterns would take twice as long.
-                isinstance(session, int)
-                and isinstance(serial, int)
-                and isinstance(acknowledged, int)
-                and isinstance(payload, bytes)
-                and session > 0
-                and 0 < acknowledged <= serial <= _SERIAL_MAX
-            ):
-                raise ValueError(_MALFORMED)
-            return session, serial, acknowledged, payload
         case (1, 1, int(session)):
             return Close(session)
         case (1, 0):

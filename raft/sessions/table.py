@@ -13,7 +13,8 @@ that version.
 from __future__ import annotations
 
 from collections import OrderedDict
-from itertools import islice
+from collections.abc import Iterable
+from itertools import islice, repeat
 from typing import Any
 
 import msgpack
@@ -30,7 +31,7 @@ from raft.sessions.outcomes import (
     SessionExpired,
     SessionRegistered,
 )
-from raft.sessions.requests import OUTSTANDING_MAX, Close, CommandFields, read_request
+from raft.sessions.requests import OUTSTANDING_MAX, Close, Register, read_request
 
 SESSIONS_MAX = 4096
 """The default maximum number of sessions in a table, as in dragonboat."""
@@ -134,7 +135,7 @@ class Sessions:
 
     # --- entries of the log
 
-    def apply(self, index: int, data: bytes) -> Outcome:
+    def apply(self, index: int, data: bytes) -> Outcome:  # noqa: C901, PLR0911  # hot path
         """Apply a log entry that holds a session request, and return the request's outcome.
 
         The caller must pass each entry exactly once, in log order.
@@ -157,15 +158,27 @@ class Sessions:
             request = read_request(data)
         except ValueError as error:
             return RequestMalformed(str(error))
-        if isinstance(request, tuple):
-            return self._command(request)
-        if isinstance(request, Close):
-            if request.session not in self._records:
-                return SessionExpired(request.session, 0)
-            self._drop(request.session)
-            return SessionClosed(request.session)
-        self._records[index] = _Record(1, {})
-        return SessionRegistered(index, self._expire())
+        if not isinstance(request, tuple):
+            return self._open_or_close(index, request)
+        session, serial, acknowledged, payload = request
+        record = self._records.get(session)
+        if record is None:
+            return SessionExpired(session, serial)
+        self._records.move_to_end(session)
+        if acknowledged > record.acknowledged:
+            if acknowledged == record.acknowledged + 1:  # the usual case: one command at a time
+                self._retained_bytes -= len(record.responses.pop(record.acknowledged, b""))
+            else:
+                self._acknowledge(record, acknowledged)
+            record.acknowledged = acknowledged
+        if serial < record.acknowledged:
+            return SerialStale(session, serial)
+        if serial >= record.acknowledged + self._outstanding_max:
+            return SerialAhead(session, serial)
+        if serial in record.responses:
+            return Duplicate(session, serial, record.responses[serial])
+        self._executing = Execute(session, serial, payload)
+        return self._executing
 
     def executed(self, response: bytes, *, size_max: int | None = None) -> tuple[int, ...]:
         """Record a command's response, after `apply` has returned `Execute` for the command.
@@ -304,42 +317,24 @@ class Sessions:
         if self._expire():
             raise ValueError("the sessions exceed sessions_max or retained_bytes_max")
 
-    def _command(self, command: CommandFields) -> Outcome:
-        """Decide whether `command` must be executed, is a duplicate, or is rejected.
-
-        The command also reports which responses the client has received. Those stored responses are
-        discarded first.
-        """
-        session, serial, acknowledged, payload = command
-        record = self._records.get(session)
-        if record is None:
-            return SessionExpired(session, serial)
-        self._records.move_to_end(session)
-        if acknowledged == record.acknowledged + 1:  # the usual case: one command at a time
-            self._retained_bytes -= len(record.responses.pop(record.acknowledged, b""))
-            record.acknowledged = acknowledged
-        elif acknowledged > record.acknowledged:
-            self._acknowledge(record, acknowledged)
-        if serial < record.acknowledged:
-            return SerialStale(session, serial)
-        if serial >= record.acknowledged + self._outstanding_max:
-            return SerialAhead(session, serial)
-        response = record.responses.get(serial)
-        if response is not None:
-            return Duplicate(session, serial, response)
-        self._executing = Execute(session, serial, payload)
-        return self._executing
+    def _open_or_close(self, index: int, request: Register | Close) -> Outcome:
+        if isinstance(request, Close):
+            if request.session not in self._records:
+                return SessionExpired(request.session, 0)
+            self._drop(request.session)
+            return SessionClosed(request.session)
+        self._records[index] = _Record(1, {})
+        return SessionRegistered(index, self._expire())
 
     def _acknowledge(self, record: _Record, acknowledged: int) -> None:
         """Drop a session's stored responses whose serial numbers are below `acknowledged`."""
         responses = record.responses
         # Iterate over the shorter of the serial range and the responses, so that acknowledging a
         # few commands never scans the whole window.
-        is_short = acknowledged - record.acknowledged <= len(responses)
-        for serial in range(record.acknowledged, acknowledged) if is_short else list(responses):
-            if serial < acknowledged:
-                self._retained_bytes -= len(responses.pop(serial, b""))
-        record.acknowledged = acknowledged
+        serials: Iterable[int] = range(record.acknowledged, acknowledged)
+        if acknowledged - record.acknowledged > len(responses):
+            serials = [serial for serial in responses if serial < acknowledged]
+        self._retained_bytes -= sum(map(len, map(responses.pop, serials, repeat(b""))))
 
     def _expire(self) -> tuple[int, ...]:
         """Drop the least recently used sessions as needed, and return their IDs.

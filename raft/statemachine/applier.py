@@ -183,7 +183,8 @@ class Applier(SessionState):
                 except Exception as error:  # noqa: BLE001  # A query changes nothing.
                     return error
             case TakeSnapshot(index):
-                self._check_reached(index)
+                if self.index < index:
+                    raise self._not_reached(index)
                 # A durable state can be ahead of the log that is being replayed.
                 return self._take_snapshot() if self.index == index and not self._is_early else None
             case Restore(snapshot):
@@ -206,14 +207,20 @@ class Applier(SessionState):
         Raises:
             CannotApply: This code does not know the entry or its version.
         """
-        if (kind := entry[:1]) == CONTROL:
-            self._compare_preloaded(unpack(entry[1:]))
-        elif kind == STAMP and self.control.has_time and not (entry := self._tick(index, entry)):
-            return None
+        if entry >= CONTROL:
+            if entry[:1] == CONTROL:
+                self._compare_preloaded(unpack(entry[1:]))
+            elif (
+                entry[:1] == STAMP
+                and self.control.has_time
+                and not (entry := self._tick(index, entry))
+            ):
+                return None
         outcome = self.begin(index, entry)
         if type(outcome) is Execute:
-            result = self._execute(index, outcome.payload)
-            result = b"" if result is None else _check_bytes(result, "apply")
+            result: bytes | None = self._execute(index, outcome.payload)
+            if type(result) is not bytes:
+                result = b"" if result is None else _check_bytes(result, "apply")
             self.sessions.executed(result)
             if self._requests is not None:
                 self._requests.append((index, entry, result))
@@ -404,13 +411,15 @@ class Applier(SessionState):
     def _apply_all(self, entries: Entries) -> tuple[object, ...] | Results:
         if self.halted is not None:
             return self.results()
-        self._check_reached(entries.first_index - 1)
+        included = self.index
+        if included < entries.first_index - 1:
+            raise self._not_reached(entries.first_index - 1)
         for index, configuration in entries.marks:
             if configuration is not None:
                 self._configure(configuration)
                 if index == 1 >= self.index and len(configuration.members) > 1:
                     self._preloaded, self._has_news = self._measure(), True
-        included, self._batch = self.index, entries
+        self._batch = entries
         results = self.apply_entries(entries)
         self._batch = NO_ENTRIES
         last = entries.last_index if self.halted is None else self.halted.index - 1
@@ -444,12 +453,11 @@ class Applier(SessionState):
         if self._checkpoints is not None and not self._is_early:
             self._checkpoints.save()
 
-    def _check_reached(self, index: int) -> None:
-        if self.index < index:
-            raise ValueError(
-                f"the task needs the state at index {index}, but the state is at index"
-                f" {self.index}: run every task, in order"
-            )
+    def _not_reached(self, index: int) -> ValueError:
+        return ValueError(
+            f"the task needs the state at index {index}, but the state is at index"
+            f" {self.index}: run every task, in order"
+        )
 
 
 def _configurations(stored: Stored) -> list[Configuration]:

@@ -12,16 +12,18 @@ Source: Raft dissertation 6.2 (routing requests to the leader) and 6.3 (sessions
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from math import inf
 from random import Random
 from typing import Any
 
 from attrs import define
 
+from raft.entries import Entries
 from raft.sessions.client import ClientSession, SessionFull
 from raft.sessions.outcomes import SessionRegistered
 from raft.sessions.requests import Register, encode_request
+from raft.statemachine.clock import unstamped
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
 from raft.statemachine.state import milliseconds, request_entry
@@ -82,9 +84,12 @@ class Commands:
         """The time at which the oldest command times out; infinite if no command is pending."""
         return next(iter(self.pending.values())).deadline if self.pending else inf
 
-    def submit(self, number: int, payload: bytes, context: Any, deadline: float) -> None:
-        """Queue the command `payload` under the request number `number`, for `send` to propose."""
-        self.pending[number] = self._queued[number] = _Command(number, payload, context, deadline)
+    def submit(self, number: int, payload: bytes, context: Any, timeout: float, now: float) -> None:
+        """Send the command `payload` under the request number `number`, or queue it."""
+        command = self.pending[number] = _Command(number, payload, context, now + timeout)
+        if self._queued or not self._try_send(command, now):
+            self._queued[number] = command
+            self.send(now)
 
     def send(self, now: float) -> None:
         """Send queued commands to the leader, up to the session's limit on commands in flight.
@@ -92,36 +97,44 @@ class Commands:
         Commands need a Raft client session. If commands are queued and there is no session yet,
         propose a `Register` request to open one.
         """
-        session = self._session
-        if session is None:
-            if self._queued and self.registration is None:
-                nonce = self._rng.getrandbits(63)
-                self.registration = request_entry(encode_request(Register()), nonce)
-                self._outbox.add(self.registration, now)
-            return
-        while self._queued and not self.is_paused:
-            command = next(iter(self._queued.values()))
-            try:
-                command.serial, request = session.command(command.payload)
-            except SessionFull:
-                return
-            del self._queued[command.number]
-            command.session, command.entry = session, request_entry(request, milliseconds(now))
-            self._sent[command.entry] = command
-            self._outbox.add(command.entry, now)
+        queued = self._queued
+        if queued and self._session is None and self.registration is None:
+            self.registration = request_entry(encode_request(Register()), self._rng.getrandbits(63))
+            self._outbox.add(self.registration, now)
+        while queued and self._try_send(next(iter(queued.values())), now):
+            queued.popitem(last=False)
 
-    def on_applied(self, entry: bytes, result: object) -> None:
-        """Handle the result of applying a log entry, if this server submitted that entry."""
-        command = self._sent.get(entry)
-        if command is None:
-            if entry == self.registration and isinstance(result, SessionRegistered):
-                self._session = ClientSession(result.session)
-                self._end_registration()
-        elif isinstance(result, bytes):
-            self._remove(command)
-            self._emit(RequestCompleted(command.number, result, command.context))
-        else:
-            self._on_session_expired(command)
+    def _try_send(self, command: _Command, now: float) -> bool:
+        session = self._session
+        if session is None or self.is_paused:
+            return False
+        try:
+            command.serial, request = session.command(command.payload)
+        except SessionFull:
+            return False
+        command.session = session
+        command.entry = entry = request_entry(request, milliseconds(now))
+        self._sent[entry] = command
+        self._outbox.add(entry, now)
+        return True
+
+    def on_applied(self, entries: Entries, results: Iterable[object], now: float) -> None:
+        """Handle the results of those entries that this server submitted."""
+        sent = self._sent
+        for (_, entry), result in zip(entries.commands(), results):  # noqa: B905  # fewer if halted
+            command = sent.get(entry) or sent.get(unstamped(entry))
+            if command is None:
+                if isinstance(result, SessionRegistered) and unstamped(entry) == self.registration:
+                    self._session = ClientSession(result.session)
+                    self._end_registration()
+            elif isinstance(result, bytes):
+                del self.pending[command.number]
+                self._withdraw(command)
+                self._emit(RequestCompleted(command.number, result, command.context))
+            else:
+                self._on_session_expired(command)
+        if self._queued:
+            self.send(now)
 
     def on_restored(self) -> None:
         """Record that this server restored a snapshot while commands were in flight.
@@ -161,15 +174,12 @@ class Commands:
 
     def _fail(self, command: _Command, reason: str) -> None:
         was_sent = command.session is not None
-        self._remove(command)
-        self._emit(RequestFailed(command.number, reason, was_sent, command.context))
-
-    def _remove(self, command: _Command) -> None:
         del self.pending[command.number]
-        if command.session is None:
-            del self._queued[command.number]
-        else:
+        if was_sent:
             self._withdraw(command)
+        else:
+            del self._queued[command.number]
+        self._emit(RequestFailed(command.number, reason, was_sent, command.context))
 
     def _withdraw(self, command: _Command) -> None:
         """Stop resending a command, and detach the command from its Raft client session.

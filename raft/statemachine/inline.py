@@ -15,12 +15,10 @@ from raft.statemachine.application import AnyApplication
 from raft.statemachine.applier import Applier
 from raft.statemachine.driver import LoadableStorage, load
 from raft.statemachine.machine import ReplicatedStateMachine
-from raft.statemachine.outputs import Apply, Output, Query, Restore, TakeSnapshot
+from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot
 from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
 from raft.stored import NOTHING_STORED, SnapshotData, SnapshotFile, Stored
 from raft.wal.streaming import SnapshotFiles
-
-_TASKS = frozenset({Apply, Query, TakeSnapshot, Restore})
 
 
 class InlineStateMachine(ReplicatedStateMachine):
@@ -46,6 +44,8 @@ class InlineStateMachine(ReplicatedStateMachine):
     Attributes:
         applier: Runs the tasks; `applier.application` is the application.
     """
+
+    _INLINE = frozenset({Apply, Query, TakeSnapshot, Restore, SnapshotChunkRequested})
 
     def __init__(
         self,
@@ -98,17 +98,9 @@ class InlineStateMachine(ReplicatedStateMachine):
     def _keep(self, chunks: Iterator[bytes]) -> SnapshotData | SnapshotFile:
         return super()._keep(chunks) if self._files is None else self._files.write(chunks)
 
-    def poll(self) -> Output | None:
-        """Return the next output for the driver, or None.
-
-        This method runs `Apply`, `Query`, `TakeSnapshot` and `Restore` outputs itself, instead
-        of returning them.
-        """
-        while True:
-            output: Any = super().poll()
-            if type(output) in _TASKS:
-                self.finished(output, self.applier.run(output), self.now)
-            elif type(output) is SnapshotChunkRequested and self._files is not None:
-                self.snapshot_chunk_read(output, self._files.read_chunk(output), self.now)
-            else:
-                return output  # type: ignore[no-any-return]
+    def _run_inline(self, output: Any) -> None:
+        if type(output) is SnapshotChunkRequested:
+            assert self._files is not None
+            self.snapshot_chunk_read(output, self._files.read_chunk(output), self.now)
+        else:
+            self.finished(output, self.applier.run(output), self.now)

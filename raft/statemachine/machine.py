@@ -15,22 +15,21 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from math import inf
 from random import Random
-from typing import Any, Final
+from typing import Any, ClassVar, Final
 
 from attrs import evolve
 
 from raft.arguments import TIME_MAX, check_change, check_time, check_type
-from raft.codec import DecodeError, decode
 from raft.config import Config
-from raft.entries import Entries, LogId, LogIds
-from raft.errors import Drop, NotLeader, ProposalDropped, ReadRefused
+from raft.entries import Entries, LogId
+from raft.errors import Drop, NotLeader, ProposalDropped
 from raft.membership.changes import AddVoter, Change, SingleChange
 from raft.membership.configuration import Configuration
-from raft.messages import AppendEntries, Message, Propose
+from raft.messages import AppendEntries, Message, Propose, Refusal
 from raft.outputs import (
     ConfigurationChanged,
+    ElectionFailed,
     EntriesCommitted,
-    MessageRejected,
     Persist,
     ProposalsExpired,
     ProposalsLost,
@@ -43,10 +42,10 @@ from raft.outputs import (
     SnapshotNeeded,
 )
 from raft.raft import DEFAULT_CONFIG, Raft
-from raft.statemachine.clock import unstamped
 from raft.statemachine.commands import Commands
-from raft.statemachine.control import CONTROL, HOLD, UNDECLARED, Control, control_entry
+from raft.statemachine.control import HOLD, UNDECLARED, Control, control_entry
 from raft.statemachine.driver import LoadableStorage, load, pump
+from raft.statemachine.inbox import Inbox
 from raft.statemachine.initial import InitialState, first_configuration, first_state
 from raft.statemachine.membership import Goal, Membership, Mode
 from raft.statemachine.monitor import Monitor
@@ -62,6 +61,8 @@ from raft.statemachine.outputs import (
     TakeSnapshot,
     Task,
 )
+from raft.statemachine.proposals import Proposals
+from raft.statemachine.queries import Queries
 from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
 from raft.statemachine.snapshots import Snapshots
 from raft.statemachine.state import (
@@ -73,14 +74,13 @@ from raft.statemachine.state import (
     request_entry,
 )
 from raft.statemachine.tail import LogTail
+from raft.statemachine.tasks import Tasks, out_of_order
 from raft.statemachine.timekeeper import Timekeeper
 from raft.stored import (
     NOTHING_STORED,
-    Snapshot,
     SnapshotData,
     SnapshotFile,
     Stored,
-    for_application,
 )
 
 #: Maximum number of bytes that the session header adds to a command in a log entry's payload.
@@ -89,6 +89,7 @@ ENTRY_OVERHEAD: Final = 44
 _NO_STATUS: Final = ReplicaStatus()
 _OUTCOMES: Final = (RequestCompleted, RequestFailed)
 _WITH_ENTRIES: Final = (AppendEntries, Propose)
+_REMOVED: Final = "this server was removed from the cluster: send the request to a member"
 _WITNESS: Final = "a witness has no application state: send the request to another server"
 
 
@@ -167,6 +168,10 @@ class ReplicatedStateMachine:
             and `change` refuse new voters.
     """
 
+    #: The outputs that `poll` passes to `_run_inline` instead of returning them.
+    _INLINE: ClassVar[frozenset[type]] = frozenset()
+    _run_inline: Callable[..., None]
+
     def __init__(
         self,
         id: str,  # noqa: A002  # as in `Raft`
@@ -196,23 +201,21 @@ class ReplicatedStateMachine:
         raft.may_replay = settings.starts_empty
         self.now = now
         self._tail = LogTail(raft.entries(1, raft.last_index)) if status.records_origin else None
-        # Passed on, and dropped, with the first task.
-        self._first: dict[str, Any] = {"stored": stored, "tail": self._tail}
-        self._unapplied_size = 0
+        # The frequent inputs bypass the wrappers and properties of `Raft`, for speed.
+        self._raft_core, self._raft_server = raft._core, raft._server  # noqa: SLF001
         self._outputs: deque[Output] = deque()
         # Request numbers start above an earlier process's numbers, if it used the same clock.
         self._number = milliseconds(now) << 20
-        # The number and the context of `execute` requests, by term and index.
-        self._proposals: dict[tuple[int, int], tuple[int, Any]] = {}
-        # Queries that wait for a read index, by Raft's read number, and queries that the driver has
-        # received.
-        self._reads: dict[int, Query] = {}
-        self._queries: dict[int, Query] = {}
-        # The last index covered by a queued task, and by a finished task.
-        self._dispatched = self._applied = min(stored.applied, raft.last_index)
-        self._is_witness = id in raft.configuration.witnesses
-        emit, self._outbox, nonces = self._outputs.append, Outbox(raft), _nonces(raft, rng, now)
-        self._origin = Origin(raft, nonces, status) if status.records_origin else None
+        # Why this server takes no requests, whatever the state of its application.
+        self._exclusion = self._exclusion_in(raft.configuration)
+        emit, nonces = self._outputs.append, _nonces(raft, rng, now)
+        self._outbox = Outbox(raft, batches=True)
+        self._log_tasks = tasks = Tasks(raft, emit, stored, self._tail)
+        self._origin = (
+            Origin(raft, nonces, status, tasks.applied) if status.records_origin else None
+        )
+        self._proposals = Proposals(self._origin, emit)
+        self._queries = Queries(raft, emit)
         self._commands = Commands(self._outbox, nonces, emit)
         self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
         self._monitor = Monitor(raft, emit, settings.digest_interval)
@@ -220,11 +223,7 @@ class ReplicatedStateMachine:
         self._membership = Membership(
             raft, self._outbox, nonces, emit, settings.membership_timeout, self._monitor.unsupported
         )
-        if stored.snapshot is not None and stored.applied <= stored.snapshot.index:
-            self._applied = 0
-            self._restore(stored.snapshot)
-            if self._origin is not None and stored.snapshot.term > 1:
-                self._origin.is_hidden = stored.snapshot.file is not None
+        self._raft_inbox = Inbox(raft, emit, self._membership)
         if initial.members and not (raft.term or raft.last_index):
             self._bootstrap(initial, state, status)
         self._leadership = (raft.leader, raft.term, raft.configuration_index)
@@ -254,7 +253,7 @@ class ReplicatedStateMachine:
     @property
     def applied_index(self) -> int:
         """The index of the last log entry that the application's state is known to include."""
-        return self._applied
+        return self._log_tasks.applied
 
     @property
     def control(self) -> Control:
@@ -279,7 +278,7 @@ class ReplicatedStateMachine:
     def check_invariants(self) -> None:
         """Assert the internal invariants; for tests."""
         self.raft.check_invariants()
-        assert self._applied <= self._dispatched <= self.raft.applied_index
+        assert self._log_tasks.applied <= self._log_tasks.dispatched <= self.raft.applied_index
 
     # --- outputs and time
 
@@ -302,38 +301,39 @@ class ReplicatedStateMachine:
             )
         return pump(self, now, send, self._own_storage, handle=handle)
 
-    def poll(self) -> Output | None:
+    def poll(self) -> Output | None:  # noqa: C901  # hot path
         """Remove and return the oldest queued output; return None if the queue is empty."""
-        if self._outputs:
-            return self._outputs.popleft()
-        # Raft is polled only when the queue is empty, so that Raft can batch as much as possible
-        # into each message and write.
-        output = self.raft.poll()
-        if output is None:
-            return None
-        if type(output) is SendMessage:
-            if self._origin is not None:
-                output.message.origin = self._origin.stamp
+        while True:
+            if self._outputs:
+                output: Output | None = self._outputs.popleft()
+                if type(output) not in self._INLINE:
+                    return output
+                self._run_inline(output)
+                continue
+            # Raft is polled only when the queue is empty, so that it batches as much as possible.
+            output = self.raft.poll()
+            if output is None:
+                return None
+            if type(output) is SendMessage:
+                if (origin := self._origin) is not None:
+                    output.message.origin = origin.value or origin.stamp
+            elif type(output) is EntriesCommitted:
+                self._log_tasks.apply(output.entries)
+            elif type(output) is Persist:
+                if self._tail is not None:
+                    self._tail.on_persist(output, self._log_tasks.applied)
+                if output.snapshot is not None:
+                    self._snapshots.writes.append((output.seq, output.snapshot.index))
+            else:
+                self._translate(output)
+                if type(output) is not SnapshotNeeded:  # The driver gets only the task.
+                    self._outputs.appendleft(output)
+                continue
             return output
-        if type(output) is EntriesCommitted:
-            self._dispatched += len(output.entries.payloads)
-            self._unapplied_size += output.entries.size
-            self._outputs.append(Apply(output.entries, **self._first))
-            self._first.clear()
-        elif type(output) is not Persist:
-            self._translate(output)
-            if type(output) is SnapshotNeeded:  # Handled here; the driver gets only the task.
-                return ReplicatedStateMachine.poll(self)
-        else:
-            if self._tail is not None:
-                self._tail.on_persist(output, self._applied)
-            if output.snapshot is not None:
-                self._snapshots.writes.append((output.seq, output.snapshot.index))
-        return output
 
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
-        due = self.raft.next_timeout()
+        due = self._raft_server.next_timeout()
         own = min(self._monitor.due, self._timekeeper.due)
         if self._commands.pending or self._membership.due != inf:
             own = min(own, self._outbox.due, self._commands.due, self._membership.due)
@@ -342,10 +342,11 @@ class ReplicatedStateMachine:
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due at `now`; an early call is harmless."""
         now = self._clock(now)
-        self.raft.handle_timeout(now)
-        self._follow_leader()
+        self._raft_server.handle_timeout(now)
+        if self._raft_core.has_changed:
+            self._follow_leader()
         if self._monitor.due <= now:
-            self._monitor.step(self._applied, now)
+            self._monitor.step(self._log_tasks.applied, now)
         if self._timekeeper.due <= now:
             self._timekeeper.handle_timeout(now)
         commands, membership, outbox = self._commands, self._membership, self._outbox
@@ -364,37 +365,39 @@ class ReplicatedStateMachine:
         `Settings.unapplied_max` committed entries are waiting to be applied, `AppendEntries` and
         `Propose` messages are dropped silently.
         """
-        now = self._clock(now)
+        if now is not self.now:
+            now = self._clock(now)
         if isinstance(message, bytes):
-            try:
-                message = decode(message)
-            except DecodeError as error:
-                self.raft.stats.reject(error.reason)
-                self._outputs.append(MessageRejected("", "bytes", error.reason))
+            if (decoded := self._raft_inbox.decode(message)) is None:
                 return
-        origin = self._origin
-        if origin is not None and origin.is_hidden and getattr(message, "origin", None):
-            return  # It may come from another cluster. The sender retransmits.
-        if origin is not None and origin.is_foreign(message):
-            self.raft.stats.reject("another cluster")
-            kind = type(message).__name__
-            self._outputs.append(MessageRejected(message.source, kind, "another cluster"))
+            message = decoded
+        origin, tasks = self._origin, self._log_tasks
+        if (
+            origin is not None
+            and (
+                getattr(message, "origin", 0) != (origin.value or None)
+                or message.to != self._raft_core.id
+            )
+            and not self._raft_inbox.admits(message, origin, now)
+        ):
             return
         if (
-            self._dispatched > self._applied
+            tasks.dispatched > tasks.applied
             and type(message) in _WITH_ENTRIES
-            and self._is_overloaded
+            and tasks.is_overloaded(self.settings)
         ):
             return  # The sender retransmits, as after a lost message.
-        self.raft.receive(message, now)
-        self._follow_leader()
+        self._raft_server.receive(message, now)
+        if self._raft_core.has_changed:
+            self._follow_leader()
 
     def persisted(self, seq: int, now: float) -> None:
         """Report that every `Persist` up to and including number `seq` is durable."""
-        self.raft.persisted(seq, self._clock(now))
+        self._raft_server.persisted(seq, now if now is self.now else self._clock(now))
         if self._snapshots.writes:
             self._snapshots.persisted(seq)
-        self._follow_leader()
+        if self._raft_core.has_changed:
+            self._follow_leader()
 
     def unreachable(self, peer: str, now: float) -> None:
         """Report a failed connection to a peer; see `Raft.unreachable`.
@@ -449,23 +452,16 @@ class ReplicatedStateMachine:
             now = self._clock(now)
         if type(task) is Apply:
             self._on_applied(task.entries, result, now)
-            self._unapplied_size -= task.entries.size
         elif type(task) is Query:
-            _check_open(task.request in self._queries, task)
-            del self._queries[task.request]
-            if self._monitor.problem:
-                self._fail_query(task, self._monitor.problem)
-            elif isinstance(result, Exception):
-                self._fail_query(task, f"the application's query raised {result!r}")
-            else:
-                self._outputs.append(RequestCompleted(task.request, result, task.context))
+            self._queries.finished(task, result, self._monitor.problem)
         elif type(task) is TakeSnapshot:
-            _check_open(task == self._snapshots.task, task)
-            if self._is_witness and self._monitor.is_early:
+            if task != self._snapshots.task:
+                raise out_of_order(task)
+            if self._exclusion == _WITNESS and self._monitor.is_early:
                 result = b""  # It never sees an activation, but must compact its log.
             self._snapshots.finished(task.index, result, now)
             if self._snapshots.wanted > task.index:
-                self._snapshots.start_if_due(self._applied, self._dispatched)
+                self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched)
         elif type(task) is Restore:
             self._on_restored(task, result, now)
         else:
@@ -475,24 +471,23 @@ class ReplicatedStateMachine:
         """Report a change of `SessionState.supported` or `digested` that no task has made."""
         monitor, now = self._monitor, self._clock(now)
         monitor.update(status, now)
-        self._timekeeper.update(status, self._applied, now)
+        self._timekeeper.update(status, self._log_tasks.applied, now)
         if self._origin is not None:
             self._origin.update(status, now)
         self._commands.is_paused = monitor.is_early
         if monitor.problem:
             self._commands.fail_all(monitor.problem)
-            for number, context in self._proposals.values():
-                self._outputs.append(RequestFailed(number, monitor.problem, True, context))
-            self._proposals.clear()
+            self._proposals.fail_all(monitor.problem)
         if status.halted is not None:
+            self._log_tasks.is_halted = True
             self._snapshots.fail(monitor.problem)
-        monitor.step(self._applied, now)
+        monitor.step(self._log_tasks.applied, now)
 
     def set_digest_interval(self, seconds: float, now: float) -> None:
         """Change `Settings.digest_interval` without a restart."""
         self.settings = evolve(self.settings, digest_interval=seconds)
         self._monitor.interval = seconds
-        self._monitor.step(self._applied, self._clock(now))
+        self._monitor.step(self._log_tasks.applied, self._clock(now))
 
     def report_digest(
         self, name: str, index: int, digest: bytes, now: float, *, label: str = ""
@@ -505,7 +500,7 @@ class ReplicatedStateMachine:
         _check_bytes(digest, "digest")
         now = self._clock(now)
         self._monitor.report(name, index, label, digest, now)
-        self._monitor.step(self._applied, now)
+        self._monitor.step(self._log_tasks.applied, now)
 
     def note_change(self, name: str, now: float) -> None:
         """Prefer the digest `name` if there are too many to compare all in each interval."""
@@ -518,16 +513,13 @@ class ReplicatedStateMachine:
 
         A request whose result is not known fails with `reason`. Do not use the server afterwards.
         """
-        self._commands.fail_all(reason)
+        self._clock(now)
+        self._fail_requests(reason)
         self._snapshots.fail(reason)
-        self._membership.fail_all(reason, self._clock(now))
-        for query in (*self._queries.values(), *self._reads.values()):
-            self._fail_query(query, reason)
-        for number, context in self._proposals.values():
-            self._outputs.append(RequestFailed(number, reason, True, context))
+        self._queries.fail_running(reason)
+        self._proposals.fail_all(reason)
         outputs = [each for each in self._outputs if isinstance(each, _OUTCOMES)]
-        for pending in (self._outputs, self._queries, self._reads, self._proposals):
-            pending.clear()
+        self._outputs.clear()
         return outputs
 
     # --- requests
@@ -555,17 +547,19 @@ class ReplicatedStateMachine:
                 and this server is not the leader.
         """
         _check_bytes(command, "command")
-        if len(command) + ENTRY_OVERHEAD > self.raft.config.payload_size_max:
+        core, tasks = self._raft_core, self._log_tasks
+        if len(command) + ENTRY_OVERHEAD > core.config.payload_size_max:
             raise ProposalDropped(Drop.TOO_LARGE)
         self._check_accepting(len(self._commands.pending))
-        if self.raft.leader == self.raft.id:  # only the leader appends the command to its own log
-            self._check_backlog()
-        now, number = self._clock(now), self._next_number()
-        if refusal := self._refusal:
+        if tasks.dispatched > tasks.applied and core.leader == core.id:
+            self._check_backlog()  # only the leader appends the command to its own log
+        if now is not self.now:
+            now = self._clock(now)
+        self._number = number = self._number + 1
+        if refusal := self._exclusion or self._monitor.problem:
             self._outputs.append(RequestFailed(number, refusal, False, context))
-            return number
-        self._commands.submit(number, command, context, now + self.settings.request_timeout)
-        self._commands.send(now)
+        else:
+            self._commands.submit(number, command, context, self.settings.request_timeout, now)
         return number
 
     def query(self, query: bytes, now: float, *, context: Any = None, lease: bool = False) -> int:
@@ -591,12 +585,11 @@ class ReplicatedStateMachine:
                 disabled.
         """
         _check_bytes(query, "query")
-        if len(self._reads) + len(self._queries) >= self.settings.requests_max:
-            raise ReadRefused("too many queries are pending (Settings.requests_max)")
-        read = self.raft.read(self._clock(now), lease=lease)
-        number = self._next_number()
-        self._reads[read] = Query(number, query, context)
-        return number
+        self._queries.check_room(self.settings.requests_max)
+        self._queries.add(Query(self._number + 1, query, context), self._clock(now), lease=lease)
+        if self._exclusion == _REMOVED:
+            self._queries.fail_waiting(_REMOVED)
+        return self._next_number()
 
     def execute(self, request: bytes, now: float, *, context: Any = None) -> int:
         """Propose a request from a client that has its own `raft.sessions.ClientSession`.
@@ -621,15 +614,18 @@ class ReplicatedStateMachine:
         """
         _check_bytes(request, "request")
         now = self._clock(now)
-        if self._dispatched > self._applied:
+        if self._log_tasks.dispatched > self._log_tasks.applied:
             self._check_backlog()
         if self._monitor.problem or self._monitor.is_early:
-            raise self._not_serving()
-        if self._origin is not None:
-            request = self._unmasked(self._origin, request)
+            raise self._monitor.not_serving()
+        if (origin := self._origin) is not None:
+            if origin.stamp:
+                request = origin.to_log(request)
+            elif origin.is_restoring(self._log_tasks.applied):
+                raise _too_many("the snapshot is still being restored")
         entry = self.raft.propose(request_entry(request, milliseconds(now)), now)
         self._number = number = self._number + 1
-        self._proposals[entry.term, entry.index] = (number, context)
+        self._proposals.pending[entry.term, entry.index] = (number, context)
         return number
 
     def propose_internal(self, command: bytes, now: float) -> LogId:
@@ -646,7 +642,7 @@ class ReplicatedStateMachine:
         now = self._clock(now)
         self._check_backlog()
         if self._monitor.problem or self._monitor.is_early:
-            raise self._not_serving()
+            raise self._monitor.not_serving()
         return self.raft.propose(INTERNAL + command, now)
 
     def take_snapshot(self, now: float, *, context: Any = None) -> int:
@@ -663,8 +659,8 @@ class ReplicatedStateMachine:
         if halted is not None:
             self._outputs.append(RequestFailed(number, halted.reason, False, context))
         else:
-            self._snapshots.request(number, context, self._dispatched)
-            self._snapshots.start_if_due(self._applied, self._dispatched)
+            self._snapshots.request(number, context, self._log_tasks.dispatched)
+            self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched)
         return number
 
     def hold_versions(self, held: bool, now: float, *, context: Any = None) -> int:
@@ -683,10 +679,10 @@ class ReplicatedStateMachine:
         check_type(held, bool, "held")
         now = self._clock(now)
         if self._monitor.problem:
-            raise self._not_serving()
+            raise self._monitor.not_serving()
         entry = self.raft.propose(control_entry(HOLD, self.control.hold_generation + 1, held), now)
         number = self._next_number()
-        self._proposals[entry.term, entry.index] = (number, context)
+        self._proposals.pending[entry.term, entry.index] = (number, context)
         return number
 
     def add_server(
@@ -799,62 +795,46 @@ class ReplicatedStateMachine:
 
     def _follow_leader(self) -> None:
         """React to a new leader, term or configuration. `poll` must not, because it only pops."""
-        if self._origin is not None and self._origin.is_open:
-            self._origin.step(self.now)
-        if self._commands.pending or self._membership.pending:
-            self._outbox.follow_leader(self.now)
-        core = self.raft._core  # noqa: SLF001 - this runs after every input, and properties are slow
+        core, origin = self._raft_core, self._origin
+        core.has_changed = False
+        if origin is not None and origin.is_open:
+            origin.step(self.now)
+            core.has_changed = True  # The origin follows every change of the log.
+        self._outbox.follow_leader(self.now)
         leadership = (core.leader, core.term, core.configuration_index)
         if leadership != self._leadership:
             self._leadership = leadership
-            self._timekeeper.update(self._monitor.status, self._applied, self.now)
-            self._monitor.step(self._applied, self.now)
-
-    def _unmasked(self, origin: Origin, request: bytes) -> bytes:
-        if origin.stamp:
-            return origin.to_log(request)
-        snapshot = self.raft.snapshot
-        if snapshot is not None and snapshot.file is not None and self._applied < snapshot.index:
-            raise _too_many("the snapshot is still being restored")  # It may hold an origin.
-        return request
+            self._timekeeper.update(self._monitor.status, self._log_tasks.applied, self.now)
+            self._monitor.step(self._log_tasks.applied, self.now)
 
     def _next_number(self) -> int:
         self._number += 1
         return self._number
 
     @property
-    def _is_overloaded(self) -> bool:
-        """Whether the committed entries that wait to be applied exceed the limits."""
-        if self._monitor.status.halted is not None:
-            # Nothing compacts the log any more, except a snapshot from the leader.
-            return self.raft.log_size > self.settings.unapplied_bytes_max
-        if self._unapplied_size > self.settings.unapplied_bytes_max:
-            return True
-        limit = self.settings.unapplied_max
-        if self._dispatched - self._applied <= limit:
-            return False
-        snapshot = self.raft.snapshot  # The entries that a pending `Restore` covers do not count.
-        return snapshot is None or self._dispatched - snapshot.index > limit
+    def _dispatched(self) -> int:
+        return self._log_tasks.dispatched
 
-    @property
-    def _refusal(self) -> str:
-        return _WITNESS if self._is_witness else self._monitor.problem
+    def _exclusion_in(self, configuration: Configuration) -> str:
+        raft = self.raft
+        if raft.id in configuration.removed and not raft.config.reuse_ids:
+            return _REMOVED
+        return _WITNESS if raft.id in configuration.witnesses else ""
 
-    def _not_serving(self) -> ProposalDropped:
-        leader = self.raft.leader
-        error = NotLeader(None if leader == self.raft.id else leader)
-        error.args = (self._monitor.problem or "no supported version has been activated yet",)
-        return error
+    def _fail_requests(self, reason: str) -> None:
+        """Fail the requests that wait for a leader."""
+        self._commands.fail_all(reason)
+        self._membership.fail_all(reason, self.now)
+        self._queries.fail_waiting(reason)
 
     def _check_accepting(self, pending: int) -> None:
-        raft = self.raft
-        if not self.settings.forwarding and raft.leader != raft.id:
-            raise NotLeader(raft.leader)
+        if not self.settings.forwarding and self.raft.leader != self.raft.id:
+            raise NotLeader(self.raft.leader)
         if pending >= self.settings.requests_max:
             raise _too_many("too many requests are pending (Settings.requests_max)")
 
     def _check_backlog(self) -> None:
-        if self._is_overloaded:
+        if self._log_tasks.is_overloaded(self.settings):
             raise _too_many(
                 "too many entries are waiting to be applied (Settings.unapplied_max or"
                 " unapplied_bytes_max)"
@@ -863,21 +843,14 @@ class ReplicatedStateMachine:
     def _request_membership(self, goal: Goal, context: Any, now: float) -> int:
         self._check_accepting(len(self._membership.pending))
         now, number = self._clock(now), self._next_number()
-        if refusal := self._refusal or self._managed_refusal(goal):
+        if refusal := self._exclusion or self._monitor.problem or self._managed_refusal(goal):
             self._outputs.append(RequestFailed(number, refusal, False, context))
         else:
             self._membership.request(number, goal, context, now)
         return number
 
     def _managed_refusal(self, goal: Goal) -> str:
-        members, server = self.raft.configuration.members, goal.server
-        if not self.is_managed or server in members:
-            return ""
-        if goal.is_member:
-            return f"no host would start the server {server!r}: use `Groups.add_replica`"
-        if any(member.rpartition("#")[0] == server for member in members):
-            return f"{server!r} is a host, not a server ID: use `Groups.remove_replica`"
-        return ""
+        return goal.refusal_in_groups(self.raft.configuration) if self.is_managed else ""
 
     # --- internals: events of Raft
 
@@ -885,47 +858,26 @@ class ReplicatedStateMachine:
         """Handle one output of `Raft`, for example by queuing a query or failing a request."""
         match event:
             case ReadReady(read):
-                self._dispatch_query(self._reads.pop(read))
+                self._queries.on_read(read, self._exclusion or self._monitor.problem)
             case ReadFailed(read, reason):
-                self._fail_query(self._reads.pop(read), reason.value)
-            case SnapshotInstalled(snapshot) if snapshot.index > self._dispatched:
-                self._restore(snapshot)
-            case ProposalsLost(ids):
-                self._fail_proposals(ids, indeterminate=False)
-            case ProposalsExpired(ids):
-                self._fail_proposals(ids, indeterminate=True)
+                self._queries.on_read(read, reason.value)
+            case SnapshotInstalled(snapshot) if snapshot.index > self._log_tasks.dispatched:
+                self._log_tasks.restore(snapshot)
+            case ProposalsLost(ids) | ProposalsExpired(ids):
+                self._proposals.on_lost(ids, indeterminate=type(event) is ProposalsExpired)
+            case ElectionFailed() if _shows_removal(event, self.raft.configuration):
+                self._fail_requests(_REMOVED)
             case ConfigurationChanged(configuration):
-                self._is_witness = self._is_witness or self.raft.id in configuration.witnesses
+                was_witness = self._exclusion == _WITNESS
+                self._exclusion = _WITNESS if was_witness else self._exclusion_in(configuration)
                 self.raft.may_replay = self.settings.starts_empty
             case SnapshotDamaged():
-                self._snapshots.start(self._dispatched)
+                self._snapshots.start(self._log_tasks.dispatched)
             case SnapshotNeeded() if self.raft.snapshot is None:
-                self._snapshots.needed = self._snapshots.needed or self._dispatched
-                self._snapshots.start(self._dispatched)
+                self._snapshots.needed = self._snapshots.needed or self._log_tasks.dispatched
+                self._snapshots.start(self._log_tasks.dispatched)
             case _:
                 pass
-
-    def _restore(self, snapshot: Snapshot) -> None:
-        self._dispatched = snapshot.index
-        self._outputs.append(Restore(for_application(snapshot), **self._first))
-        self._first.clear()
-
-    def _dispatch_query(self, query: Query) -> None:
-        if refusal := self._refusal:
-            self._fail_query(query, refusal)
-        else:
-            self._queries[query.request] = query
-            self._outputs.append(query)
-
-    def _fail_query(self, query: Query, reason: str) -> None:
-        self._outputs.append(RequestFailed(query.request, reason, False, query.context))
-
-    def _fail_proposals(self, ids: LogIds, *, indeterminate: bool) -> None:
-        for index in range(ids.first, ids.last + 1):
-            if (waiting := self._proposals.pop((ids.term, index), None)) is not None:
-                number, context = waiting
-                reason = "another leader took over"
-                self._outputs.append(RequestFailed(number, reason, indeterminate, context))
 
     # --- internals: finished tasks
 
@@ -935,47 +887,32 @@ class ReplicatedStateMachine:
         Complete the requests that waited for these entries. If a snapshot is due, queue a
         `TakeSnapshot` task.
         """
-        status = None
+        tasks, snapshots, status = self._log_tasks, self._snapshots, None
         if type(results) is Results:
             results, status = results.values, results.status
             if status.halted is not None:
-                self._on_halted(entries, results, status, now)
+                tasks.applied = max(tasks.applied, status.halted.index - 1)
+                self._match(entries, results, now)
+                self._on_status(entries, status, now)
                 return
-        count = len(entries.payloads)
-        last = self._applied + count
-        if entries.first_index != self._applied + 1 or last > self._dispatched:
-            _check_open(False, Apply(entries))
-        if entries.marks:
-            count -= len(entries.marks)
-        if not isinstance(results, (tuple, list)) or len(results) != count:
-            raise TypeError(f"result must be a tuple of length {count}: one element per command")
-        self._applied = last
-        snapshots = self._snapshots
+        tasks.on_applied(entries, results)
         snapshots.size += entries.size
         if status is not None:
             self._on_status(entries, status, now)
         self._match(entries, results, now)
-        snapshots.start_if_due(last, self._dispatched)
+        snapshots.start_if_due(tasks.applied, tasks.dispatched)
 
     def _on_status(self, entries: Entries, status: ReplicaStatus, now: float) -> None:
-        for _, entry in entries.commands():
-            if entry[:1] == CONTROL:
-                self._monitor.on_committed(entry)
+        self._monitor.on_committed(entries)
         if status.control.active != self.control.active:
-            self._snapshots.wanted = max(self._snapshots.wanted, self._applied)
+            self._snapshots.wanted = max(self._snapshots.wanted, self._log_tasks.applied)
         self.update(status, now)
-
-    def _on_halted(self, entries: Entries, results: Any, status: ReplicaStatus, now: float) -> None:
-        assert status.halted is not None
-        self._applied = max(self._applied, status.halted.index - 1)
-        self._match(entries, results, now)
-        self._on_status(entries, status, now)
 
     def _on_restored(self, task: Restore, result: object, now: float) -> None:
         index = task.snapshot.index
         if not isinstance(result, Results) or result.status.halted is None:
-            _check_open(self._applied < index <= self._dispatched, task)
-            self._applied, self._snapshots.size = index, 0
+            self._log_tasks.on_restored(task)
+            self._snapshots.size = 0
             self._commands.on_restored()
         self.raft.snapshot_restored(index, now)
         if self._origin is not None:
@@ -985,21 +922,21 @@ class ReplicatedStateMachine:
             self._commands.send(now)
 
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
-        proposals, commands = self._proposals, self._commands
-        only_term = entries.runs[0][1] if len(entries.runs) == 1 else 0
-        # The caller has compared the lengths, and `strict` would double the cost of `zip`.
-        for (index, entry), result in zip(entries.commands(), results):  # noqa: B905
-            term = only_term or entries.term_at(index)
-            if proposals and (waiting := proposals.pop((term, index), None)):
-                origin = None if type(result) is bytes else self._origin
-                outcome = result if origin is None else origin.to_client(result)
-                self._outputs.append(RequestCompleted(waiting[0], outcome, waiting[1]))
-            elif entry[:1] == MEMBERSHIP:
-                self._membership.on_applied(entry, term, now)
-            elif commands.pending:
-                commands.on_applied(unstamped(entry), result)
-        if commands.pending:
-            commands.send(now)
+        if self._proposals.pending:
+            self._proposals.on_applied(entries, results)
+        if self._commands.pending:
+            self._commands.on_applied(entries, results, now)
+        if max(entries.payloads) >= MEMBERSHIP:  # The first byte is the entry's kind.
+            self._membership.on_applied(entries, self._log_tasks.applied, now)
+        for _, configuration in entries.marks:
+            if configuration is not None and self._exclusion_in(configuration) == _REMOVED:
+                self._fail_requests(_REMOVED)
+
+
+def _shows_removal(election: ElectionFailed, configuration: Configuration) -> bool:
+    """A minority of the voters may only have missed this server's addition."""
+    count = sum(refusal is Refusal.NOT_A_MEMBER for _, refusal in election.refusals)
+    return 2 * count >= len(configuration.voters)
 
 
 def _nonces(raft: Raft, rng: Random, now: float) -> Random:
@@ -1011,11 +948,6 @@ def _nonces(raft: Raft, rng: Random, now: float) -> Random:
 def _check_bytes(value: object, name: str) -> None:
     if type(value) is not bytes:
         raise TypeError(f"{name} must be bytes, not {type(value).__name__}")
-
-
-def _check_open(is_open: bool, task: Task) -> None:
-    if not is_open:
-        raise ValueError(f"{task} is not the next unfinished task: report each task once, in order")
 
 
 def _too_many(message: str) -> ProposalDropped:

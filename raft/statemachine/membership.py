@@ -29,6 +29,7 @@ from typing import Any
 import msgpack
 from attrs import astuple, define, evolve, field, frozen
 
+from raft.entries import Entries
 from raft.errors import RaftError
 from raft.membership.changes import (
     AddLearner,
@@ -69,6 +70,16 @@ class Mode(IntEnum):
     """Not a request: the leader has refused to remove the server."""
     PROGRESS = 4
     """Not a request: the learner is catching up."""
+    FOREIGN = 5
+    """Not a request: the learner belongs to another cluster."""
+    MISADDRESSED = 6
+    """Not a request: a server with another ID receives the learner's messages."""
+
+
+REJECTIONS: dict[int, str] = {
+    Mode.FOREIGN: "{} belongs to another cluster: start it with empty storage and no `initial`",
+    Mode.MISADDRESSED: "messages for {} reach a server with another ID: check its ID and address",
+}
 
 
 @frozen
@@ -125,6 +136,17 @@ class Goal:
             return UpdateMember(server, address=self.address, metadata=self.metadata)
         return None if server in configuration.voters else PromoteLearner(server)
 
+    def refusal_in_groups(self, configuration: Configuration) -> str:
+        """Return why a server that `raft.groups.Groups` manages refuses this goal, if it does."""
+        members, server = configuration.members, self.server
+        if server in members:
+            return ""
+        if self.is_member:
+            return f"no host would start the server {server!r}: use `Groups.add_replica`"
+        if any(member.rpartition("#")[0] == server for member in members):
+            return f"{server!r} is a host, not a server ID: use `Groups.remove_replica`"
+        return ""
+
     def undone(self) -> Goal:
         """Return the goal that removes the learner that this goal has added."""
         return Goal(self.server, False, mode=Mode.UNDO)
@@ -168,6 +190,7 @@ class _Assignment:
     reported_at: float
     catch_up: CatchUp | None = None
     was_too_slow: bool = False
+    is_rejected: bool = False
 
 
 class Membership:
@@ -218,7 +241,23 @@ class Membership:
         self._outbox.add(entry, now)
         self.due = min(self.due, now + self._raft.config.heartbeat_interval)
 
-    def on_applied(self, entry: bytes, term: int, now: float) -> None:
+    def on_applied(self, entries: Entries, last: int, now: float) -> None:
+        """Handle the membership requests among `entries`, which are applied up to `last`."""
+        for index, entry in entries.commands():
+            if entry[:1] == MEMBERSHIP and index <= last:
+                self._on_entry(entry, entries.term_at(index), now)
+
+    def on_rejected(self, server: str, mode: Mode, now: float) -> None:
+        """Report why a new server rejects this leader, unless it also responds."""
+        raft, assignment = self._raft, self._assignments.get(server)
+        if assignment is not None and not assignment.is_rejected:
+            timeout = raft.config.election_timeout
+            if any(
+                peer.id == server and peer.silent_for >= timeout for peer in raft.status().peers
+            ):
+                assignment.is_rejected = self._report(assignment.goal, mode, now)
+
+    def _on_entry(self, entry: bytes, term: int, now: float) -> None:
         """Handle an applied log entry that requests the addition or removal of a server.
 
         If this server submitted the request, mark the request as committed. If this server is
@@ -227,13 +266,8 @@ class Membership:
         raft, goal = self._raft, Goal.decode(entry)
         if goal is None:
             return
-        if goal.mode is Mode.REFUSED:
-            for waiting in self.pending.values():
-                if waiting.is_committed and waiting.goal == Goal(goal.server, False):
-                    waiting.is_refused = True
-            return
-        if goal.mode is Mode.PROGRESS:
-            self._restart_timeouts(goal.server, now)
+        if goal.mode >= Mode.REFUSED:
+            self._on_report(goal.server, goal.mode, now)
             return
         is_new = goal.is_member and goal.server not in raft.configuration.members
         if (request := self.pending.get(entry)) is not None and not request.is_committed:
@@ -243,7 +277,20 @@ class Membership:
             if known is None or (known.goal, known.term) != (goal, term):
                 deadline = now + self._timeout
                 self._assignments[goal.server] = _Assignment(goal, term, now, deadline, is_new, now)
+            else:
+                known.is_rejected = False
             self.due = min(self.due, now + raft.config.heartbeat_interval)
+
+    def _on_report(self, server: str, mode: Mode, now: float) -> None:
+        if mode is Mode.PROGRESS:
+            self._restart_timeouts(server, now)
+        for request in self.pending.values():
+            if not request.is_committed or request.goal.server != server:
+                continue
+            if mode is Mode.REFUSED and request.goal == Goal(server, False):
+                request.is_refused = True
+            elif mode in REJECTIONS and request.goal.is_member:
+                request.deadline, request.reason = now, REJECTIONS[mode].format(server)
 
     def _restart_timeouts(self, learner: str, now: float) -> None:
         tasks: list[_Request | _Assignment] = [*self.pending.values(), *self._assignments.values()]
@@ -282,7 +329,8 @@ class Membership:
 
     def fail_all(self, reason: str, now: float) -> None:
         """Fail the pending requests, except those that have already succeeded."""
-        for request in self.pending.values():
+        for entry, request in self.pending.items():
+            self._outbox.discard(entry)
             failure = RequestFailed(request.number, reason, True, request.context)
             self._emit(self._outcome(request, now) or failure)
         self.pending.clear()

@@ -16,7 +16,8 @@ from typing import Final
 
 from attrs import define
 
-from raft.errors import ProposalDropped, RaftError
+from raft.entries import Entries
+from raft.errors import NotLeader, ProposalDropped, RaftError
 from raft.outputs import DigestMismatch, VersionActivated
 from raft.raft import Raft
 from raft.statemachine.control import (
@@ -126,6 +127,13 @@ class Monitor:
             f" {low} to {high}"
         )
 
+    def not_serving(self) -> NotLeader:
+        """Return the error for a proposal to a server that has a `problem` or `is_early`."""
+        leader = self._raft.leader
+        error = NotLeader(None if leader == self._raft.id else leader)
+        error.args = (self.problem or "no supported version has been activated yet",)
+        return error
+
     def report(self, name: str, index: int, label: str, digest: bytes, now: float) -> None:
         """Send this server's digest for the check at `index`."""
         schedule = self._schedules.get(name)
@@ -133,10 +141,11 @@ class Monitor:
             schedule.cost = now - schedule.started
         self._send(name, control_entry(REPORT, name, index, self._raft.id, label, digest), now)
 
-    def on_committed(self, entry: bytes) -> None:
-        """Handle a committed control entry."""
-        self._control_entries += 1
-        for key in [key for key, sent in self._sent.items() if sent == entry]:
+    def on_committed(self, entries: Entries) -> None:
+        """Count the control entries among `entries`, and stop resending them."""
+        found = [entry for _, entry in entries.commands() if entry[:1] == CONTROL]
+        self._control_entries += len(found)
+        for key in [key for key, sent in self._sent.items() if sent in found]:
             self._outbox.discard(self._sent.pop(key))
 
     def step(self, applied: int, now: float) -> None:
@@ -162,6 +171,7 @@ class Monitor:
         if self._sent.get(key) != entry:
             self._outbox.discard(self._sent.get(key, b""))
             self._sent[key] = entry
+            self._outbox.follow_leader(now)
             self._outbox.add(entry, now)
 
     def _publish(self, now: float) -> None:

@@ -67,12 +67,13 @@ class Origin:
         is_hidden: Whether the origin, if any, is in a snapshot file that is being restored.
     """
 
-    def __init__(self, raft: Raft, rng: Random, status: ReplicaStatus) -> None:
+    def __init__(self, raft: Raft, rng: Random, status: ReplicaStatus, applied: int) -> None:
         self._raft = raft
         self._rng = rng
         self.value = self._logged = self._index = 0
         self.is_open = status.records_origin
-        self.is_hidden = False
+        snapshot = raft.snapshot
+        self.is_hidden = bool(snapshot and snapshot.term > 1 and self.is_restoring(applied))
         self._preloaded: Preloaded | None = None
         self._state_term = 0  # in which this server proposed its preloaded state
         self._term = 0  # in which this server proposed the origin without its preloaded state
@@ -81,6 +82,11 @@ class Origin:
     def stamp(self) -> int:
         """The origin for messages. A follower's uncommitted one must not hide its responses."""
         return self.value if self._raft.role is Role.FOLLOWER else self._logged
+
+    def is_restoring(self, applied: int) -> bool:
+        """Return whether a snapshot file, which may hold an origin, has yet to be restored."""
+        snapshot = self._raft.snapshot
+        return snapshot is not None and applied < snapshot.index and snapshot.file is not None
 
     def is_foreign(self, message: Message) -> bool:
         """Return whether a message comes from a cluster with another origin."""

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from math import inf
 
+from raft.arguments import check_payload
 from raft.errors import ProposalDropped
 from raft.raft import Raft
 from raft.server.snapshot_sending import BACKOFF_MAX
@@ -18,12 +19,18 @@ class Outbox:
 
     The leader proposes an entry directly. Any other server forwards the entry to the leader.
 
+    Args:
+        raft: The server. Call `follow_leader` when its leader or term changes.
+        batches: Whether forwarded entries share messages.
+
     Attributes:
         due: When `handle_timeout` must be called next; infinite if no retry is scheduled.
     """
 
-    def __init__(self, raft: Raft) -> None:
+    def __init__(self, raft: Raft, *, batches: bool = False) -> None:
         self._raft = raft
+        self._server = raft._server  # noqa: SLF001
+        self._batches = batches
         self._retry_at: dict[bytes, float] = {}
         self._size = 0
         # The leader and the term that received the entries.
@@ -32,9 +39,30 @@ class Outbox:
 
     def add(self, entry: bytes, now: float) -> None:
         """Propose an entry through the leader, if one is known; retry until `discard` is called."""
-        self.follow_leader(now)
-        self._size += 0 if entry in self._retry_at else len(entry)
-        self._send(entry, now)
+        if entry not in self._retry_at:
+            self._size += len(entry)
+        server = self._server
+        core = server.core
+        retry_at = inf  # The leader's own log loses an entry only if the leader changes.
+        try:
+            size = check_payload(entry, core.config.payload_size_max)
+            if server.leader is not None:
+                server.leader.propose((entry,), size, now)
+            elif core.leader is not None:
+                if self._batches and core.config.forwarding:
+                    server.forwarding.send(core.leader, entry)
+                else:
+                    server.forwarding.forward((entry,), size, now)
+                # Copies of large entries would fill a slow link, and the log.
+                timeouts = min(1 + self._size // WINDOW_FIRST, BACKOFF_MAX)
+                retry_at = now + timeouts * core.config.election_timeout
+            if core.quiescent:
+                self._raft.wake(now)
+        except ProposalDropped:
+            retry_at = now + core.config.heartbeat_interval
+        self._retry_at[entry] = retry_at
+        if retry_at < self.due:  # noqa: PLR1730  # hot path
+            self.due = retry_at
 
     def discard(self, entry: bytes) -> None:
         """Stop resending `entry` to the leader. A copy that was already sent may still commit."""
@@ -57,21 +85,5 @@ class Outbox:
 
     def _resend(self, until: float, now: float) -> None:
         for entry in [entry for entry, at in self._retry_at.items() if at <= until]:
-            self._send(entry, now)
+            self.add(entry, now)
         self.due = min(self._retry_at.values(), default=inf)
-
-    def _send(self, entry: bytes, now: float) -> None:
-        raft = self._raft
-        retry_at = inf  # The leader's own log loses an entry only if the leader changes.
-        try:
-            if raft.leader == raft.id:
-                raft.propose(entry, now)
-            elif raft.leader is not None:
-                raft.forward((entry,), now)
-                # Copies of large entries would fill a slow link, and the log.
-                timeouts = min(1 + self._size // WINDOW_FIRST, BACKOFF_MAX)
-                retry_at = now + timeouts * raft.config.election_timeout
-        except ProposalDropped:
-            retry_at = now + raft.config.heartbeat_interval
-        self._retry_at[entry] = retry_at
-        self.due = min(self.due, retry_at)

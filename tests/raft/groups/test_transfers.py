@@ -196,14 +196,14 @@ def ends_after(cluster, call):
 
 @pytest.mark.slow
 def test_a_move_outlasts_the_default_timeout_while_it_advances():
-    cluster, call = slow_move()
+    cluster, call = slow_move(timeout=600)  # equal to the default, but another object
 
     assert 1000 < ends_after(cluster, call) < 1500
     assert call.succeeded
 
 
 @pytest.mark.slow
-def test_a_timeout_from_the_caller_limits_the_whole_move():
+def test_another_timeout_limits_the_whole_move():
     cluster, call = slow_move(timeout=601)
 
     assert 600 <= ends_after(cluster, call) < 650
@@ -225,7 +225,7 @@ def test_a_creation_outlasts_the_default_timeout_while_it_advances():
     cluster = GroupCluster(1, config=config, detector=False)
     cluster.throttle("b", 1000)
 
-    call = cluster.request("a", "create", "g", ["a", "b"], state=b"x" * 10**6)
+    call = cluster.request("a", "create", "g", ["a", "b"], state=b"x" * 10**6, timeout=600)
 
     assert 1000 < ends_after(cluster, call) < 1500
     assert call.succeeded
