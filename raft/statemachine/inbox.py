@@ -38,7 +38,7 @@ class Inbox:
 
     def admits(self, message: Message, origin: Origin, now: float) -> bool:
         """Return whether `Raft` is to receive the message, which it may still reject."""
-        if origin.is_hidden and getattr(message, "origin", 0):
+        if origin.is_hidden and getattr(message, "origin", None):
             return False  # It may come from another cluster. The sender retransmits.
         if type(message) is ProposeResponse and is_rejection(message):
             if (message.to, message.cluster_id) == (self._raft.id, self._raft.cluster_id):

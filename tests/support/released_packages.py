@@ -5,19 +5,19 @@ import sys
 from functools import cache
 from tempfile import TemporaryDirectory
 
-from tests.support.releases import unpack
+from tests.support.releases import LAST, unpack
 
 
 @cache
-def released(package, *submodules):
-    """Return the last release's `package`, which stays out of `sys.modules`."""
+def released(package, *submodules, release=LAST):
+    """Return a release's `package`, which stays out of `sys.modules`."""
 
     def take():
         names = [name for name in sys.modules if name.partition(".")[0] == package]
         return {name: sys.modules.pop(name) for name in names}
 
     with TemporaryDirectory() as folder:
-        sys.path.insert(0, unpack(folder))
+        sys.path.insert(0, unpack(folder, release))
         current = take()
         try:
             for name in (package, *(f"{package}.{name}" for name in submodules)):

@@ -1,0 +1,59 @@
+"""mypy reports exactly the wrong calls."""
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+PROGRAM = """
+from random import Random
+from raft import Raft
+from raft.groups import Groups
+from raft.statemachine import InlineStateMachine, ReplicatedStateMachine, RequestFailed
+from raft.wal import StreamingStorage, WalStorage
+
+class Plain:
+    def apply(self, index: int, command: bytes) -> None: pass
+    def snapshot(self) -> bytes: return b""
+    def restore(self, data: bytes) -> None: pass
+
+class Timed:
+    def apply(self, index: int, command: bytes, version: int, *, now: float) -> None: pass
+    def snapshot(self, version: int) -> bytes: return b""
+    def restore(self, data: bytes, version: int) -> None: pass
+
+def calls(log: WalStorage | StreamingStorage, groups: Groups[InlineStateMachine]) -> None:
+    app, rng = Plain(), Random()
+    Raft("a", rng=rng, now=0.0)
+    InlineStateMachine(Timed(), "a", rng=rng, now=0.0)
+    server = InlineStateMachine(app, "a", rng=rng, now=0.0, storage=log)
+    InlineStateMachine(rng, "a", rng=rng, now=0.0)  # wrong
+    InlineStateMachine(app, 7, rng=rng, now=0.0)  # wrong
+    InlineStateMachine(app, "a", rgn=rng, now=0.0)  # wrong
+    InlineStateMachine(app, "a", rng=rng, now="noon")  # wrong
+    InlineStateMachine(app, "a", rng=rng, now=0.0, storage=3)  # wrong
+    ReplicatedStateMachine("a", rng=rng, now=0.0, storage="data")  # wrong
+    server.pump(0.0, len)  # wrong
+    server.poll().request  # wrong
+    groups["g"].submit("text", 0.0)  # wrong
+    for outcome in server.pump(0.0, print) + groups.pump(0.0, print):
+        outcome.result  # wrong
+        outcome.reason if isinstance(outcome, RequestFailed) else outcome.result
+"""
+
+
+@pytest.mark.slow
+@pytest.mark.real_time
+def test_mypy_reports_the_wrong_calls(tmp_path):
+    pytest.importorskip("mypy")
+    (path := tmp_path / "program.py").write_text(PROGRAM)
+    command = [sys.executable, "-m", "mypy", "--follow-imports=silent", path]
+
+    root = Path(__file__).parents[3]
+    output = subprocess.run(command, cwd=root, capture_output=True, text=True, check=False).stdout
+
+    reported = {int(line) for line in re.findall(r"program\.py:(\d+):.*error", output)}
+    lines = enumerate(PROGRAM.splitlines(), 1)
+    assert reported == {number for number, line in lines if line.endswith("# wrong")}, output
