@@ -63,6 +63,9 @@ class Cluster:
         self.servers = {}
         for name in self.places:
             self.start(name)
+        while self.read_log().count("the store is ready") < 3:
+            assert all(each.poll() is None for each in self.servers.values()), self.read_log()
+            time.sleep(0.2)
 
     def start(self, name):
         bind, port = self.places[name]

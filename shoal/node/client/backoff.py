@@ -14,7 +14,10 @@ PAUSE: Final = (0.01, 0.1)
 BACKOFF, BACKOFF_MAX = 0.05, 1.0
 
 #: Seconds without a failure that end an outage: more than a delay plus a connection's timeout.
-RESET_AFTER: Final = 4.0
+RESET_AFTER: Final = 7.0
+
+#: Seconds of failures after which an election no longer explains them.
+LONG_OUTAGE: Final = 4.0
 
 
 class Backoff:
@@ -26,6 +29,10 @@ class Backoff:
 
     def reset(self) -> None:
         self._last_failure = -inf
+
+    def is_long_outage(self, now: float) -> bool:
+        has_lasted = self._last_failure - self._first_failure > LONG_OUTAGE
+        return has_lasted and now - self._last_failure <= RESET_AFTER
 
     def after_redirect(self) -> float:
         return self._rng.uniform(*PAUSE) / 2

@@ -170,7 +170,9 @@ class StoreClient:
         self.tracker = LeaderTracker(servers, self._local_id, rng, self.clock)
         self._cluster = cluster
         self._has_moved = False
-        self._connections = ConnectionPool(name, encrypt, self.clock, dial)
+        self._connections = ConnectionPool(
+            name, encrypt, self.clock, dial, lambda: self.backoff.is_long_outage(self.clock.time())
+        )
         self._sessions = ClientSessions()
         self._sessions_max = 1 if local is None else SESSIONS_MAX
         self._registration: Call[bytes] | None = None

@@ -33,6 +33,10 @@ from shoal.node.wire.tls import TlsStream
 #: data, the client sends a `PING`. After a second such interval, it closes the connection.
 SILENCE: Final = 0.75
 
+#: Extra seconds for a handshake or a ping in a long outage. The servers may be overloaded, and
+#: clients that keep replacing their connections would keep them so.
+GRACE: Final = 3.0
+
 #: Maximum size of a response in bytes, including all its parts.
 ANSWER_MAX: Final = 1 << 30
 
@@ -69,6 +73,7 @@ class ClientConnection(FramedConnection):
         session: The TLS stream that encrypts the connection; None for plaintext.
         clock: Measures timeouts, excluding time during which the event loop was blocked.
         cluster: The cluster that `greeting` names.
+        is_long_outage: Returns whether `GRACE` applies.
 
     Attributes:
         address: The server's address.
@@ -84,9 +89,11 @@ class ClientConnection(FramedConnection):
         session: TlsStream | None = None,
         clock: DeadlineClock | None = None,
         cluster: str = "",
+        is_long_outage: Callable[[], bool] = bool,
     ) -> None:
         super().__init__()
         self._cluster = cluster
+        self._is_long_outage = is_long_outage
         self.session = session
         self.address = address
         self.is_open = False
@@ -117,8 +124,13 @@ class ClientConnection(FramedConnection):
         self._connect_timer = self._clock.call_later(CONNECT_TIMEOUT, self._expire)
 
     def _expire(self) -> None:
-        if not self.is_open:
-            self._end(TimeoutError())
+        if self.is_open:
+            return
+        end = partial(self._end, TimeoutError())
+        if self.transport is not None and self._is_long_outage():
+            self._connect_timer = self._clock.call_later(GRACE, end)
+        else:
+            end()
 
     async def _connect(self, dial: Callable[[], Awaitable[socket]] | None) -> None:
         if dial is None:
@@ -293,9 +305,9 @@ class ClientConnection(FramedConnection):
             if len(parts) > ANSWER_MAX:
                 raise WireError(f"a response is too long: the limit is {ANSWER_MAX} bytes")
 
-    def _start_watchdog(self) -> None:
+    def _start_watchdog(self, grace: float = 0.0) -> None:
         self._has_heard = self._has_pinged = False
-        self._watchdog = self._clock.call_later(SILENCE, self._watch)
+        self._watchdog = self._clock.call_later(SILENCE + grace, self._watch)
 
     def _watch(self) -> None:
         self._watchdog = None
@@ -308,7 +320,7 @@ class ClientConnection(FramedConnection):
         else:
             self._count += 1
             self.write(encode_request(RequestKind.PING, self._count))
-            self._start_watchdog()
+            self._start_watchdog(GRACE if self._is_long_outage() else 0.0)
             self._has_pinged = True
 
 
@@ -330,6 +342,7 @@ class ConnectionPool:
         encrypt: Returns the TLS stream for a connection to a server, or None for plaintext.
         clock: The clock for timeouts. This clock pauses while the event loop is blocked.
         dial: Connects to a server; None to use the address that the server advertises.
+        is_long_outage: See `ClientConnection`.
 
     Attributes:
         cluster: The only cluster that serves new connections; "" for any.
@@ -341,9 +354,11 @@ class ConnectionPool:
         encrypt: Callable[[], TlsStream | None],
         clock: DeadlineClock,
         dial: Dial | None = None,
+        is_long_outage: Callable[[], bool] = bool,
     ) -> None:
         self.cluster = ""
         self._dial = dial
+        self._is_long_outage = is_long_outage
         self._name = name
         self._encrypt = encrypt
         self._clock = clock
@@ -365,6 +380,7 @@ class ConnectionPool:
             self._encrypt(),
             self._clock,
             self.cluster,
+            self._is_long_outage,
         )
         channel.open(None if self._dial is None else partial(self._dial, known))
         if moved is not None:

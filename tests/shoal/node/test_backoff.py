@@ -14,6 +14,7 @@ from kvstore.codec.codec import encode_command
 from shoal.member.core import MemberCore
 from shoal.member.list_remote import StateRequest
 from shoal.node.client.backoff import PAUSE, Backoff
+from shoal.node.server.inbound import InboundConnection
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Retry
 from shoal.testing.runner.decorator import play
@@ -87,6 +88,19 @@ def test_a_renewal_backs_off_less_than_other_requests(seed):
         before = client.repeated
         await asyncio.sleep(2)
         assert client.repeated - before >= 7
+
+    simulate(story, seed)
+
+
+def test_an_overloaded_server_gets_more_time_in_a_long_outage(seed, monkeypatch):
+    reply = InboundConnection._reply_now
+
+    def reply_late(*arguments):
+        asyncio.get_running_loop().call_later(3, reply, *arguments)
+
+    async def story(store, _kill):
+        monkeypatch.setattr(InboundConnection, "_reply_now", reply_late)
+        assert await store._backend._connection.read(GET, timeout=30)
 
     simulate(story, seed)
 
