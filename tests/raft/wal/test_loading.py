@@ -49,3 +49,12 @@ def test_a_group_storage_returns_no_state_after_a_failed_write():
 
     with pytest.raises(WalFailed):
         storage.stored("g")
+
+
+def test_a_streaming_storage_keeps_the_state_of_discovery_in_its_log():
+    disk = SimulatedDisk(Random(1))
+    storage = StreamingStorage(WalStorage(disk, log_id=bytes(16)), disk)
+    assert storage.load_discovery() is None
+    storage.save_discovery(b"promise")
+    disk.crash()
+    assert WalStorage(disk, log_id=bytes(16)).load_discovery() == b"promise"
