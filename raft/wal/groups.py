@@ -21,7 +21,6 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterable
-from copy import copy
 from hashlib import sha256
 from typing import Final
 
@@ -296,7 +295,7 @@ class GroupStorage:
 
         def copy_of(name: str) -> WriteGuard:
             guard = changed.get(name, self._guards.get(name))
-            return WriteGuard(NOTHING_STORED) if guard is None else copy(guard)
+            return WriteGuard(NOTHING_STORED) if guard is None else guard.copy()
 
         for write in writes:
             for source, target in write.copies:

@@ -41,7 +41,8 @@ class WriteGuard:
             runs = ((covered, stored.snapshot.term), *runs)
         self._state = hard.term, hard.voted_for, min(hard.commit, last), covered, last, runs
 
-    def __copy__(self) -> WriteGuard:
+    def copy(self) -> WriteGuard:
+        """Return an independent guard, for a write to several logs that may yet be refused."""
         other = object.__new__(WriteGuard)
         other._state = self._state
         return other
