@@ -221,12 +221,15 @@ def demo(cleanup: ExitStack) -> None:
     context = multiprocessing.get_context("spawn")
     directory = cleanup.enter_context(TemporaryDirectory())
     names: dict[Any, str] = {}  # by pipe
-    processes, lines = {}, []
+    lines: list[tuple[Any, str]] = []
+    processes = {}
 
     def print_until(text: str, count: int) -> Any:
         """Print the logs until `count` lines contain `text`; return the last one's pipe."""
         while len(found := [pipe for pipe, line in lines if text in line]) < count:
-            for pipe in wait(list(names), 30) or sys.exit(f"timed out waiting for {text!r}"):
+            if not (ready := wait(list(names), timeout=30)):
+                sys.exit(f"timed out waiting for {text!r}")
+            for pipe in names.keys() & ready:
                 lines.append((pipe, pipe.recv()))
                 print(f"{names[pipe]}  {lines[-1][1]}", flush=True)
         return found[-1]
