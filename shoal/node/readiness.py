@@ -6,9 +6,10 @@ from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
 
 from raft.discovery.bootstrap import is_bootstrapped
+from raft.discovery.peers import server_name
 from shoal.errors import NotRunning
 from shoal.node.admin.service import REMOVED
-from shoal.node.cluster.server_tag import ServerInfo, as_peers, name_in
+from shoal.node.cluster.server_tag import ServerInfo, as_peers
 from shoal.node.core import NodeCore, is_disk_full
 
 
@@ -83,10 +84,10 @@ def describe_leader_wait(
     'waiting for a leader, but b, c restarted without data: if the data is lost, see `shoal store`'
     """
     gone, needed = voters - here, len(voters) // 2 + 1
-    bare = {name_in(id_) for id_ in gone} & {names[id_] for id_ in here}
+    bare = {server_name(id_) for id_ in gone} & {names[id_] for id_ in here}
     if len(voters) - len(bare) < needed:
         lost = f"{', '.join(sorted(bare))} restarted without data"
         return f"waiting for a leader, but {lost}: if the data is lost, see `shoal store`"
     waits = f"waiting for a leader; {needed} of {len(voters)} servers must be reachable"
-    missing = ", ".join(sorted(names.get(id_) or name_in(id_) for id_ in gone))
+    missing = ", ".join(sorted(names.get(id_) or server_name(id_) for id_ in gone))
     return f"{waits}, and {missing} {'is' if len(gone) == 1 else 'are'} not" if gone else waits

@@ -21,6 +21,7 @@ from attrs import evolve, frozen
 
 from raft import Config, Configuration, HardState, Persist, Raft, RaftError, Snapshot, Stored
 from raft.discovery.bootstrap import BootstrapState
+from raft.discovery.peers import server_name
 from raft.entries import NO_ENTRIES
 from raft.wal import Files, SnapshotMissing, WalDamaged, read_log, salvage
 from raft.wal.names import segment_numbers, snapshot_names
@@ -28,7 +29,6 @@ from shoal.errors import CannotStart, describe_os_error
 from shoal.member.platform import forget_members
 from shoal.node.admin.backup_file import Header
 from shoal.node.cluster.lineage import successor_id
-from shoal.node.cluster.server_tag import name_in
 from shoal.node.objects.replica import without_objects
 from shoal.node.server.bootstrap_file import BootstrapFile, id_suffix, read_bootstrap_state
 from shoal.node.server.skipping import last_configuration, request_skip
@@ -106,7 +106,7 @@ def repair(directory: Path) -> Path:
                 " without this server: run `shoal store recover` on the directory with the right"
                 " data, or restore a backup"
             )
-        with replacing(files, path, name_in(summary.id), summary.cluster):
+        with replacing(files, path, server_name(summary.id), summary.cluster):
             pass
         return damaged_directories(path)[-1]
 
@@ -135,7 +135,7 @@ def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:
             forget_members(directory)
             cluster = _successor(summary.cluster or last_configuration(stored).cluster_id)
             if summary.damage:
-                with replacing(files, path, name_in(summary.id), cluster) as (log, bootstrap):
+                with replacing(files, path, server_name(summary.id), cluster) as (log, bootstrap):
                     state = HardState(max(stored.hard_state.term, summary.term))
                     log.write([Persist(1, state, stored.entries, stored.snapshot)])
                     _make_only_voter(log, bootstrap.memory.id, evolve(stored, hard_state=state))

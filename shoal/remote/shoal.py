@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from memberlist.node import Address
 from memberlist.wire.security import Keyring
+from raft.discovery.peers import Stage
 from serfevents.status import Status
 from shoal.errors import Unreachable
 from shoal.member.list_remote import list_remote_members
@@ -24,7 +25,7 @@ from shoal.node.client.backoff import Backoff
 from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
 from shoal.node.cluster.affinity import Affinity
-from shoal.node.cluster.server_tag import ServerInfo, Stage, list_servers, servers_of
+from shoal.node.cluster.server_tag import ServerInfo, list_servers, servers_of
 from shoal.node.revisions import above_lost_numbers
 from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind

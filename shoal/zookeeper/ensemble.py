@@ -12,12 +12,12 @@ import msgpack
 
 import memberlist
 import raft
+from raft.discovery.peers import Stage
 from raft.discovery.roster import Assignment
 from shoal.errors import CannotStart
 from shoal.frontend.node import FrontendNode
 from shoal.net.addresses import format_address
 from shoal.node.cluster.lineage import are_related
-from shoal.node.cluster.server_tag import Stage
 from shoal.zookeeper.settings import EVERYWHERE, Member, Settings
 from shoal.zookeeper.state.replica import ZookeeperReplica, encode_request
 from shoal.zookeeper.wire.requests import REQUEST_SIZE_LIMIT

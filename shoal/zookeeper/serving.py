@@ -7,12 +7,12 @@ from functools import partial
 
 import memberlist
 from memberlist import Address
+from raft.discovery.peers import server_name
 from shoal.errors import CannotStart
 from shoal.frontend.faults import Faults
 from shoal.frontend.server import FrontendServer, bind, listening
 from shoal.metrics.serving import metrics_at, serve_pages
 from shoal.net.addresses import format_address
-from shoal.node.cluster.server_tag import name_in
 from shoal.zookeeper.clients.connection import Connection
 from shoal.zookeeper.clients.figures import Figures
 from shoal.zookeeper.clients.pages import command_page
@@ -111,7 +111,7 @@ class Server(FrontendServer):
         (self.settings.directory / "initialize").unlink(missing_ok=True)
 
     def _warn_about_missing_voters(self) -> None:
-        voters = [name_in(id_) for id_ in self.node.raft.configuration.voters]
+        voters = [server_name(id_) for id_ in self.node.raft.configuration.voters]
         listed = {self.name, *(f"server.{number}" for number in self.settings.members)}
         if len(voters) > 1 and 2 * len(listed.intersection(voters)) <= len(voters):
             LOGGER.warning(

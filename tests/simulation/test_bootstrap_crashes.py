@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from shoal.node.cluster.server_tag import name_in
+from raft.discovery.peers import server_name
 from tests.simulation.nodes import Nodes
 
 pytestmark = pytest.mark.slow
@@ -29,7 +29,7 @@ def run_until(nodes, condition):
 def assert_one_cluster(nodes, names):
     def has_formed():
         voters = (nodes.node(name).store.raft.configuration.voters for name in names)
-        return nodes.leader() and all("".join(map(name_in, each)) == names for each in voters)
+        return nodes.leader() and all("".join(map(server_name, each)) == names for each in voters)
 
     run_until(nodes, has_formed)
     assert len({nodes.node(name).cluster for name in names}) == 1

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from raft.discovery.peers import server_name
 from raft.discovery.roster import Assignment
-from shoal.node.cluster.server_tag import name_in
 from tests.simulation.nodes import Nodes
 
 pytestmark = pytest.mark.slow
@@ -28,7 +28,7 @@ def configuration(nodes, after):
     if (leader := nodes.leader()) is None:
         return None
     found = nodes.node(leader).store.raft.configuration
-    return tuple("".join(sorted(map(name_in, ids))) for ids in (found.voters, found.learners))
+    return tuple("".join(sorted(map(server_name, ids))) for ids in (found.voters, found.learners))
 
 
 def test_a_majority_bootstraps_after_the_delay_and_the_last_server_joins():

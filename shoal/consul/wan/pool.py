@@ -13,6 +13,7 @@ from contextlib import suppress
 from random import Random, SystemRandom
 from typing import Final
 
+from raft.discovery.peers import Stage
 from serfevents import KeyChange, KeysAnswered, Status, UserEventReceived
 from serfevents import Member as Peer
 from shoal.consul.agent.encryption import agent_certificates
@@ -32,14 +33,7 @@ from shoal.member.core import MemberCore
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
 from shoal.node.cluster.affinity import Affinity
-from shoal.node.cluster.server_tag import (
-    TAG,
-    ServerInfo,
-    Stage,
-    list_servers,
-    parse_server,
-    servers_of,
-)
+from shoal.node.cluster.server_tag import TAG, ServerInfo, list_servers, parse_server, servers_of
 
 LOGGER = logging.getLogger("shoal.consul.wan")
 

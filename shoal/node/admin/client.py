@@ -11,6 +11,7 @@ from uuid import uuid4
 
 import msgspec
 
+from raft.discovery.peers import server_name
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.errors import Refused, ShoalError
 from shoal.node.admin.backup_file import BackupWriter, Header
@@ -34,7 +35,6 @@ from shoal.node.admin.messages import (
 )
 from shoal.node.client.client import data_of
 from shoal.node.client.pending import plain
-from shoal.node.cluster.server_tag import name_in
 from shoal.node.wire.framing import WireError
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Retry
@@ -78,13 +78,13 @@ class AdminClient:
         try:
             answer = await self._client.read_from(server, encode_request(ANY, command))
         except ConnectionError as error:
-            raise TryAgain(f"{name_in(server)} does not respond") from error
+            raise TryAgain(f"{server_name(server)} does not respond") from error
         if isinstance(answer, Retry):
             raise TryAgain(answer.reason)
         try:
             response = data_of(answer)
         except WireError as error:
-            raise Refused(f"{name_in(server)} sent an invalid response") from error
+            raise Refused(f"{server_name(server)} sent an invalid response") from error
         return _decode(response, result)
 
     async def status(self) -> Overview:

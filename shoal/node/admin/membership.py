@@ -9,6 +9,7 @@ from typing import Final
 
 from memberlist import MemberlistError
 from raft import RaftError, Role
+from raft.discovery.peers import server_name
 from raft.discovery.roster import keeps_quorum
 from serfevents import SerfEventsError
 from serfevents.status import Status
@@ -17,7 +18,6 @@ from shoal.node.admin.errors import TryAgain
 from shoal.node.admin.overview import followers
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.removals import is_removed, record_removal, removed_servers
-from shoal.node.cluster.server_tag import name_in
 from shoal.node.server.server import StoreServer
 
 #: The number of election timeouts for which a command waits for each of its steps.
@@ -112,7 +112,7 @@ class LeaderCommands:
 
     def name(self, server: str) -> str:
         known = self._machine.servers.get(server)
-        return name_in(server) if known is None else known.name
+        return server_name(server) if known is None else known.name
 
     def find(self, name: str, members: Collection[str], *former: Collection[str]) -> str:
         """Return the ID of the member with this name or ID, or else of a former member."""

@@ -7,11 +7,12 @@ from collections.abc import Collection, Iterable, Mapping
 from msgspec import structs
 
 from raft import Status
+from raft.discovery.peers import server_name
 from shoal.metrics import Family, gauge
 from shoal.net.addresses import format_address
 from shoal.node.admin.messages import Follower, Overview, Report, ServerStatus
 from shoal.node.cluster.lineage import relation
-from shoal.node.cluster.server_tag import ServerInfo, name_in
+from shoal.node.cluster.server_tag import ServerInfo
 
 
 def followers(status: Status, within: float) -> dict[str, Follower]:
@@ -104,7 +105,7 @@ def _server(
         if not seen.is_reachable:
             problem = problem or "does not respond to the leader"
     return ServerStatus(
-        name=name_in(id_) if known is None else known.name,
+        name=server_name(id_) if known is None else known.name,
         id=id_,
         address=None if known is None else format_address(known.address),
         role=role,

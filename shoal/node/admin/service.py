@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final, assert_never, cast
 from msgspec.structs import replace
 
 from raft import Role, Snapshot
+from raft.discovery.peers import Stage, server_name
 from shoal.engine.release import release
 from shoal.errors import Refused
 from shoal.metrics import Family, gauge
@@ -22,7 +23,6 @@ from shoal.node.admin.errors import TryAgain
 from shoal.node.admin.membership import LeaderCommands
 from shoal.node.admin.messages import ANY, LEADER, AnyCommand, Overview, Report
 from shoal.node.admin.overview import combine, followers, foreign_gauge, foreign_problem
-from shoal.node.cluster.server_tag import Stage, name_in
 from shoal.node.state.versions import COMPLETE
 from shoal.node.wire import responses
 from shoal.node.wire.responses import Answer, Done, Retry
@@ -263,7 +263,7 @@ class AdminService:
         except TimeoutError:
             return "does not respond"
         except (TryAgain, Refused) as error:
-            return str(error).removeprefix(f"{name_in(server)} ")
+            return str(error).removeprefix(f"{server_name(server)} ")
 
     def _is_ours(self, server: str) -> bool:
         return self._machine.servers[server].server.cluster == self._machine.cluster

@@ -13,6 +13,7 @@ Source: Consul's server_serf.go, leader.go and autopilot.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from random import Random
@@ -38,6 +39,7 @@ from raft.discovery.bootstrap import (
     missing_servers,
     next_bootstrap_state,
 )
+from raft.discovery.peers import Stage
 from raft.discovery.roster import Roster
 from serfevents import MembersChanged, NameConflictDecided, NameConflictSeen, Status
 from shoal.member.remote_member import decode_member
@@ -55,7 +57,6 @@ from shoal.node.cluster.server_tag import (
     TAG,
     ServerInfo,
     ServerTag,
-    Stage,
     as_peers,
     by_id,
     find_clone,
@@ -159,6 +160,8 @@ class NodeMachine(SerfAgent):
         ValueError: `tags` contains the key `shoal`.
     """
 
+    _outputs: deque[Any]  # also those of `outputs`
+
     def __init__(
         self,
         name: str,
@@ -260,7 +263,7 @@ class NodeMachine(SerfAgent):
 
     # --- the sans-I/O interface
 
-    def poll(self) -> object | None:
+    def poll(self) -> object | None:  # type: ignore[override]
         """Remove and return the next output, or None. Gossip outputs precede store outputs."""
         if self._outputs:
             return self._outputs.popleft()

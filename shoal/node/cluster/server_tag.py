@@ -9,8 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from raft.discovery.peers import Liveness, Peer, server_name
-from raft.discovery.peers import Stage as Stage  # noqa: PLC0414
+from raft.discovery.peers import Liveness, Peer, Stage
 from serfevents.status import Status
 from shoal.node.cluster.lineage import recovered_at
 
@@ -22,8 +21,6 @@ if TYPE_CHECKING:
 #: The name of the gossip tag in which a store server advertises its ID, port and cluster. All other
 #: tags belong to the application.
 TAG: Final = "shoal"
-
-name_in = server_name
 
 _LIVENESS: Final = {Status[each.name]: each for each in Liveness}
 

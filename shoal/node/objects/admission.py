@@ -11,7 +11,7 @@ import msgspec
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put
-from shoal.node.cluster.server_tag import name_in
+from raft.discovery.peers import server_name
 from shoal.node.objects import messages
 from shoal.node.objects.contracts import Contract, Narrowing, checksum, merge
 from shoal.node.objects.definition import ServerDefinition
@@ -177,8 +177,8 @@ def _agree(classes: _Classes) -> _Agreement | str:
     for (first, one), (second, other) in combinations(classes, 2):
         if why := other.contract.format_difference(one.contract):
             return (
-                f"server {name_in(second)} has another stored format than server {name_in(first)}"
-                f" ({why}): finish or revert the deploy"
+                f"server {server_name(second)} has another stored format than server"
+                f" {server_name(first)} ({why}): finish or revert the deploy"
             )
     contract = merge([each.contract for _, each in classes])
     data = msgspec.msgpack.encode(contract)
@@ -195,8 +195,8 @@ def _judge(
     for (first, one), (second, other) in combinations(classes, 2):
         if why := other.contract.call_difference(one.contract, method, parameters, active):
             return (
-                f"server {name_in(second)} has other code for the method than server"
-                f" {name_in(first)} ({why}): finish or revert the deploy"
+                f"server {server_name(second)} has other code for the method than server"
+                f" {server_name(first)} ({why}): finish or revert the deploy"
             )
     agreement = _agree(classes)
     assert not isinstance(agreement, str)

@@ -20,7 +20,7 @@ import msgspec
 from msgspec.msgpack import decode, encode
 
 from raft import Role
-from shoal.node.cluster.server_tag import name_in
+from raft.discovery.peers import server_name
 from shoal.node.objects import messages
 from shoal.node.objects.admission import Admission
 from shoal.node.objects.health import Health
@@ -249,10 +249,12 @@ class CatchUp:
             return instance.problem
         first = (await self.progress(name)).blocked_at
         if silent := self._silent(peers := await self._poll(name)):
-            return f"server {name_in(silent)} does not respond"
+            return f"server {server_name(silent)} does not respond"
         for peer, progress in peers.items():
             if progress is not None and progress.through >= first:
-                return f"server {name_in(peer)} has executed them, but its snapshot cannot be used"
+                return (
+                    f"server {server_name(peer)} has executed them, but its snapshot cannot be used"
+                )
         assert instance.definition is not None
         own = instance.definition.contract
         if not await self._resolve(instance, Resolution(first, 0, own.fingerprints, encode(own))):
@@ -312,9 +314,11 @@ class CatchUp:
         if problem := await self._on_thread(instance, partial(_adopt, instance, first, data)):
             self._failed_at[name, peer, progress.schema] = self._time()
             text = "%s: cannot use the snapshot of %r from %s: %s"
-            LOGGER.warning(text, self._machine.name, name, name_in(peer), problem)
+            LOGGER.warning(text, self._machine.name, name, server_name(peer), problem)
             return False
-        LOGGER.info("%s: took the snapshot of %r from %s", self._machine.name, name, name_in(peer))
+        LOGGER.info(
+            "%s: took the snapshot of %r from %s", self._machine.name, name, server_name(peer)
+        )
         return True
 
 

@@ -16,7 +16,7 @@ import msgspec
 
 from kvstore.config import Config
 from kvstore.store import Store
-from shoal.node.cluster.server_tag import name_in
+from raft.discovery.peers import server_name
 from shoal.node.objects.contracts import Code, Command, Contract
 from shoal.node.objects.fingerprints import differ
 from shoal.node.objects.messages import Body
@@ -132,7 +132,7 @@ def class_in(manifest: Manifest | None, server: str, name: str) -> Published | s
     found = None if manifest is None else manifest.get(name)
     if isinstance(found, Published):
         return found
-    subject = f"server {name_in(server)}"
+    subject = f"server {server_name(server)}"
     if manifest is None:
         return (
             f"{subject} has no replicated objects: it lacks `replicated=`, or has only just started"
@@ -146,7 +146,7 @@ def find_obstacle(published: Published | str, server: str, call: Body, *, writes
     """Return why a server's class lacks a method that fits the call, or ""."""
     if isinstance(published, str):
         return published
-    subject, signature = f"server {name_in(server)}", published.methods.get(call.method)
+    subject, signature = f"server {server_name(server)}", published.methods.get(call.method)
     if signature is None or signature.writes != writes:
         return f"{subject} lacks the method"
     if not set(signature.required) <= set(call.parameters) <= set(signature.parameters):

@@ -13,8 +13,8 @@ from raft import (
     RoleChanged,
     SnapshotInstalled,
 )
+from raft.discovery.peers import server_name
 from raft.statemachine import DigestMismatch, Halted, VersionActivated
-from shoal.node.cluster.server_tag import name_in
 
 #: Minimum seconds between two connection warnings with the same reason.
 REPEAT_INTERVAL: Final = 60.0
@@ -60,8 +60,8 @@ def _about_versions(event: object) -> str:
             )
         case DigestMismatch(name, index, str(server)):
             return (
-                f"{name} has diverged on {name_in(server) or server}: its digest differs from the"
-                f" majority's at log index {index}, so it no longer serves {name}; see"
+                f"{name} has diverged on {server_name(server) or server}: its digest differs from"
+                f" the majority's at log index {index}, so it no longer serves {name}; see"
                 " `shoal store repair`"
             )
         case _:

@@ -20,10 +20,10 @@ from typing import Final, Protocol
 
 from raft import EntriesCommitted, LeaderChanged, Persist, SendMessage
 from raft.codec import DecodeError, decode, encode
+from raft.discovery.peers import server_name
 from shoal.node.admin.messages import PREFIX as ADMIN_PREFIX
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.cluster.outputs import SaveBootstrapState
-from shoal.node.cluster.server_tag import name_in
 from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.claim_waiters import ClaimWaiters
 from shoal.node.server.extensions import Administrator, NoObjects, Objects
@@ -302,7 +302,7 @@ class StoreServer:
         raft, servers = self._store.raft, self._machine.servers
 
         def name(server: str) -> str:
-            return servers[server].name if server in servers else name_in(server)
+            return servers[server].name if server in servers else server_name(server)
 
         members = raft.configuration
         voters = {*members.voters, *members.voters_outgoing}

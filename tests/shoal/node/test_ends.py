@@ -18,11 +18,12 @@ import shoal
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Range
 from raft.discovery.bootstrap import BootstrapState, Promise
+from raft.discovery.peers import Stage
 from serfevents.members import Status
 from shoal import Node
 from shoal.engine.backend import CHOSEN
 from shoal.node.client.client import StoreClient
-from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
+from shoal.node.cluster.server_tag import ServerInfo, ServerTag
 from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.inbound import InboundConnection
 from shoal.node.server.peers import PeerConnection

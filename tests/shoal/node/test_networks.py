@@ -14,13 +14,14 @@ import pytest
 
 import shoal
 from kvstore import GetOk, encode_result
+from raft.discovery.peers import Stage
 from serfevents import Status
 from shoal.coordination.kv import KeyValueAPI
 from shoal.net.addresses import format_address
 from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
 from shoal.node.client.watch_failover import NO_HISTORY
-from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
+from shoal.node.cluster.server_tag import ServerInfo, ServerTag
 from shoal.node.server.peers import PeerConnection
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Answer, Done

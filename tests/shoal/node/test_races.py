@@ -14,6 +14,7 @@ import pytest
 
 from kvstore.codec.codec import encode_command
 from kvstore.commands import Put
+from raft.discovery.peers import Stage
 from serfevents.members import Status
 from shoal.coordination.api import CoordinationAPI
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
@@ -21,7 +22,7 @@ from shoal.coordination.lock import Lock
 from shoal.errors import ShoalError
 from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
-from shoal.node.cluster.server_tag import ServerInfo, ServerTag, Stage
+from shoal.node.cluster.server_tag import ServerInfo, ServerTag
 from tests.support.races import PORT, Backend, explore
 
 pytestmark = pytest.mark.real_time
