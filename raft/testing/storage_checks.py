@@ -21,8 +21,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from itertools import zip_longest
 from random import Random
 from typing import Protocol, TypeAlias
+
+from attrs import fields
 
 from raft.entries import NO_ENTRIES, Entries, Entry, EntryKind
 from raft.membership.configuration import Configuration
@@ -47,6 +50,21 @@ class Storage(Protocol):
 Open: TypeAlias = Callable[[], Storage]
 
 _VOTERS = Configuration(("n1", "n2", "n3"))
+#: Server IDs that a column's type, length or separator could change.
+_IDS = ("007", "a b,'c\"/:#", "\N{LOCK}" + "\N{GREEK SMALL LETTER ALPHA}" * 125 + "x")
+_EVERY_FIELD = Configuration(
+    voters=_IDS,
+    voters_outgoing=("n1", "n2", "n3"),
+    learners=("N1",),
+    learners_next=("n2",),
+    witnesses=("n3",),
+    auto_leave=True,
+    addresses={"n1": "[2001:db8::1]:7000", "N1": "h" * 1024},
+    metadata={"007": bytes(range(256)) * 16},
+    cluster_id="c" * 64,
+    removed=("old2", "old1"),
+    removed_witnesses=("old3",),
+)
 
 
 def essence(stored: Stored) -> tuple[HardState, Snapshot | None, list[Entry]]:
@@ -191,9 +209,35 @@ class PersistModel:
 
 
 def _same(found: Stored, expected: Stored) -> None:
-    assert essence(found) == essence(expected), (
-        f"the storage loaded\n{found}\nbut the written state is\n{expected}"
-    )
+    pairs = [(found.hard_state, expected.hard_state), (found.snapshot, expected.snapshot)]
+    for loaded, written in (*pairs, *zip_longest(essence(found)[2], essence(expected)[2])):
+        _same_fields(loaded, written, "")
+    snapshot, entries = found.snapshot, found.entries
+    # A server sends the entries that the snapshot covers to its followers, if they lead up to it.
+    if snapshot and (snapshot.index, snapshot.term) in {(at.index, at.term) for at in entries}:
+        known = {entry.index: entry for entry in expected.entries}
+        for entry in entries:
+            _same_fields(entry, known.get(entry.index, entry), "")
+
+
+def _same_fields(loaded: object, written: object, path: str) -> None:
+    """Compare field by field, because `Configuration.__eq__` ignores some."""
+    path = path or (f"entry {written.index}" if isinstance(written, Entry) else "")
+    if isinstance(written, HardState | Snapshot | Entry | Configuration) and isinstance(
+        loaded, type(written)
+    ):
+        for name in (each.name for each in fields(type(written))):
+            where = f"{path or type(written).__name__}.{name}"
+            _same_fields(getattr(loaded, name), getattr(written, name), where)
+    elif loaded != written or (path.endswith(".payload") and not isinstance(loaded, bytes)):
+        raise AssertionError(
+            f"{path or 'Stored'}: the storage loaded {_brief(loaded)}, but the written state is "
+            f"{_brief(written)}"
+        )
+
+
+def _brief(value: object) -> str:
+    return f"{value[:40]!r} ({len(value)} bytes)" if isinstance(value, bytes) else repr(value)[:400]
 
 
 def _close(storage: Storage) -> None:
@@ -338,6 +382,58 @@ def a_snapshot_replaces_a_log_that_it_contradicts(open_storage: Open) -> None:
     )
 
 
+def every_field_is_kept(open_storage: Open) -> None:
+    """Check unusual server IDs, and a configuration with every field, in entries and snapshots."""
+    change = Entry(5, 2, b"\x00\xff", EntryKind.CONFIGURATION, _EVERY_FIELD)
+    state = HardState(7, None, 3)
+    _writes(
+        open_storage,
+        *((HardState(term, server), NO_ENTRIES, None, 0) for term, server in enumerate(_IDS, 1)),
+        (state, Entries.of([Entry(4, 1, b" 007\r\n\x00"), change, Entry(6, 3, b"1e3")]), None, 0),
+        (state, NO_ENTRIES, Snapshot(3, 6, _EVERY_FIELD, 2, b"\x00\xff\r\n "), 0),
+        # A server replaces a damaged snapshot with one at the same index.
+        (state, NO_ENTRIES, Snapshot(3, 6, _EVERY_FIELD, 2, b"again"), 0),
+    )
+
+
+def large_values_are_kept(open_storage: Open) -> None:
+    """Check a command of 8 MiB, a snapshot of 17 MiB, and a small snapshot that replaces it."""
+    data, state = Random(0).randbytes(17 << 20), HardState(1, None, 2)
+    _writes(
+        open_storage,
+        (state, Entries.of([Entry(1, 1, data[: 8 << 20]), Entry(1, 2, b"")]), None, 0),
+        (state, NO_ENTRIES, Snapshot(1, 1, _VOTERS, 1, data), 0),
+        (state, NO_ENTRIES, Snapshot(2, 1, _VOTERS, 1, b"small"), 0),
+    )
+
+
+def a_long_log_is_kept(open_storage: Open) -> None:
+    """Check that 12,000 entries are written and loaded, and that thousands are removed at once."""
+    _writes(
+        open_storage,
+        (HardState(1), _log(1, *[1] * 12_000), None, 0),
+        (HardState(2, None, 1100), _log(1200, 2), None, 0),
+        (HardState(2, None, 1100), NO_ENTRIES, Snapshot(1100, 1, _VOTERS, 1, b"state"), 0),
+    )
+
+
+def large_indexes_are_kept(open_storage: Open) -> None:
+    """Check logs that cross the limits of integer and float types, and of decimal widths.
+
+    A cluster that is restored from a backup continues above the index 2**32.
+    """
+    written: list[tuple[HardState, Entries, Snapshot | None, int]] = []
+    for limit in (2**16, 10**6, 10**8, 2**31, 2**32, 10**10, 10**12, 2**53):
+        base, term = limit - 3, limit + 1
+        first = Snapshot(base, term, _VOTERS, base - 1, b"first")
+        second = Snapshot(limit + 1, term, _VOTERS, limit + 1, b"second")
+        written += [
+            (HardState(term, None, base), _log(base + 1, *[term] * 8), first, base + 1),
+            (HardState(term + 1, None, limit + 1), _log(limit + 3, term + 1), second, 0),
+        ]
+    _writes(open_storage, *written)
+
+
 def many_are_written_as_one_by_one(open_storage: Open) -> None:
     """Check that one `write` of many `Persist`s has the same result as one `write` for each."""
     model = PersistModel(Random(1), Stored())
@@ -369,6 +465,10 @@ STORAGE_CHECKS: tuple[Callable[[Open], None], ...] = (
     a_snapshot_replaces_a_log_that_it_contradicts,
     many_are_written_as_one_by_one,
     nothing_is_forgotten_over_many_lives,
+    every_field_is_kept,
+    large_values_are_kept,
+    a_long_log_is_kept,
+    large_indexes_are_kept,
 )
 """All storage checks. Run each check on its own empty storage, such as a new directory."""
 

@@ -102,6 +102,7 @@ class LiteralStorage:
         return Stored(hard_state=self.hard_state, snapshot=self.snapshot, entries=entries)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("check", STORAGE_CHECKS, ids=lambda check: check.__name__)
 def test_the_storage_checks_demand_only_what_persist_documents(check):
     storage = LiteralStorage()

@@ -219,6 +219,7 @@ def test_a_fault_is_found(fault: type[MemoryStorage]) -> None:
             check(opener(fault))
         except (AssertionError, ValueError):
             found.append(check)
+            break
 
     assert found
 
@@ -227,7 +228,7 @@ def test_a_fault_is_found(fault: type[MemoryStorage]) -> None:
 def test_every_check_finds_a_fault() -> None:
     useless = set(STORAGE_CHECKS)
     for fault in FAULTS:
-        for check in STORAGE_CHECKS:
+        for check in list(useless):
             try:
                 check(opener(fault))
             except (AssertionError, ValueError):
