@@ -144,3 +144,5 @@ stage_group_chaos() { $pytest tests/simulation/test_group_chaos.py --seeds 200; 
 stage_fuzz() { "$python" -m tests.fuzz all 30 --jobs 2 --seed "${SHOAL_FUZZ_SEED:-1}"; }
 
 stage_planted() { "$python" -m tests.raft.planted; }
+
+stage_catalogue() { "$python" -m tests.raft.catalogue; }

@@ -1,14 +1,8 @@
 """A custom service on Raft: a counter that is replicated across several servers.
 
 `Tally` is the application, and `raft.statemachine` replicates it. You supply only a transport and
-storage; see `zeromq_sqlite.py`. In this example the simulator supplies both, and `test_counter.py`
-runs `Counter` under random faults.
+storage; see `zeromq_sqlite.py`. In `test_counter.py` the simulator supplies both.
 """
-
-from __future__ import annotations
-
-from raft.statemachine import InlineStateMachine, Settings
-from raft.testing import Birth
 
 
 class Tally:
@@ -34,23 +28,6 @@ class Tally:
         """Replace the state."""
         self.total = int(data)
 
-
-class Counter(InlineStateMachine):
-    """One simulated server: `submit(b"5", now)` adds to the total, and `query(b"", now)` reads it.
-
-    Args:
-        birth: The server's name, configuration and stored log.
-    """
-
-    tally_type = Tally
-
-    def __init__(self, birth: Birth) -> None:
-        super().__init__(
-            self.tally_type(),
-            birth.name,
-            birth.config,
-            rng=birth.rng,
-            now=birth.now,
-            stored=birth.stored,
-            settings=Settings(snapshot_entries=3),  # frequent, so that short tests use snapshots
-        )
+    def state_digest(self) -> bytes:
+        """Return the value by which replicas are compared."""
+        return b"%d" % self.total

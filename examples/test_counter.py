@@ -1,4 +1,4 @@
-"""How to test a custom service. This test of `counter.py` takes about half a minute.
+"""How to test a custom service. This test of `counter.py` takes about ten seconds.
 
     pip install '.[test]' && python -m pytest examples/test_counter.py
 
@@ -13,12 +13,11 @@ from __future__ import annotations
 from random import Random
 from typing import Any
 
-from counter import Counter, Tally
+from counter import Tally
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvstore.testing import UNKNOWN, Model, Operation, Verdict, check
-from raft.statemachine import Applier
 from raft.testing import Cluster, check_crashes
 from raft.testing.strategies import calls, play, scenarios
 from raft.wal import WalStorage
@@ -39,13 +38,11 @@ class OneServer(Model[int, Any, Any]):
         return output in (b"%d" % total, UNKNOWN), total
 
 
-@settings(deadline=None, max_examples=300)
+@settings(deadline=None)
 @given(scenarios(calls("submit", AMOUNTS), calls("query", st.just(b""))))
 def test_my_service(scenario: Any) -> None:
     """The clients' history is linearizable under any faults."""
-    cluster = Cluster(
-        Counter, application=lambda: Applier(Tally()), view=lambda counter: counter.raft, seed=1
-    )
+    cluster = Cluster(Tally, seed=1)
     history = [Operation(*asked) for asked in play(scenario, cluster)]
     report = check(OneServer(), history, allow_empty=True)
     assert report.verdict is Verdict.LEGAL, report

@@ -75,9 +75,10 @@ EXTRAS = {
 # - the one Unicode table that is the same in every version of Python, and so on every replica;
 # - a façade's streams of watches, which end when nobody has them any more;
 # - records that the tables of a process share, as long as one of them has them;
-# - the parameters of an application's method.
+# - the parameters of an application's method;
+# - in the simulator, copies of query results, and the release of a crashed application's files.
 SINGLE_NAMES = {
-    "raft": frozenset({("inspect", "signature")}),
+    "raft": frozenset({("inspect", "signature"), ("copy", "deepcopy"), ("gc", "collect")}),
     "memberlist": frozenset(
         {("os", "urandom"), ("sys", "modules"), ("weakref", "WeakValueDictionary")}
     ),

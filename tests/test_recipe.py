@@ -7,13 +7,13 @@ from itertools import count
 from typing import Any
 
 import pytest
-from counter import Counter, Tally
+from counter import Tally
 from hypothesis import HealthCheck, Phase, settings
 
-from raft.statemachine import RequestCompleted
 from raft.stored import SnapshotData
 from raft.testing import InvariantBroken, SimulatedDisk
 from raft.wal import Files, WalStorage
+from tests.raft.catalogue.drivers import LocalRead, RespondsBeforeCommit
 from tests.support.source import ROOT
 
 # The same examples each time, and no time spent on making a failure shorter.
@@ -40,10 +40,9 @@ def recipe(**planted: object) -> dict[str, Any]:
     return names
 
 
-def check_service(counter: type[Counter] = Counter, tally: type[Tally] = Tally) -> None:
+def check_service(make=Tally) -> None:
     """Run the recipe's test of a service, with another server or application."""
-    made = type("Planted", (counter,), {"tally_type": tally})
-    recipe(Counter=made, Tally=tally)["test_my_service"]()
+    recipe(Tally=make)["test_my_service"]()
 
 
 def check_storage(open_on: Callable[[SimulatedDisk], WalStorage]) -> None:
@@ -55,26 +54,6 @@ def check_storage(open_on: Callable[[SimulatedDisk], WalStorage]) -> None:
 def test_correct_code_passes() -> None:
     check_service()
     check_storage(lambda disk: WalStorage(disk, log_id=bytes(16)))
-
-
-class Early(Counter):
-    """Answers when it has proposed, not when the entry is committed."""
-
-    def submit(self, command: bytes, now: float) -> int:
-        number = super().submit(command, now)
-        total = self.applier.application.total + int(command)
-        self._outputs.append(RequestCompleted(number, b"%d" % total))
-        return number
-
-
-class Stale(Counter):
-    """Answers reads from its own state, as old as that may be."""
-
-    def query(self, query: bytes, now: float) -> int:
-        del now
-        number = self._next_number()
-        self._outputs.append(RequestCompleted(number, self.applier.application.query(query)))
-        return number
 
 
 class Chancy(Tally):
@@ -97,22 +76,22 @@ class Forgetful(Tally):
 @pytest.mark.slow
 def test_an_answer_before_the_commit_is_found() -> None:
     with pytest.raises(AssertionError, match="The history is not linearizable"):
-        check_service(Early)
+        check_service(RespondsBeforeCommit)
 
 
 @pytest.mark.slow
 def test_a_stale_read_is_found() -> None:
     with pytest.raises(AssertionError, match="The history is not linearizable"):
-        check_service(Stale)
+        check_service(LocalRead)
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("tally", [Chancy, Forgetful])
 def test_an_application_that_differs_from_server_to_server_is_found(tally: type[Tally]) -> None:
     """By the comparison of servers, or by a client that was given a wrong total before that."""
-    found = "not deterministic, or its snapshot omits|The history is not linearizable"
+    found = "state-machine-safety|The history is not linearizable"
     with pytest.raises((InvariantBroken, AssertionError), match=found):
-        check_service(tally=tally)
+        check_service(tally)
 
 
 class Planted(Files):

@@ -1,10 +1,9 @@
 """A deterministic Raft simulator, with fault injection and invariant checks after every step.
 
 `Cluster` runs servers (`n1`, `n2`, ...) against a simulated network, disks and clocks. The same
-seed reproduces the same run. The cluster can run any state machine with the sans-I/O interface of
-`Raft`, including a state machine that wraps a `Raft`. For such a wrapper, pass `Cluster` two
-functions: `make=` creates the wrapper, and `view=` returns the `Raft` inside a wrapper. The main
-methods and attributes of `Cluster` are:
+seed reproduces the same run. `Cluster(MyApplication, seed=1)` runs a `raft.statemachine`
+application, and fails if its replicas differ. The first argument may also create your own server,
+with the sans-I/O interface of `Raft`. The main methods and attributes of `Cluster` are:
 
     start(3) / add("n4")            start a new cluster / start a server that is not yet a member
     elect() / elect("n2")           run until a leader is elected
@@ -17,9 +16,9 @@ methods and attributes of `Cluster` are:
     machine(name) / application(name) / leader / committed(log_id) / agreed() / trace / digest()
 
 `Chaos(seed).play()` injects random faults, then heals the cluster and checks that it recovers.
-`Chaos` accepts a custom state machine as `make=`, a custom application as `application=`, and a
-custom client operation as `use=`. With `raft.testing.strategies`, Hypothesis chooses the steps and
-shrinks a failing scenario. `raft.testing.tracing` writes a trace of a simulation run.
+`Chaos` accepts the same application or server as `make=`, and a custom client operation as `use=`.
+With `raft.testing.strategies`, Hypothesis chooses the steps and shrinks a failing scenario.
+`raft.testing.tracing` writes a trace of a simulation run.
 
 `GroupCluster` runs hosts with `raft.groups.Groups`, and `GroupChaos(seed).play()` adds, moves and
 removes their replicas under random faults.

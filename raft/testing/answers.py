@@ -1,49 +1,98 @@
-"""Checks that the application returns the same result for a log entry on every server.
-
-If the results differ, the application is not deterministic, or its snapshots are incomplete. Only
-the simulator uses this module.
-"""
+"""Compares what the replicas of an application report at each log index."""
 
 from __future__ import annotations
 
+from contextlib import suppress
+from copy import deepcopy
+from math import inf
 from typing import Any
+from warnings import warn
+
+#: Maximum length of a value in a message.
+_SHOWN_MAX = 200
+
+
+def digest_of(application: Any) -> object:
+    """Return the application's `state_digest()`, or else its `digest`; None without either."""
+    digest = getattr(application, "state_digest", None) or getattr(application, "digest", None)
+    return digest() if callable(digest) else digest
+
+
+def ask_for_digest() -> None:
+    """Warn about unequal snapshots. The text is constant, so that a test run shows it once."""
+    warn(
+        "the replicas' snapshots differ at the same log index, so their states may differ: give "
+        "the application a method `state_digest()` that returns equal bytes for equal states",
+        stacklevel=1,
+    )
 
 
 class Answers:
-    """Checks that `Application.apply` returns the same result for an entry on every server.
+    """The first report for each log index, with which all later reports are compared.
 
-    The first result for each log index is stored as the expected result.
+    The methods return a description of the difference, or "".
 
-    Results are compared with `==`. Instances of a class without `__eq__` are not compared.
+    Attributes:
+        restores: By server, the last restore of its running process, as a phrase.
+        queries: The distinct queries so far, the latest last.
+        first_command: The index of the first command that any replica has executed.
     """
 
-    __slots__ = ("_first",)
-
     def __init__(self) -> None:
-        self._first: dict[int, tuple[str, Any]] = {}
+        self.restores: dict[str, str] = {}
+        self.queries: dict[bytes, None] = {}
+        self.first_command = inf
+        self._first: dict[tuple[int, object], tuple[str, Any, str | None]] = {}
 
     def differ(self, name: str, index: int, answer: Any) -> str:
-        """Check that the server `name` got the same result for a log entry as the other servers.
+        """Compare a command's result. Instances of a class without `__eq__` are not compared."""
+        found = self._compare(name, (index, "result"), answer)
+        return found and f"entry {index} returned {found}"
 
-        `answer` is the result of applying the entry at `index`. The first result for an entry is
-        recorded, and later results are compared with it. Return a description of the difference, or
-        "" if there is no difference or the results cannot be compared.
-        """
-        first = self._first.get(index)
+    def state_differs(self, name: str, index: int, value: Any, what: str = "digest") -> str:
+        found = self._compare(name, (index, what), value)
+        state = f"{name}'s application state at index {index}"
+        return found and f"{state} differs: its {what} is {found}"
+
+    def query_differs(self, name: str, index: int, query: bytes, answer: Any) -> str:
+        """Compare a query's result, which may be any object, if it equals a copy of itself."""
+        found = ""
+        with suppress(Exception):  # from copying or comparing
+            answer = type(answer).__name__ if isinstance(answer, Exception) else answer
+            if (kept := deepcopy(answer)) == answer:
+                found = self._compare(name, (index, query), kept)
+        return found and f"the query {_shown(query)} at index {index} returned {found}"
+
+    def _compare(self, name: str, key: tuple[int, object], value: Any) -> str:
+        first = self._first.get(key)
         if first is None:
-            self._first[index] = (name, _kept(answer))
+            self._first[key] = (name, _kept(value), self.restores.get(name))
             return ""
-        other, expected = first
-        if answer is expected or answer == expected or _is_incomparable(answer, expected):
+        other, expected, restore = first
+        if value is expected or value == expected or _is_incomparable(value, expected):
             return ""
-        return (
-            f"entry {index} returned {answer!r} on {name} but {expected!r} on {other}: the "
-            "application is not deterministic, or its snapshot omits some state"
+        if repr(value) == repr(expected) and "nan" in repr(value):
+            return ""
+        restores = dict.fromkeys([(name, self.restores.get(name)), (other, restore)])
+        before = " and ".join(f"{server} {what}" for server, what in restores if what)
+        cause = (
+            f"Before that, {before}: the application is not deterministic, or its snapshot omits "
+            "some state, or a restore keeps old state"
+            if before
+            else "No restore preceded this: the application is not deterministic, or its state "
+            "changes outside `apply`"
         )
+        where = "earlier" if other == name else f"on {other}"
+        return f"{_shown(value)} on {name} but {_shown(expected)} {where}. {cause}"
+
+
+def _shown(value: object) -> str:
+    text = repr(value)
+    return text if len(text) <= _SHOWN_MAX else f"{text[:_SHOWN_MAX]}..."
 
 
 def _is_incomparable(answer: Any, expected: Any) -> bool:
-    """Return whether both results have the same class, and that class has no custom `__eq__`."""
+    """Return whether both results have the same class, whose instances equal only themselves."""
     kind = type(answer)
     return kind is type(expected) and "__eq__" not in {
         name for base in kind.__mro__[:-1] for name in vars(base)
@@ -51,15 +100,14 @@ def _is_incomparable(answer: Any, expected: Any) -> bool:
 
 
 def _kept(answer: Any) -> Any:
-    """Return a copy of a result, because the application may modify the original later.
-
-    Only dicts, lists, sets and bytearrays are copied. Any other object is returned unchanged.
-    """
+    """Copy the built-in containers in a result, which the application may modify later."""
     match answer:
         case dict():
             return {key: _kept(value) for key, value in answer.items()}
         case list():
             return [_kept(item) for item in answer]
+        case tuple():
+            return tuple(_kept(item) for item in answer)
         case set() | bytearray():
             return answer.copy()
         case _:

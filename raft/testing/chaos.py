@@ -32,13 +32,14 @@ from raft.membership.changes import (
     Transition,
 )
 from raft.outputs import ForwardFinished, SendMessage
-from raft.testing.cluster import Cluster, make_raft
+from raft.testing.cluster import Cluster, make_raft, raft_of
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
-from raft.testing.host import Application, Birth, Journal
+from raft.testing.host import Application, Journal
 from raft.testing.invariants import InvariantBroken
 from raft.testing.mixes import Mix, draw_config
-from raft.testing.progress import Traffic, check_agreement, check_rest, standing
+from raft.testing.progress import Traffic, check_agreement, check_rest, check_serving, standing
+from raft.testing.service import Service
 from raft.testing.wal_disk import WalDisk
 
 #: A function that runs client operations at a server. The function's return value is recorded in
@@ -61,6 +62,10 @@ RELOADED = (
 TOLD = 60
 
 
+def _submit(cluster: Cluster, name: str, rng: Random) -> object:
+    return cluster.call(name, "submit", b"%d" % rng.randrange(10))
+
+
 class Chaos:
     """One simulation run with random faults and client requests.
 
@@ -81,8 +86,8 @@ class Chaos:
         *,
         steps: int = 2500,
         theme: str | None = None,
-        make: Callable[[Birth], Any] = make_raft,
-        view: Callable[[Any], Any] = lambda machine: machine,
+        make: Callable[..., Any] = make_raft,
+        view: Callable[[Any], Any] = raft_of,
         application: Callable[[], Application] = Journal,
         use: Use | None = None,
         on_output: Callable[[str, Any], None] | None = None,
@@ -96,12 +101,11 @@ class Chaos:
                 servers handle. An input is a call such as `Raft.receive` or `Raft.handle_timeout`.
             theme: A key of `raft.testing.mixes.THEMES`, which determines which faults and
                 operations are most frequent. None selects a random theme.
-            make: Creates one server's state machine. The state machine does not need every method
-                of `Raft`. If a method such as `read` or `transfer` is missing, the run skips the
-                steps that need that method. Unless `use` is given, the state machine must have
-                `propose_many` and `forward`.
-            view: Returns the `Raft` inside a custom state machine.
-            application: Creates the application of each server.
+            make: As in `Cluster`. The run skips the steps whose method, such as `transfer`, a
+                server lacks. Without `use`, the commands are decimal numbers for a server with
+                `submit`; any other server must have `propose_many` and `forward`.
+            view: As in `Cluster`.
+            application: As in `Cluster`.
             use: A client operation to run instead of random proposals. The operation is called with
                 the cluster, the name of a running server, and a `Random`. If the operation raises a
                 `RaftError`, the error is only logged, and the run continues. After
@@ -164,6 +168,8 @@ class Chaos:
             self._do(verb)
         self._heal_all()
         self._check_liveness()
+        check_serving(cluster)
+        cluster.check_replicas()
 
     def scenario(self) -> str:
         """Return the run's parameters and its last steps and events, as a string."""
@@ -179,6 +185,8 @@ class Chaos:
             own = evolve(mix.config, priority=rng.choice((0, 0, 0, 1)))
             cluster.add(name, config=own, origin=rng.choice((0.0, 1000.0 * rng.random())))
             cluster.set_clock(name, rng.uniform(*mix.rates))
+        if not cluster.has_input(names[0], "propose_many"):
+            self._use = self._use or _submit
         voters = names[: mix.voters]
         witnesses = voters[-1:] if mix.witness else []
         cluster.found(voters, witnesses=witnesses)
@@ -431,7 +439,11 @@ class Chaos:
 
     def _compact(self) -> str | None:
         name = self._any()
-        if name is None or not self.cluster.has_input(name, "compact"):
+        if name is None:
+            return None
+        host = self.cluster.machines[name]
+        is_able = isinstance(host.machine, Service) and host.applied
+        if not (is_able or self.cluster.has_input(name, "compact")):
             return None
         return f"{name} at {self.cluster.compact(name)}"
 

@@ -7,6 +7,7 @@ This module simulates the processes, network, disks and clocks of a cluster, and
 from __future__ import annotations
 
 import hashlib
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from random import Random
@@ -33,13 +34,17 @@ from raft.outputs import (
     SnapshotInstalled,
 )
 from raft.raft import Raft
+from raft.statemachine.applier import Applier
+from raft.statemachine.machine import ReplicatedStateMachine
 from raft.stored import Snapshot
-from raft.testing.answers import Answers
+from raft.testing.answers import Answers, ask_for_digest, digest_of
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
 from raft.testing.host import Application, Birth, Clock, Host, Journal
 from raft.testing.invariants import InvariantBroken, Invariants
 from raft.testing.network import Network, check_kind, check_span
+from raft.testing.observer import Observer, check_final_states, find_part
+from raft.testing.service import PowerCut, Prober, Service, build
 from raft.testing.simulated_disk import SimulatedDisk
 from raft.wal.streaming import SnapshotFiles
 
@@ -47,6 +52,14 @@ from raft.wal.streaming import SnapshotFiles
 def make_raft(birth: Birth) -> Raft:
     """Return a plain `Raft`. This is the default for the `make` argument of `Cluster`."""
     return Raft(birth.name, birth.config, rng=birth.rng, now=birth.now, stored=birth.stored)
+
+
+def raft_of(machine: Any) -> Any:
+    """Return the `Raft` that a server is or holds. This is the default for `view`."""
+    if hasattr(machine, "commit_index"):
+        return machine
+    raft = getattr(machine, "raft", None)
+    return raft if isinstance(raft, Raft) else find_part(machine, Raft) or machine
 
 
 class Cluster(Network):
@@ -60,11 +73,13 @@ class Cluster(Network):
         steps: Number of inputs that the state machines have handled, plus one per server start.
         messages: The number of messages that were sent, including lost messages.
         invariants: The invariant checker, or None if `check` is false.
+        counts: How often each condition occurred, such as "lost messages".
+        withheld_versions: See `withhold_versions`.
     """
 
     def __init__(
         self,
-        make: Callable[[Birth], Any] = make_raft,
+        make: Callable[..., Any] = make_raft,
         *,
         seed: int,
         config: Config | None = None,
@@ -79,7 +94,7 @@ class Cluster(Network):
         check_every: int = 8,
         application: Callable[[], Application] = Journal,
         make_disk: Callable[[Random], Disk] | None = None,
-        view: Callable[[Any], Any] = lambda machine: machine,
+        view: Callable[[Any], Any] = raft_of,
         on_output: Callable[[str, Any], None] | None = None,
         on_input: Callable[[str, str, tuple[Any, ...]], None] | None = None,
         streaming: bool = False,
@@ -87,9 +102,9 @@ class Cluster(Network):
         """Prepare an empty cluster.
 
         Args:
-            make: A function that creates one server's state machine. The state machine can be any
-                object that has the sans-I/O interface of `Raft`, including the `Persist` and
-                `SendMessage` outputs.
+            make: The class of a `raft.statemachine` application, which each server then runs in an
+                `InlineStateMachine`. Alternatively, a function that takes a `Birth` and returns
+                such an application, or a server: any object with the sans-I/O interface of `Raft`.
             seed: The seed for all randomness.
             config: The default settings of the servers.
             latency: Minimum and maximum message latency, in seconds.
@@ -104,11 +119,11 @@ class Cluster(Network):
             check: Whether to check invariants after every step.
             check_every: The number of inputs that a server handles between two calls of its
                 `check_invariants` method, which is expensive; 0 disables these calls.
-            application: Creates a server's application each time the server starts.
+            application: Creates an `Application` for a server that does not use
+                `raft.statemachine`. The simulator applies the committed entries to it.
             make_disk: Called with a random number generator to create each server's disk. If None,
                 each server gets a plain `Disk`.
-            view: A function that takes a state machine from `make` and returns the `Raft` that the
-                state machine wraps. The default returns the state machine itself.
+            view: Returns the `Raft` inside a server. By default, its attributes are searched.
             on_output: Called with the server's name and each output, before the output is
                 processed.
             on_input: Called before each input, with the server's name, the method name and the
@@ -120,6 +135,7 @@ class Cluster(Network):
         """
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config()
+        self._default_config = None if config else self.config
         self.view = view
         self.disks: dict[str, Disk] = {}
         # Servers that were ever witnesses. Such a server lacks the payloads of commands, even after
@@ -128,7 +144,14 @@ class Cluster(Network):
         self.trace: list[tuple[float, str, Any]] = []
         self.steps = self.messages = 0
         self.invariants = Invariants(every=check_every) if check else None
+        if self.invariants is not None and (make, application) != (make_raft, Journal):
+            self.invariants.on_unequal_snapshots = self._on_unequal_snapshots
+        self.counts: Counter[str] = Counter()
         self._answers = Answers()
+        self._observers: dict[str, Observer] = {}
+        # The processes whose next snapshot keeps no trailing entries.
+        self._trimming: set[int] = set()
+        self.withheld_versions = 0
         self.watched = False
         self.sync = sync
         self.poll_delay = poll_delay
@@ -147,6 +170,7 @@ class Cluster(Network):
         self._streaming = streaming
         self.fifo = fifo
         self._arrivals: dict[tuple[str, str], float] = {}
+        self._latest: dict[tuple[str, str], float] = {}
 
     # --- queries
 
@@ -177,7 +201,8 @@ class Cluster(Network):
     def application(self, name: str) -> Any:
         """Return a server's application."""
         self.expect(name, running=True)
-        return self.machines[name].application
+        host = self.machines[name]
+        return (host.machine.applier if isinstance(host.machine, Service) else host).application
 
     @property
     def leader(self) -> str | None:
@@ -251,6 +276,24 @@ class Cluster(Network):
         digest.update(f"{self.messages} {self.steps} {self.now!r}".encode())
         return digest.hexdigest()
 
+    def check_replicas(self) -> None:
+        """Compare the applications' current states. `play` and `Chaos` end with this call.
+
+        Applications without a digest get a warning if their snapshots differ.
+
+        Raises:
+            InvariantBroken: The states differ at the same log index.
+        """
+        check_final_states(self._observers.values())
+        snapshots: dict[int, set[bytes]] = {}
+        for host in filter(self._is_compared, self.machines.values()):
+            self._compare(host, host.applied)
+            if digest_of(host.application) is None:
+                with suppress(Exception):  # A test that never compacts needs no `snapshot`.
+                    snapshots.setdefault(host.applied, set()).add(host.application.snapshot())
+        if any(len(found) > 1 for found in snapshots.values()):
+            ask_for_digest()
+
     # --- servers
 
     def start(
@@ -321,10 +364,15 @@ class Cluster(Network):
         self._reloaded.pop(name, None)
         self.disturb(name)
         self.disks[name].crash(self.rng)
+        self.counts["crashes"] += 1
+        self._observers.pop(name, None)
+        if isinstance(host.machine, Service):
+            host.machine.release()
 
     def crash_after(self, name: str, outputs: int) -> None:
         """Crash a server once the simulator has processed `outputs` more of the server's outputs.
 
+        An application that `make` returned crashes earlier if it is about to commit a change.
         Pass 0 to cancel a scheduled crash.
         """
         self.expect(name, running=True)
@@ -345,6 +393,7 @@ class Cluster(Network):
         if clock is not None:
             rate, self._clocks[name] = self._clocks[name].rate, Clock(clock - self.now)
             self._clocks[name].set_rate(rate, self.now)
+            self.counts["clock changes"] += 1
         self._begin(name)
 
     def set_clock(self, name: str, rate: float) -> None:
@@ -384,6 +433,11 @@ class Cluster(Network):
             AttributeError: The server's state machine has no input method named `method`.
         """
         self.expect(name, running=True)
+        if method in {"submit", "query"} and type(self.machines[name].machine) is Raft:
+            raise AttributeError(
+                f"{name} (a Raft) has no input method {method!r}: pass a `raft.statemachine` "
+                "application as the first argument, as in `Cluster(MyApplication, seed=1)`"
+            )
         self.expect_input(name, self.machines[name].machine, method)
         return self.give(name, "command", (method, args), **options)
 
@@ -454,15 +508,50 @@ class Cluster(Network):
         """
         self.expect(name, running=True)
         host = self.machines[name]
-        data, files = host.application.snapshot(), self.disks[name].snapshots
-        self.call(name, "compact", host.applied, data if files is None else files.write([data]))
+        if (server := self._snapshot_taker(name)) is not None:
+            # `take_snapshot` would emit the outcome of a request that the driver has not made.
+            server._snapshots.start(server._dispatched)  # noqa: SLF001
+            self.give(name, "handle_timeout", ())
+        else:
+            data, files = host.application.snapshot(), self.disks[name].snapshots
+            self.call(name, "compact", host.applied, data if files is None else files.write([data]))
         index: int = host.applied
         return index
+
+    def _snapshot_taker(self, name: str) -> ReplicatedStateMachine | None:
+        if self.has_input(name, "compact"):
+            return None
+        return find_part(self.machines[name].machine, ReplicatedStateMachine)
+
+    def compact_all(self, *, force: bool = False) -> None:
+        """Perform the step `Compact`, or with `force` the compaction of `SendSnapshot`."""
+        for name, host in list(self.machines.items()):
+            snapshot = self.machine(name).snapshot
+            if self.is_paused(name) or host.applied <= (snapshot.index if snapshot else 0):
+                continue
+            is_able = self.has_input(name, "compact") or isinstance(host.machine, Service)
+            if is_able or (force and self._snapshot_taker(name)):
+                if force or self.config_of(name) is self._default_config:
+                    self._trimming.add(host.life)
+                self.compact(name)
+
+    def withhold_versions(self, count: int) -> None:
+        """Make the servers that start from now on lack the application's `count` latest versions.
+
+        Running servers are upgraded too, so `count` must not rise once a server has started. This
+        affects only the applications that `make` returns.
+        """
+        self.withheld_versions = count
+        for name, host in list(self.machines.items()):
+            if isinstance(host.machine, Service):
+                self.call(name, "withhold_versions", count)
 
     def checkpoint(self, name: str) -> None:
         """Save a server's application state and applied index to the server's disk."""
         self.expect(name, running=True)
         host = self.machines[name]
+        if isinstance(host.machine, Service):
+            raise TypeError("a `raft.statemachine` application saves its own checkpoints")
         self.disks[name].checkpoint(host.applied, host.application.snapshot())
 
     def _lead(self) -> str:
@@ -479,7 +568,8 @@ class Cluster(Network):
         if disk.snapshots is not None:
             stored = evolve(stored, streaming=True)
             disk.snapshots.delete_all_but([disk.snapshots.verify(stored)])
-        machine = self._make(
+        machine = build(
+            self._make,
             Birth(
                 name=name,
                 config=self._configs[name],
@@ -487,7 +577,7 @@ class Cluster(Network):
                 now=clock.local(self.now),
                 stored=stored,
                 snapshots=disk.snapshots,
-            )
+            ),
         )
         self._lives += 1
         host = Host(name, self._lives, machine, self._make_application(), clock)
@@ -496,11 +586,36 @@ class Cluster(Network):
         host.restored = host.applied if host.applied > stored.applied else 0
         if disk.state is not None and disk.applied >= (snapshot.index if snapshot else 0):
             host.application.restore(disk.state)
-        elif snapshot is not None and snapshot.data:
+        elif snapshot is not None and name not in self._witnesses:
             host.application.restore(self._contents(name, snapshot))
         if self.invariants is not None:
             self.invariants.born(name, self.view(machine), disk, host.applied)
+        self._note_restore(host)
+        self._observe(host)
+        if host.applied:
+            self.counts["restarts from a snapshot"] += 1
+            self._compare(host, host.applied)
         self.enter(name, host)
+
+    def _observe(self, host: Host) -> None:
+        """Compare the server's own application, unless the test has chosen another to compare."""
+        name, machine = host.name, host.machine
+
+        def answers() -> Answers | None:
+            return self._answers if self.invariants and name not in self._witnesses else None
+
+        if isinstance(machine, Service):
+            if self._make_application is not Journal:
+                raise TypeError("the first argument is already an application: omit `application`")
+            machine.withhold_versions(self.withheld_versions, machine.now)
+            self._observers[name] = Prober(host, answers)
+        elif isinstance(host.application, Journal | Applier) and (
+            applier := find_part(machine, Applier)
+        ):
+            self._observers[name] = Observer(name, applier, answers)
+        else:
+            return
+        self._observers[name].compare()
 
     # --- the kernel's hooks
 
@@ -563,9 +678,13 @@ class Cluster(Network):
     def route(self, name: str, output: Any) -> None:
         """Process one output of the server `name`: perform an I/O request, or handle an event."""
         host = self.machines[name]
+        kind = type(output)
+        if kind is PowerCut:
+            self.counts["crashes before a checkpoint"] += 1
+            self.crash(name)
+            return
         if self._on_output is not None:
             self._on_output(name, output)
-        kind = type(output)
         if kind is SendMessage:
             self.messages += 1
             if self.invariants is not None:
@@ -573,11 +692,7 @@ class Cluster(Network):
             message = decode(encode(output.message)) if self._wire else output.message
             self.send(name, message.to, "receive", (message,))
         elif kind is Persist:
-            if self.invariants is not None:
-                self.invariants.wrote(name, self.view(host.machine), output)
-            self.disks[name].write(output)
-            if not host.is_writing:
-                self._begin_sync(host)
+            self._write(host, output)
         elif kind is SnapshotChunkRequested:
             self.at(self.now + self.sync[1] * self._random(), self._read_chunk, name, host, output)
         else:
@@ -598,7 +713,18 @@ class Cluster(Network):
             last = self._arrivals.get((source, to), 0.0)
             seconds = max(seconds, last - self.now)
             self._arrivals[source, to] = self.now + seconds
+        elif self._reordering:
+            last = self._latest.get((source, to), 0.0)
+            self.counts["reordered messages"] += self.now + seconds < last
+            self._latest[source, to] = max(last, self.now + seconds)
         return seconds
+
+    def _transmit(self, source: str, to: str, call: tuple[str, tuple[Any, ...]]) -> None:
+        before = len(self._queue)
+        super()._transmit(source, to, call)
+        copies = len(self._queue) - before
+        if copies != 1 and self.reaches(source, to):
+            self.counts["duplicated messages" if copies else "lost messages"] += 1
 
     def _check(self, host: Host) -> None:
         """Check the invariants that concern one server."""
@@ -606,6 +732,17 @@ class Cluster(Network):
         self.invariants.stepped(host.name, host.life, self.view(host.machine), is_late=host.is_late)
 
     # --- disks
+
+    def _write(self, host: Host, persist: Persist) -> None:
+        raft = self.view(host.machine)
+        if self.invariants is not None:
+            self.invariants.wrote(host.name, raft, persist)
+        if persist.snapshot is not None and host.life in self._trimming:
+            self._trimming.remove(host.life)
+            raft.trim_log(host.clock.local(self.now))
+        self.disks[host.name].write(persist)
+        if not host.is_writing:
+            self._begin_sync(host)
 
     def _begin_sync(self, host: Host) -> None:
         """Start a simulated fsync of the pending writes; it completes after a random delay."""
@@ -677,10 +814,14 @@ class Cluster(Network):
         if host.name not in self._witnesses:
             for index, payload in event.commands():
                 answer = host.application.apply(index, payload)
-                if self.invariants is not None:
-                    self._compare_answers(host.name, index, answer)
+                if self.invariants is not None and self._is_compared(host):
+                    self._answers.first_command = min(self._answers.first_command, index)
+                    if difference := self.invariants.answers.differ(host.name, index, answer):
+                        raise InvariantBroken("state-machine-safety", difference)
+                    if index < event.entries.last_index:
+                        self._compare(host, index)
         host.applied = event.entries.last_index
-        self._compare(host)
+        self._compare(host, host.applied)
 
     def _install(self, host: Host, event: SnapshotInstalled) -> None:
         """Restore the application's state from a leader's snapshot, except on a witness."""
@@ -692,19 +833,31 @@ class Cluster(Network):
             self.invariants.installed(host.name, snapshot)
         if host.name not in self._witnesses:
             host.application.restore(self._contents(host.name, snapshot))
+        had_state = host.applied >= self._answers.first_command
+        self.counts["snapshots restored over existing state"] += had_state
         host.applied = snapshot.index
-        self._compare(host)
+        self._note_restore(host)
+        self._compare(host, host.applied)
 
-    def _compare_answers(self, name: str, index: int, answer: Any) -> None:
-        """Compare a server's result for an entry with the first result recorded for that entry."""
-        if difference := self._answers.differ(name, index, answer):
-            raise InvariantBroken("state-machine-safety", difference)
+    # --- applications that the simulator runs beside a server
 
-    def _compare(self, host: Host) -> None:
-        """Check that `host` has the same state digest as other servers had at the same log index.
+    def _note_restore(self, host: Host) -> None:
+        if self.invariants is not None:
+            phrase = f"restored a snapshot at index {host.applied}" if host.applied else ""
+            self.invariants.answers.restores[host.name] = phrase
 
-        Witnesses, and applications without a `digest` attribute, are not checked.
-        """
-        digest = getattr(host.application, "digest", None)
-        if self.invariants and digest is not None and host.name not in self._witnesses:
-            self.invariants.digested(host.name, host.applied, digest)
+    def _is_compared(self, host: Host) -> bool:
+        is_exempt = host.name in self._witnesses or host.name in self._observers
+        return self.invariants is not None and not is_exempt
+
+    def _compare(self, host: Host, index: int) -> None:
+        if self._is_compared(host) and (digest := digest_of(host.application)) is not None:
+            assert self.invariants is not None
+            self.invariants.digested(host.name, index, digest)
+
+    def _on_unequal_snapshots(self, name: str) -> None:
+        observer, application = self._observers.get(name), self.machines[name].application
+        if observer is not None:
+            application = observer.applier.application
+        if type(application) is Journal or digest_of(application) is None:
+            ask_for_digest()

@@ -92,8 +92,8 @@ class GroupChaos:
     Args:
         seed: The same seed reproduces the same run.
         groups: The number of groups.
-        application: Returns a new application. Its replicas' `snapshot` results must be equal at
-            the end. With the default, reads and writes are also checked for linearizability.
+        application: Returns a new application, whose replicas are compared as in `Cluster`. With
+            the default, reads and writes are also checked for linearizability.
         command: Returns the command with the given serial number.
 
     Attributes:
@@ -242,11 +242,11 @@ class GroupChaos:
         }
 
     def _backup(self, group: str) -> tuple[bytes, bytes] | None:
-        """Return a random replica's backup, and the application's snapshot in it."""
+        """Return a random replica's backup, and the ledger's snapshot in it."""
         if not (replicas := list(self._current(group).values())):
             return None
         applier = self._rng.choice(replicas).applier
-        return applier.backup(), applier.application.snapshot()
+        return applier.backup(), applier.application.snapshot() if self._is_ledger else b""
 
     def _restore(self, group: str) -> None:
         if backup := self._backup(group):
@@ -265,7 +265,8 @@ class GroupChaos:
         cluster, host = self.cluster, self._rng.choice(self._calm(group))
         self._operate(group, "submit", self._command(len(self._operations)), host)
         cluster.wait(self._operations[-1][0])
-        snapshot = cluster.replicas(group)[host].applier.application.snapshot()
+        application = cluster.replicas(group)[host].applier.application
+        snapshot = application.snapshot() if self._is_ledger else b""
         cluster.partition([host])
         cluster.restart(host)
         self._bootstrap(group, cluster.replicas(group)[host].applier.backup(), snapshot)
@@ -500,13 +501,16 @@ class GroupChaos:
         if not cluster.wait(self._operations[-1][0]).succeeded:
             raise InvariantBroken("liveness", f"{group} accepts no write")
         cluster.run(3.0)
-        applications = [each.applier.application for each in cluster.replicas(group).values()]
-        if len({application.snapshot() for application in applications}) != 1:
-            raise InvariantBroken(
-                "state-machine-safety", f"the replicas of {group} have different states"
-            )
         if self._is_ledger:
-            self._check_ledger(group, applications[0].commands)
+            ledgers = [
+                each.applier.application.commands for each in cluster.replicas(group).values()
+            ]
+            if any(ledger != ledgers[0] for ledger in ledgers):
+                raise InvariantBroken(
+                    "state-machine-safety", f"the replicas of {group} have different states"
+                )
+            self._check_ledger(group, ledgers[0])
+        cluster.check_replicas(group)
 
     def _has_settled(self, group: str) -> bool:
         """Return whether exactly the voters of the latest generation run, and no change is left."""

@@ -15,8 +15,10 @@ from raft.groups import GroupOutput, Groups, Replica, ReplicaFailed, ReplicaRemo
 from raft.outputs import EntriesCommitted, PersistGroups, Role, RoleChanged
 from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed, Settings
 from raft.stored import Stored
+from raft.testing.answers import Answers
 from raft.testing.invariants import InvariantBroken
 from raft.testing.network import Network
+from raft.testing.observer import Observer, check_final_states
 from raft.testing.simulated_disk import DiskStopped, SimulatedDisk
 from raft.wal import GroupStorage, WalStorage
 
@@ -72,6 +74,7 @@ class _History:
     """What the replicas of one group have reported."""
 
     origin: int = 0
+    answers: Answers = field(factory=Answers)
     leaders: dict[int, str] = field(factory=dict)
     # The term and payload of each committed index, and the term in which it was first reported.
     entries: dict[int, tuple[int, bytes, int]] = field(factory=dict)
@@ -80,9 +83,9 @@ class _History:
 class GroupCluster(Network):
     """Hosts that each run `Groups` on a simulated disk, network and clock.
 
-    `InvariantBroken` is raised if a group has two leaders, replicas commit different entries, a
-    removed replica is created again, or a request has two outcomes. `Network` has the methods that
-    inject network faults and advance time.
+    `InvariantBroken` is raised if a group has two leaders, its replicas' entries, results or
+    digests differ, a removed replica is created again, or a request has two outcomes. `Network` has
+    the methods that inject network faults and advance time.
 
     Args:
         seed: The same seed reproduces the same run.
@@ -133,6 +136,7 @@ class GroupCluster(Network):
         self._storages: dict[str, GroupStorage] = {}
         self._unwritten: dict[str, list[PersistGroups]] = {}
         self._histories: dict[tuple[str, int], dict[str, _History]] = {}
+        self._observers: dict[InlineStateMachine, Observer] = {}
         self._removed: set[tuple[str, str]] = set()
         self._losses: Counter[str] = Counter()  # by group, the lost disks that had it
         for host in hosts:
@@ -155,7 +159,7 @@ class GroupCluster(Network):
 
         def make(group: str, server: str, stored: Stored, now: float) -> InlineStateMachine:
             self._check_not_removed(group, server)
-            return InlineStateMachine(
+            machine = InlineStateMachine(
                 self._application(),
                 server,
                 self._config,
@@ -165,6 +169,10 @@ class GroupCluster(Network):
                 settings=self._settings,
                 snapshots=storage.snapshots(group) if self._streaming else None,
             )
+            self._observers[machine] = Observer(
+                f"{server} of {group}", machine.applier, lambda: self._answers(group, machine)
+            )
+            return machine
 
         self._unwritten[host] = []
         options = {"storage": storage, "make": make, "now": self.now, **self._options}
@@ -174,6 +182,9 @@ class GroupCluster(Network):
         """Cut a host's power. A write in progress stops at a random point."""
         self.expect(host, running=True)
         self.remove(host)
+        for machine in list(self._observers):
+            if Replica.parse(machine.raft.id).host == host:
+                del self._observers[machine]
         log = self._disks[host][0]
         if writes := self._unwritten.pop(host):
             log.stop_at = log.operations + self.rng.randrange(4)
@@ -268,6 +279,16 @@ class GroupCluster(Network):
             self.give(host, "persisted", (self._storages[host].write(writes),))
 
     # --- invariants
+
+    def check_replicas(self, group: str) -> None:
+        """Compare the current states of a group's replicas; see `Cluster.check_replicas`."""
+        machines = self.replicas(group).values()
+        check_final_states(self._observers[each] for each in machines if each in self._observers)
+
+    def _answers(self, group: str, machine: InlineStateMachine) -> Answers | None:
+        configuration, server = machine.raft.configuration, machine.raft.id
+        is_full_member = server in configuration.members and server not in configuration.witnesses
+        return self._history(group, machine).answers if is_full_member else None
 
     def _check_not_removed(self, group: str, server: str) -> None:
         if (group, server) in self._removed:

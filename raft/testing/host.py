@@ -43,10 +43,8 @@ class Birth:
 class Application(Protocol):
     """A deterministic application, to which the simulator applies committed entries.
 
-    The simulator compares the results of `apply` between servers. After each batch of entries, the
-    simulator also compares the application's `digest` attribute, if there is one. An application
-    whose `apply` returns None should have a `digest`. Otherwise the simulator might miss a
-    snapshot that omits part of the state.
+    After each command, the simulator compares the result and `state_digest()` between servers. An
+    attribute `digest` can replace that method. Without either, unequal snapshots give a warning.
     """
 
     def apply(self, index: int, payload: bytes) -> object:

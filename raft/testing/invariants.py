@@ -14,7 +14,7 @@ Source: Raft paper figure 3; dissertation 3.6.3 (safety), 4 (membership), 6.4 (r
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from itertools import combinations
 from typing import Any, TypeAlias
 
@@ -30,6 +30,7 @@ from raft.messages import (
 from raft.outputs import Persist, Role
 from raft.server.progress import PROBE
 from raft.stored import Snapshot
+from raft.testing.answers import Answers
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
 
@@ -94,7 +95,7 @@ class Invariants:
     | `leader-append-only` | a leader's log is never truncated or overwritten |
     | `log-matching` | if two logs have the same term at an index, they match up to that index |
     | `leader-completeness` | a new leader has every entry that was committed in an earlier term |
-    | `state-machine-safety` | every server applies the same entries, each once, without gaps |
+    | `state-machine-safety` | servers apply the same entries once, with equal results and digests |
     | `monotonic` | a process's term and commit index never decrease; a durable term is never lost |
     | `committed-is-durable` | a newly committed entry is on disk at a quorum |
     | `configuration-safety` | at most one pending membership change; old and new quorums overlap |
@@ -128,7 +129,10 @@ class Invariants:
         self._votes: dict[tuple[str, int], str] = {}
         self._entries: dict[tuple[int, int], _Known] = {}
         self._snapshots: dict[int, bytes] = {}
-        self._digests: dict[int, int] = {}
+        #: The applications' results and digests.
+        self.answers = Answers()
+        #: If set, unequal snapshots at one index break no rule, and this gets the server's name.
+        self.on_unequal_snapshots: Callable[[str], None] | None = None
         self._sent = 0
         self._watched: deque[tuple[Message, str]] = deque()
         self._lost: set[tuple[int, int]] = set()
@@ -357,11 +361,14 @@ class Invariants:
             return
         file = snapshot.file
         data = bytes(snapshot.data) if file is None else b"%d %d" % (file.size, file.checksum)
-        if self._snapshots.setdefault(snapshot.index, data) != data:
+        if self._snapshots.setdefault(snapshot.index, data) == data:
+            return
+        if self.on_unequal_snapshots is None:
             raise InvariantBroken(
                 "state-machine-safety",
                 f"{name}'s {snapshot} differs from an earlier snapshot at the same index",
             )
+        self.on_unequal_snapshots(name)
 
     def _check_changes(self, name: str, machine: Any, life: _Life, entries: Entries) -> None:
         """Check that each configuration in `entries` safely follows the previous configuration.
@@ -468,18 +475,14 @@ class Invariants:
         """Return each server's current configuration, or its last one if the server crashed."""
         return [life.configuration for life in self._lives.values()]
 
-    def digested(self, name: str, index: int, digest: int) -> None:
+    def digested(self, name: str, index: int, digest: object) -> None:
         """Compare an application's digest with the first digest recorded at the same log index.
 
         Raises:
             InvariantBroken: The digests differ.
         """
-        if self._digests.setdefault(index, digest) != digest:
-            raise InvariantBroken(
-                "state-machine-safety",
-                f"{name}'s application state at index {index} differs from the state that a "
-                "server had earlier at that index",
-            )
+        if difference := self.answers.state_differs(name, index, digest):
+            raise InvariantBroken("state-machine-safety", difference)
 
     def lost(self, name: str, ids: LogIds) -> None:
         """Record that the server `name` reported that the proposals `ids` can never commit.

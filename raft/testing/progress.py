@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from raft.messages import AppendEntries, InstallSnapshot, Message
 from raft.server.window import WINDOW_FIRST
 from raft.testing.invariants import InvariantBroken
+from raft.testing.service import Service
 
 if TYPE_CHECKING:
     from raft.testing.cluster import Cluster
@@ -83,6 +84,13 @@ def check_agreement(cluster: Cluster, is_settled: Callable[[], bool] | None = No
         raise InvariantBroken(
             "liveness", f"the servers did not converge in time: {standing(cluster)}"
         )
+
+
+def check_serving(cluster: Cluster) -> None:
+    """Check that no server that the simulator built around an application refuses all requests."""
+    for name, host in cluster.machines.items():
+        if isinstance(host.machine, Service) and host.machine.problem:
+            raise InvariantBroken("liveness", f"{name} has stopped: {host.machine.problem}")
 
 
 def check_rest(cluster: Cluster, seconds: float) -> None:

@@ -302,31 +302,62 @@ class Run:
 
 @frozen
 class Propose:
-    """A step that proposes a command at the leader, if there is a leader that is not paused."""
+    """A step that proposes a command at the leader, if there is a leader that is not paused.
+
+    A `raft.statemachine` server receives the command with `submit`.
+    """
 
     payload: bytes
 
     def happen(self, cluster: Any) -> None:
         """Propose `payload` on the leader, unless there is no leader or the leader is paused."""
         leader = cluster.leader
-        if leader is not None and not cluster.is_paused(leader):
+        if leader is None or cluster.is_paused(leader):
+            return
+        if cluster.has_input(leader, "propose_many"):
             cluster.propose(self.payload, at=leader)
+        else:
+            cluster.call(leader, "submit", self.payload)
 
 
 @frozen
 class Compact:
-    """A step in which the running servers take snapshots and compact their logs."""
+    """A step in which the running servers take snapshots and compact their logs.
+
+    It keeps no trailing entries, unless the cluster was given a `config`. It skips paused servers,
+    and custom servers without a `compact` method.
+    """
 
     def happen(self, cluster: Any) -> None:
-        """Compact the log of each running server that has applied entries since its last snapshot.
+        """Compact each log that has applied entries after its snapshot."""
+        cluster.compact_all()
 
-        A server is skipped if it is paused or has no `compact` method (see `Cluster.has_input`).
-        """
-        for name, host in list(cluster.machines.items()):
-            snapshot = cluster.machine(name).snapshot
-            is_new = host.applied > (0 if snapshot is None else snapshot.index)
-            if is_new and not cluster.is_paused(name) and cluster.has_input(name, "compact"):
-                cluster.compact(name)
+
+@frozen
+class SendSnapshot:
+    """A step that compacts the logs and restores all links, so a lagging server gets a snapshot.
+
+    Unlike `Compact`, it never keeps trailing entries, and includes custom servers that are built
+    on `raft.statemachine`.
+    """
+
+    def happen(self, cluster: Any) -> None:
+        """Compact the logs, and heal the network."""
+        cluster.compact_all(force=True)
+        cluster.heal()
+
+
+@frozen
+class Upgrade:
+    """A step that lets the cluster activate the application's next version.
+
+    `play` starts an empty cluster one version below the latest for each `Upgrade` in the scenario,
+    within `supported_versions`.
+    """
+
+    def happen(self, cluster: Any) -> None:
+        """Make every server support one more version."""
+        cluster.withhold_versions(max(0, cluster.withheld_versions - 1))
 
 
 @frozen

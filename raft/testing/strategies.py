@@ -6,13 +6,12 @@ the package that needs `hypothesis`, and no other module of the package imports 
 
 To test a property of your own application:
 
-    @given(scenarios(proposals(st.sampled_from([b"add", b"remove"]))))
+    @settings(deadline=None)
+    @given(scenarios(calls("submit", st.sampled_from([b"add", b"remove"]))))
     def test_my_application(scenario):
-        play(scenario, Cluster(seed=1, application=MyApplication))
+        play(scenario, Cluster(MyApplication, seed=1))
 
-If you pass `config=Config(trailing_entries=0)` to `Cluster`, a server that lags behind a log
-compaction receives a snapshot. The test then also checks that your application's `restore` method
-works when the application already has state.
+`pytest --hypothesis-show-statistics` shows how many scenarios had each of `Cluster.counts`.
 
 >>> from hypothesis import find
 >>> from raft.testing import Cluster
@@ -24,34 +23,40 @@ works when the application already has state.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from itertools import chain, product
 from typing import Any
 
-from attrs import evolve
+from attrs import evolve, frozen
+from hypothesis import currently_in_test_context, event
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from hypothesis.strategies import SearchStrategy
 
 from raft.errors import RaftError
-from raft.statemachine.outputs import RequestCompleted
 from raft.testing.cluster import Cluster
-from raft.testing.progress import check_agreement, check_rest, end_faults
+from raft.testing.progress import check_agreement, check_rest, check_serving, end_faults
 from raft.testing.steps import (
     Asked,
     Call,
     Compact,
+    Conditions,
     Crash,
     CrashSoon,
     Cut,
     Heal,
     Isolate,
+    Overlap,
     Pause,
     Propose,
+    Reboot,
     Restart,
     Resume,
     Run,
+    SendSnapshot,
     Step,
     Throttle,
+    Upgrade,
     Wait,
 )
 
@@ -60,17 +65,22 @@ __all__ = [
     "Call",
     "ClusterMachine",
     "Compact",
+    "Conditions",
     "Crash",
     "CrashSoon",
     "Cut",
     "Heal",
     "Isolate",
+    "Overlap",
     "Pause",
     "Propose",
+    "Reboot",
     "Restart",
     "Resume",
+    "SendSnapshot",
     "Step",
     "Throttle",
+    "Upgrade",
     "Wait",
     "calls",
     "faults",
@@ -83,6 +93,12 @@ __all__ = [
 SERVERS = 3
 #: Seconds for which an idle cluster is observed, to check that it sends few messages.
 REST = 5.0
+#: The times that a clock shows after a reboot, and its rates, within `Config.clock_drift_bound`.
+_CLOCKS = (0.0, 100.0, 86_400.0, 3_000_000.0)
+_RATES = (1.0, 0.995)
+_CONDITIONS = [Conditions(loss, other, other) for loss, other in product((0.02, 0.2), (0.1, 0.3))]
+#: From simultaneous calls to about one commit apart.
+_OVERLAPS = st.builds(Overlap, st.integers(2, 6), st.sampled_from([0.0, 0.001, 0.004]))
 
 
 #: A placeholder for a server name in a step. When the step is performed, the placeholder is
@@ -102,6 +118,8 @@ def _names(servers: int) -> SearchStrategy[str]:
 class _Run(Run):
     """Executes test steps, replacing the placeholder `LEADER` with the current leader's name."""
 
+    _is_overlapping = False
+
     def take(self, step: Step) -> None:
         """Perform a step.
 
@@ -112,18 +130,24 @@ class _Run(Run):
         found = {
             key: server for key in ("name", "source", "to") if getattr(step, key, None) == LEADER
         }
+        is_client = isinstance(step, Call | Propose)
+        self.cluster.counts["overlapping calls"] += is_client and self._is_overlapping
+        self._is_overlapping = is_client and bool(self._gaps)
         super().take(evolve(step, **found) if found else step)  # type: ignore[misc]
 
-    def hear(self) -> None:
-        """Match the new responses in the cluster's trace to the pending client calls.
-
-        Unlike the base class, this method also treats `RequestCompleted` events as responses.
-        """
-        for time, name, event in self.cluster.trace[self._seen :]:
-            if isinstance(event, RequestCompleted) and (name, event.request) in self._waiting:
-                asked = self._waiting.pop((name, event.request))
-                asked.returned, asked.answer = time, event.result
-        super().hear()
+    def finish(self, *, heals: bool = True) -> None:
+        cluster = self.cluster
+        if heals:
+            end_faults(cluster)
+            check_agreement(cluster)
+            check_rest(cluster, REST)
+            check_serving(cluster)
+            self.hear()
+        cluster.check_replicas()
+        cluster.counts["answered calls"] += sum(each.returned is not None for each in self.asked)
+        if currently_in_test_context():
+            for condition in +cluster.counts:
+                event(condition)
 
 
 def proposals(payloads: SearchStrategy[bytes]) -> SearchStrategy[Step]:
@@ -148,8 +172,9 @@ def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
     """Return a strategy for steps that inject a fault, end a fault, compact the logs, or wait."""
     names = _names(servers)
     return _one_of(
-        st.builds(Restart, names),
-        st.builds(Compact),
+        st.builds(Restart, names)
+        | st.builds(Reboot, names, st.sampled_from(_CLOCKS), st.sampled_from(_RATES)),
+        st.builds(Compact) | st.builds(SendSnapshot),
         st.builds(Isolate, names),
         st.builds(Crash, names)
         | st.builds(CrashSoon, names, st.integers(1, 8))
@@ -159,15 +184,71 @@ def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
         | st.builds(Resume, names)
         | st.builds(Throttle, names, st.sampled_from([None, 4000, 125_000])),
         st.builds(Wait, st.sampled_from([1.0, 5.0])),
+        st.sampled_from([Conditions(), *_CONDITIONS]) | _OVERLAPS,
     )
 
 
-def _one_of(*groups: SearchStrategy[Step]) -> SearchStrategy[Step]:
+def _one_of(*groups: SearchStrategy[Any]) -> SearchStrategy[Any]:
     """Return a strategy that chooses one of the strategies in `groups`, with equal probability.
 
     `st.one_of` would flatten nested alternatives, and so favour the groups that have more of them.
     """
+    if len(groups) == 1:
+        return groups[0]
     return st.integers(0, len(groups) - 1).flatmap(groups.__getitem__)
+
+
+@frozen
+class _Episode:
+    """Steps that enclose the next `length` items of a scenario.
+
+    A flat list of these shrinks much faster than nested lists of steps.
+    """
+
+    begin: Sequence[Step]
+    length: int = 0
+    end: Sequence[Step] = ()
+
+
+def _episodes(servers: int) -> SearchStrategy[Step | _Episode]:
+    """Return a strategy for faults, and for sequences that single faults would seldom form."""
+    names = [f"n{number}" for number in range(1, servers + 1)]
+    restarts = [_Episode([Compact(), Restart(name)]) for name in names]
+    lags = [
+        _Episode([Isolate(name), *election], length, [SendSnapshot()])
+        for election in ([], [Wait(1.0)], [Wait(3.0)])
+        for length in (1, 2, 4, 6)
+        for name in (*names, LEADER)
+    ]
+    crashes = [
+        _Episode([CrashSoon(name, outputs)], 1, [Restart(name)])
+        for outputs in (8, 1, 2, 3, 4, 6, 12, 16)
+        for name in names
+    ]
+    power_cut = _Episode([Overlap(servers + 1, 0.001)], 1, [*map(Restart, names), Wait(3.0)])
+    others = [Upgrade(), Upgrade(), Wait(15.0), power_cut, Wait(65.0)]
+    groups: list[Any] = [restarts, lags, lags, crashes, others]
+    return _one_of(faults(servers), *map(st.sampled_from, groups), _OVERLAPS, faults(servers))
+
+
+def _expanded(items: Iterable[Step | _Episode]) -> list[Step]:
+    steps: list[Step] = []
+    ends: dict[int, list[Step]] = {}
+    for position, item in enumerate(items):
+        episode = item if isinstance(item, _Episode) else _Episode([item])
+        ends.setdefault(position + episode.length, []).extend(episode.end)
+        steps += (*episode.begin, *ends.pop(position))
+    return [*steps, *chain(*ends.values())]
+
+
+def _setup(servers: int) -> SearchStrategy[Any]:
+    """Return a strategy for the first steps, which usually set the clocks and the links."""
+    names = [f"n{number}" for number in range(2, servers + 1)]
+    clocks = [
+        _Episode([*(Reboot(name, apart * at, rate) for at, name in enumerate(names, 1)), Wait(2.0)])
+        for apart, rate in product(_CLOCKS[1:], _RATES)
+    ]
+    return st.tuples(*(st.sampled_from([_Episode([]), *each]) for each in (clocks, _CONDITIONS)))
 
 
 def scenarios(
@@ -175,17 +256,23 @@ def scenarios(
 ) -> SearchStrategy[list[Step]]:
     """Return a strategy for lists of steps that interleave client calls with faults.
 
+    Most scenarios give each host its own clock, overlap calls, and lose, duplicate and reorder
+    messages. Many send a snapshot to a replica that has state.
+
     Args:
-        uses: Strategies for client steps: the results of `proposals` or `calls`, or custom
-            strategies. Each step is equally likely to be a client step or a fault. If `uses` is
-            empty, all steps come from the `faults` strategy.
+        uses: Strategies for client steps, which are about half of all steps: the results of
+            `proposals` or `calls`, or custom strategies.
         servers: The number of servers.
         steps_max: Maximum number of steps.
     """
-    steps = _one_of(_one_of(*uses), faults(servers)) if uses else faults(servers)
-    # A single list would have five steps on average, which is too few for most faults.
-    parts = [st.lists(steps, max_size=min(10, steps_max - at)) for at in range(0, steps_max, 10)]
-    return st.tuples(*parts).map(lambda drawn: [step for part in drawn for step in part])
+    items = _episodes(servers)
+    if uses:
+        use = _one_of(*uses)
+        items = _one_of(use, items, use)
+    # A single list would have five items on average, which is too few for most faults.
+    parts = [st.lists(items, max_size=min(12, steps_max)) for _ in range(0, steps_max, 10)]
+    setup = [_setup(servers)] if steps_max >= 3 * (servers + 1) else []
+    return st.tuples(*setup, *parts).map(lambda drawn: _expanded(chain(*drawn))[:steps_max])
 
 
 def play(
@@ -204,19 +291,19 @@ def play(
         heals: Whether to remove all faults after the last step and check that the cluster recovers.
 
     Raises:
-        InvariantBroken: An invariant is broken, or the cluster does not converge and become idle
-            after all faults are healed.
+        InvariantBroken: An invariant is broken, the replicas differ, or the cluster does not
+            converge and become idle after all faults are healed.
     """
+    if isinstance(scenario, Sequence) and not cluster.names:
+        cluster.withheld_versions += scenario.count(Upgrade())
     run = _begun(cluster, servers)
     for step in scenario:
         run.take(step)
-    if heals:
-        _recover(cluster)
-        run.hear()
+    run.finish(heals=heals)
     return run.asked
 
 
-def _begun(cluster: Cluster, servers: int) -> Run:
+def _begun(cluster: Cluster, servers: int) -> _Run:
     """Bootstrap `cluster` if it has no servers; return a `Run`, which applies test steps to it."""
     if not cluster.names:
         cluster.start(servers)
@@ -224,18 +311,12 @@ def _begun(cluster: Cluster, servers: int) -> Run:
     return _Run(cluster, refusals=[RaftError])
 
 
-def _recover(cluster: Cluster) -> None:
-    end_faults(cluster)
-    check_agreement(cluster)
-    check_rest(cluster, REST)
-
-
 class ClusterMachine(RuleBasedStateMachine):
     """A Hypothesis state machine whose rules inject faults; subclass it to add rules and checks.
 
         class CounterMachine(ClusterMachine):
             def make_cluster(self):
-                return Cluster(seed=1, application=Counter)
+                return Cluster(Counter, seed=1)
 
             @rule(payload=st.sampled_from([b"add", b"remove"]))
             def use(self, payload):
@@ -251,7 +332,7 @@ class ClusterMachine(RuleBasedStateMachine):
 
     servers = SERVERS
     cluster: Cluster
-    _run: Run | None = None
+    _run: _Run | None = None
 
     def make_cluster(self) -> Cluster:
         """Return a new cluster. Override this method to test your state machine or application."""
@@ -285,5 +366,4 @@ class ClusterMachine(RuleBasedStateMachine):
     def teardown(self) -> None:
         """End all faults, and check that the cluster recovers."""
         if self._run is not None:
-            _recover(self.cluster)
-            self._run.hear()
+            self._run.finish()

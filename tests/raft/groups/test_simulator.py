@@ -69,9 +69,14 @@ def test_a_custom_application_is_compared_between_replicas():
         def apply(self, index, command):
             return super().apply(index, command + b"%d" % next(numbers))
 
+    class Digested(Diverging):
+        state_digest = Ledger.snapshot
+
     GroupChaos(1, application=lambda: Ledger(), command=lambda _: b"same").play(10)  # noqa: PLW0108
-    with pytest.raises(InvariantBroken, match="different states") as caught:
+    with pytest.warns(UserWarning, match="state_digest"):
         GroupChaos(1, application=Diverging).play(10)
+    with pytest.raises(InvariantBroken, match=r"state at index \d+ differs") as caught:
+        GroupChaos(1, application=Digested).play(10)
     assert caught.value.__notes__[0].startswith("seed 1, at ")
 
 

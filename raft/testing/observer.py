@@ -1,0 +1,152 @@
+"""Observes the application inside a `raft.statemachine` server, and compares it with the others."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from typing import Any, TypeVar
+
+from raft.statemachine.applier import Applier
+from raft.statemachine.outputs import Apply, Query, Restore, Task
+from raft.testing.answers import Answers, ask_for_digest, digest_of
+from raft.testing.invariants import InvariantBroken
+
+T = TypeVar("T")
+
+
+def find_part(machine: object, kind: type[T]) -> T | None:
+    """Return the `kind` that a user's server is, or holds at most two attributes deep."""
+    level = [machine]
+    for _ in range(3):
+        for part in level:
+            if isinstance(part, kind):
+                return part
+        level = [value for part in level for value in _parts(part)]
+    return None
+
+
+def _parts(holder: object) -> Iterator[object]:
+    if hasattr(holder, "poll"):  # excludes applications
+        slots = [name for base in type(holder).__mro__ for name in vars(base).get("__slots__", ())]
+        for name in (*getattr(holder, "__dict__", ()), *slots):
+            yield getattr(holder, name, None)
+
+
+class Observer:
+    """Reports one process's results and digests, whichever driver runs its `Applier`.
+
+    Args:
+        name: The server's name.
+        applier: The server's applier.
+        answers: Returns the record that the replicas share; None if this one is not compared.
+    """
+
+    def __init__(self, name: str, applier: Applier, answers: Callable[[], Answers | None]) -> None:
+        self.name, self.applier, self._answers = name, applier, answers
+        self._restore = f"restored a checkpoint at index {applier.index}" if applier.index else ""
+        self._failure: InvariantBroken | None = None
+        # The driver may hold references to the applier, so it cannot be replaced by a wrapper.
+        applier.__class__ = _observed(type(applier), self)
+
+    def answers(self) -> Answers | None:
+        """Return the shared record, if this replica's state must equal the others' by now.
+
+        Before the first command, a replica may still adopt the leader's initial data.
+        """
+        answers, applier = self._answers(), self.applier
+        if answers is None or applier.halted is not None or applier.index < answers.first_command:
+            return None
+        answers.restores[self.name] = self._restore
+        return answers
+
+    def fail(self, difference: str) -> None:
+        """Raise the first difference, again if the driver has caught it."""
+        if difference and self._failure is None:
+            self._failure = InvariantBroken("state-machine-safety", difference)
+        if self._failure is not None:
+            raise self._failure
+
+    def executing(self, index: int) -> None:
+        if answers := self._answers():
+            answers.first_command = min(answers.first_command, index)
+
+    def applied(self, index: int, result: object) -> None:
+        if answers := self.answers():
+            self.fail(answers.differ(self.name, index, result))
+            self.compare()
+
+    def ran(self, task: Task, result: object, before: int) -> None:  # noqa: ARG002
+        """Check the state after a task, which began at the applied index `before`."""
+        if isinstance(task, Restore) and self.applier.index > before:
+            self._restore = f"restored a snapshot at index {self.applier.index}"
+        if isinstance(task, Apply | Restore):
+            self.compare()
+        else:
+            self.compare("after a query, " if isinstance(task, Query) else "after a snapshot, ")
+
+    def compare(self, when: str = "") -> None:
+        if answers := self.answers():
+            application, index = self.applier.application, self.applier.index
+            values = {"digest": digest_of(application)} if self.has_digest else {}
+            values["next deadline"] = self.applier._next_deadline()  # noqa: SLF001
+            for what, value in values.items():
+                found = answers.state_differs(self.name, index, value, what)
+                self.fail(found and when + found)
+
+    @property
+    def has_digest(self) -> bool:
+        return bool(self.applier.digested) or self.applier.digest is not None
+
+    def snapshot(self) -> bytes:
+        """Return the application's own part of a snapshot."""
+        return b"".join(self.applier._application_chunks(self.applier.control))  # noqa: SLF001
+
+    def chunks(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
+        """Return what the application restores."""
+        return chunks
+
+    def committing(self) -> None:
+        """Called when the application has changed its state, but has not saved the checkpoint."""
+
+    def finish(self) -> None:
+        self.fail("")
+        self.compare()
+
+
+def check_final_states(observers: Iterable[Observer]) -> None:
+    """Compare the replicas' digests, or warn if they have none and their snapshots differ."""
+    snapshots: dict[int, set[bytes]] = {}
+    for observer in observers:
+        observer.finish()
+        if observer.answers() and not observer.has_digest:
+            snapshots.setdefault(observer.applier.index, set()).add(observer.snapshot())
+    if any(len(found) > 1 for found in snapshots.values()):
+        ask_for_digest()
+
+
+def _observed(base: Any, observer: Observer) -> Any:
+    class Observed(base):  # type: ignore[misc]
+        __slots__ = ()
+
+        def apply(self, index: int, entry: bytes) -> Any:
+            result = super().apply(index, entry)
+            observer.applied(index, result)
+            return result
+
+        def run(self, task: Task) -> Any:
+            before = self.index
+            result = super().run(task)
+            observer.ran(task, result, before)
+            return result
+
+        def _execute(self, index: int, command: bytes) -> Any:
+            observer.executing(index)
+            return super()._execute(index, command)
+
+        def _restore_application(self, chunks: Iterator[bytes], *others: Any) -> None:
+            super()._restore_application(observer.chunks(chunks), *others)
+
+        def _advance(self, index: int) -> None:
+            observer.committing()
+            super()._advance(index)
+
+    return Observed
