@@ -58,6 +58,7 @@ def test_a_change_is_known_after_a_power_failure(hosts):
     hosts.settle().run(1)
     for name in "abd":
         hosts.crash(name)
+    hosts.messages.clear()
     for name in "bd":  # a majority of the new voters only
         hosts.start(name)
     hosts.run(10)
