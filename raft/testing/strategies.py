@@ -237,7 +237,7 @@ def _expanded(items: Iterable[Step | _Episode]) -> list[Step]:
     for position, item in enumerate(items):
         episode = item if isinstance(item, _Episode) else _Episode([item])
         ends.setdefault(position + episode.length, []).extend(episode.end)
-        steps += (*episode.begin, *ends.pop(position))
+        steps += (*episode.begin, *ends.pop(position, ()))
     return [*steps, *chain(*ends.values())]
 
 
