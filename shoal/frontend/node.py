@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Hashable
+from functools import partial
 from itertools import compress
 from typing import Any, Final, TypeVar, cast
 
@@ -72,12 +73,10 @@ class FrontendNode(EmbeddedNode):
 
     def _copy_changed(self) -> None:
         if not self._will_report:
-            self._will_report = self.defer(self._report_change)
+            self._will_report = self.defer(partial(self.copy.read_gate.run, self._report_change))
 
     def _report_change(self) -> None:
         self._will_report = False
-        if self._store.is_deleting:  # the replica reports again afterwards
-            return
         if self._moved is not None:
             self._moved.set()
             self._moved = None
@@ -97,11 +96,6 @@ class FrontendNode(EmbeddedNode):
     @property
     def problem(self) -> str:
         return self._store.machine.problem
-
-    @property
-    def is_deleting(self) -> bool:
-        """Whether reading `copy` could complete a large deletion in one long step."""
-        return self._store.is_deleting
 
     @property
     def leads(self) -> bool:
@@ -201,19 +195,14 @@ class FrontendNode(EmbeddedNode):
         """Wait until the local replica has applied every write acknowledged before the call."""
         # Another server may respond if this server currently has no known leader.
         index = int.from_bytes(await self.send_read(b""), "big")
-        await self.until(lambda: self.copy.index >= index and not self.is_deleting)
-
-    async def until_readable(self) -> None:
-        """Wait while `is_deleting`."""
-        await self.until(lambda: not self.is_deleting)
+        await self.until(lambda: self.copy.index >= index)
+        await self.copy.read_gate.wait()
 
     async def in_turn(self, source: Hashable, read: Callable[[], T]) -> T:
         """Call `read` when it is the turn of `source`, and no large deletion is in progress."""
-        turns = loop_turns()
-        while not (
-            found := await turns.call(source, lambda: () if self.is_deleting else (read(),))
-        ):
-            await self.until_readable()
+        turns, gate = loop_turns(), self.copy.read_gate
+        while not (found := await turns.call(source, lambda: (read(),) if gate.is_open else ())):
+            await gate.wait()
         return found[0]
 
     async def until(self, holds: Callable[[], bool]) -> None:

@@ -101,10 +101,6 @@ class FrontendReplica(Replica):
         size_before = self.size - self.size_since
         return self.size_since > max(LOG_SIZE, size_before)
 
-    def follow_deletion(self) -> Iterator[None]:
-        self.changed()
-        return iter(())
-
     def store_part(self, data: bytes) -> bytes:
         """Skip the subclass's header, which follows its length in eight bytes."""
         return data[8 + int.from_bytes(data[:8], "big") :]

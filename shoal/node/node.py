@@ -366,11 +366,13 @@ class _NodeStore(ShoalBackend):
             if store is None or store.raft.role is not raft.Role.LEADER:
                 swept = None
                 continue
+            await store.replica.read_gate.wait()
             found = store.replica.store.query(_RECIPE_KEYS)
             index = found.index if isinstance(found, CountOk) else None
             if index is None or index != swept:
                 with suppress(ShoalError):
                     is_complete = await sweep_lock_keys(self)
+                    await store.replica.read_gate.wait()
                     if store.replica.store.range(BARRIERS, limit=1).keys:
                         await sweep_barriers(self)
                     swept = index if is_complete else None

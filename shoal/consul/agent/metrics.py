@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 from raft import Role
 from shoal import platforms
 from shoal.consul.agent.servers import consensus
-from shoal.consul.agent.state_client import until_readable
 from shoal.consul.state.tree import path
 from shoal.metrics import Distribution, Family, counter, gauge, render, summary
 from shoal.metrics.families import Labels
@@ -132,7 +131,7 @@ async def _figures(agent: Agent) -> list[Family]:
     """Return all of the agent's gauges and counters, except the `process_*` metrics."""
     figures = [*_gossip(agent), *_runtime(agent)]
     if (replica := agent.node.replica_here) is not None:
-        await until_readable(replica)
+        await replica.read_gate.wait()
         figures += [*_raft(agent), *_state(agent), *await _autopilot(agent)]
     counts = agent.telemetry.counts.items()
     return figures + [counter(name, agent.telemetry.help[name], count) for name, count in counts]

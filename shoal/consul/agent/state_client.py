@@ -121,7 +121,7 @@ class StateClient:
                 await self._hold(partial(replica.admits, call))
             if replica is not None and acl_precheck.is_needed(replica, token):
                 await self._by_quorum.join()
-                await until_readable(replica)
+                await replica.read_gate.wait()
                 if (refused := acl_precheck.refusal(replica, call)) is not None:
                     return cast("T", refused)
             # An HTTP/1.1 connection has one request at a time, so each write is its own source.
@@ -245,7 +245,7 @@ class StateClient:
             raise ConsulError(500, NO_LEADER) from None
         except ShoalError as error:
             raise ConsulError(500, f"rpc error making call: {error}") from error
-        await until_readable(replica)
+        await replica.read_gate.wait()
         version = None if lookup is None else replica.generation(call)
         if lookup is not None and (found := lookup(version)) is not None:
             found = Found(found.value, found.index, found.watch, replica.store.applied_index)
@@ -288,12 +288,6 @@ class StateClient:
             await self._node.requests.read(data, kind=RequestKind.WAIT, timeout=within + 1)
         except ShoalError:
             await asyncio.sleep(min(within, 0.1))  # the next read raises if the error persists
-
-
-async def until_readable(replica: ConsulReplica) -> None:
-    """Wait while a read would complete a large deletion in one long step."""
-    while replica.is_deleting:  # noqa: ASYNC110 - rare and short
-        await asyncio.sleep(_HOLD_INTERVAL)
 
 
 def _decode(answer: bytes, mode: str, lookup: Lookup | None) -> Reply:

@@ -27,8 +27,7 @@ async def save(agent: Agent, request: Request) -> Response:
         with data as writer:
             replica = agent.node.replica_here
             assert replica is not None
-            # While a large deletion runs, the next piece would complete it in one step.
-            pieces = iter(lambda: b"" if replica.is_deleting else next(writer, None), None)
+            pieces = iter(lambda: next(writer, None) if replica.read_gate.is_open else b"", None)
             data = b"".join([piece async for piece in in_turns(pieces)])
     meta = {
         "Version": 1,

@@ -137,11 +137,6 @@ class ConsulReplica(Replica):
         self._invalidation: Callable[[], object] | None = None
         self._restoring: Steps[bytes] | None = None
 
-    @property
-    def is_deleting(self) -> bool:
-        """Whether a read would complete a large deletion in one long step."""
-        return self._pending is not None
-
     def follow_deletion(self) -> Iterator[None]:
         changes, invalidate = self._pending, self._invalidation
         self._pending = self._invalidation = None

@@ -76,7 +76,7 @@ class Backend:
         self.node = node
         self.settings = settings
         self.quota = settings.quota_backend_bytes or QUOTA
-        self._known_size = self.copy.state.usage.size  # at the last periodic check
+        self._known_size = self.size  # at the last periodic check
         self._acknowledged = 0  # the highest revision in a response to a client
         self.tokens = Tokens(lambda: self.users, settings.auth_token_ttl)
         self._by_certificate = settings.client_cert_auth
@@ -112,7 +112,10 @@ class Backend:
     @property
     def size(self) -> int:
         """The size of the database in bytes."""
-        return self._known_size if self.node.is_deleting else self.copy.state.usage.size
+        return self.copy.read_gate.latest(self._measure, 0)
+
+    def _measure(self) -> int:
+        return self.copy.state.usage.size
 
     @property
     def users(self) -> Users:
@@ -259,8 +262,7 @@ class Backend:
                     await self.node.until(lambda: self.etcd.revision >= wanted)
             except TimeoutError:
                 self._acknowledged = 0
-        if self.node.is_deleting:
-            await self.node.until_readable()
+        await self.copy.read_gate.wait()
 
     async def do(self, method: str, caller: Caller, **fields: Any) -> Any:
         """Execute the gRPC method `method` through the Raft log, on behalf of `caller`.

@@ -41,6 +41,7 @@ async def compact_always(backend: Backend, retention: Retention) -> None:
     past = deque([(clock(), backend.etcd.revision)])
     while True:
         await asyncio.sleep(pause)
+        await backend.copy.read_gate.wait()
         now, newest = clock(), backend.etcd.revision
         revision = newest - retention.revisions
         if retention.seconds:

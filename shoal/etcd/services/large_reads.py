@@ -57,7 +57,7 @@ def is_large(backend: Backend, request: Any) -> bool:
             return False
     elif not has_low_limit:
         return True  # the keys may have been deleted since
-    if backend.node.is_deleting:
+    if not backend.copy.read_gate.is_open:
         return True  # a large read waits for the deletion
     # At a past revision, the store reads the whole range to count the keys, whatever the limit.
     start, end = bounds(request.key, request.range_end)

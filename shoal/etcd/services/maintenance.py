@@ -98,8 +98,8 @@ class Maintenance:
         revision = parsed(pb.HashKVRequest, message).revision or header.revision
         response = pb.HashKVResponse(
             header=header,
-            hash=await checksum(self._backend, revision),
             compact_revision=etcd.compacted_revision or -1,
+            hash=await checksum(self._backend, revision),
         )
         return encoded(response)
 

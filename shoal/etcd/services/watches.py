@@ -64,7 +64,7 @@ class Watching:
         """
         while True:
             await asyncio.sleep(interval)
-            await self._backend.node.until_readable()
+            await self._backend.copy.read_gate.wait()
             self._backend.etcd.pass_time(asyncio.get_running_loop().time())
             self.changed()
 
@@ -76,6 +76,7 @@ class Watching:
 
         Yield a function that returns the watch's next response.
         """
+        await self._backend.copy.read_gate.wait()
         stream, wakeup = self._backend.etcd.watch(), asyncio.Event()
 
         async def next_response() -> WatchResponse:

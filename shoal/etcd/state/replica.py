@@ -83,7 +83,6 @@ class EtcdReplica(FrontendReplica):
     def follow_deletion(self) -> Iterator[None]:
         yield from self.state.usage.updating()
         yield from self.state.etcd.distributing()
-        yield from super().follow_deletion()
 
     def _prepare_for(self, store: Store) -> Iterator[None]:
         return self.state.usage.recounting(store)

@@ -50,7 +50,7 @@ async def answer_page(
         trouble = alarm or await _trouble(backend, is_local=is_local)
         return web.Response(text=f"{trouble or 'ok'}\n", status=503 if trouble else 200)
     if request.path == "/metrics":
-        await backend.node.until_readable()
+        await backend.copy.read_gate.wait()
         try:
             return web.Response(body=metrics().encode(), headers={"Content-Type": CONTENT_TYPE})
         except ShoalError as error:

@@ -37,7 +37,7 @@ class LocalClient:
         """Return whether the local replica can serve this kind of read without waiting."""
         if self._is_over or not self._machine.takes_part or self._store.machine.problem:
             return False
-        if self._store.is_deleting:
+        if not self._store.replica.read_gate.is_open:
             return False
         return kind is RequestKind.STALE or (kind is RequestKind.READ and self._store.is_alone)
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Callable
+from functools import partial
 from itertools import count
 from math import inf
 from typing import Final, NamedTuple, TypeAlias
@@ -21,8 +21,8 @@ from kvstore.entry import MOD_REVISION
 from kvstore.keys import prefix_end
 from kvstore.lanes import UNTIL_MAX, common_prefix, lanes
 from kvstore.results import CountOk
-from kvstore.store import Store
 from shoal.node.server.watches import PendingWatches, Reply
+from shoal.node.state.replica import Replica
 from shoal.node.wire.responses import Answer, Done
 from shoal.node.wire.watch_messages import WAIT_MAX, Cursor, decode_wait, encode_watch
 
@@ -55,8 +55,8 @@ class _Group:
 class ClaimWaiters:
     """The waiting clients of one server. Those that wait for the same keys share one watch."""
 
-    def __init__(self, watches: PendingWatches, store: Callable[[], Store]) -> None:
-        self._watches, self._store = watches, store
+    def __init__(self, watches: PendingWatches, replica: Replica) -> None:
+        self._watches, self._replica = watches, replica
         self._loop = asyncio.get_running_loop()
         self._numbers = count(1 << 60)  # above those of `PendingWatches`
         self._groups: dict[_Prefixes, _Group] = {}
@@ -91,6 +91,7 @@ class ClaimWaiters:
         if not group.waiters:
             del self._groups[group.prefixes]
             self._watches.forget(group.watch)
+            self._replica.read_gate.cancel(group)
             if group.timer is not None:
                 group.timer.cancel()
 
@@ -103,7 +104,7 @@ class ClaimWaiters:
         self.forget(number)
 
     def _wake(self, number: int, workers: int) -> None:
-        revision = self._store().revision
+        revision = self._replica.store.revision
         self._answer(number, Done(encode_result(CountOk(workers, revision, revision))))
 
     def _changed(self, group: _Group, answer: Answer) -> None:
@@ -115,6 +116,9 @@ class ClaimWaiters:
                 self._answer(number, answer)
 
     def _offer(self, group: _Group) -> None:
+        self._replica.read_gate.run(partial(self._offer_now, group), group)
+
+    def _offer_now(self, group: _Group) -> None:
         """Wake clients for the free keys; the others wait for a change or for a key's time."""
         woken, due = self._assign(group)
         for number, workers in woken.items():
@@ -125,13 +129,13 @@ class ClaimWaiters:
             group.timer.cancel()
         group.timer = None if due == inf else self._loop.call_at(due + 0.001, self._offer, group)
         if not group.watch:
-            prefix, cursor = common_prefix(group.command), Cursor(self._store().revision + 1)
+            prefix, cursor = common_prefix(group.command), Cursor(self._replica.store.revision + 1)
             request = encode_watch(prefix, prefix_end(prefix), cursor, WAIT_MAX)
             group.watch = self._watches.watch(request, lambda it: self._changed(group, it))
 
     def _assign(self, group: _Group) -> tuple[dict[int, int], float]:
         """Return how many workers each client should wake, and when to check again."""
-        state, now, waiters = self._store().state, self._loop.time(), group.waiters
+        state, now, waiters = self._replica.store.state, self._loop.time(), group.waiters
         earlier, group.offers = group.offers, {}
         woken: Counter[int] = Counter()
         due, overdue = inf, 0

@@ -30,7 +30,6 @@ class PendingReads:
         self._turns = loop_turns()
         self._reads: dict[int, tuple[bytes, Reply, Hashable]] = {}
         self._begun: dict[int, Steps[Answer]] = {}
-        self.delayed: list[int] = []
 
     def add(self, number: int, data: bytes, reply: Reply, source: Hashable) -> None:
         """Register a read, which waits for `start` or `confirmed`."""
@@ -47,12 +46,6 @@ class PendingReads:
         if (read := self._reads.get(number)) is not None:
             self._turns.run(read[2], partial(self._serve, number))
 
-    def resume(self) -> None:
-        """Start the reads that a deletion has delayed."""
-        delayed, self.delayed = self.delayed, []
-        for number in delayed:
-            self.start(number)
-
     def forget(self, number: int) -> bool:
         self._begun.pop(number, None)
         return self._reads.pop(number, None) is not None
@@ -61,8 +54,9 @@ class PendingReads:
         if (read := self._reads.get(number)) is None:
             return
         store, (data, reply, source) = self._store, read
-        if store.is_deleting and not _is_unaffected(store.replica, data):
-            self.delayed.append(number)
+        gate = store.replica.read_gate
+        if not gate.is_open and not _is_unaffected(store.replica, data):
+            gate.run(partial(self.start, number), number)
             return
         steps = self._begun.pop(number, None) or store.replica.querying(data)
         try:

@@ -128,8 +128,7 @@ class StoreServer:
         self._deferred: list[Callable[[], None]] = []
         self._conditions: dict[asyncio.Future[None], Callable[[], bool]] = {}
         self._waiting: dict[int, Reply] = {}
-        # The watches and blocking queries that wait for the end of a large deletion.
-        self._delayed: dict[int, tuple[int, bytes, Reply]] = {}
+        self._gate = self._store.replica.read_gate
         self._relayed: dict[int, asyncio.Task[None]] = {}
         self._relay_numbers = count(_RELAYED)
         self._writes = PendingWrites(self._store.raft, self._execute)
@@ -140,7 +139,7 @@ class StoreServer:
             lambda: max(self._store.machine.applied_index, self._store.replica.store.applied_index),
             lambda: self._store.raft.leader is not None,
         )
-        self._claim_waiters = ClaimWaiters(self._watches, lambda: self._store.replica.store)
+        self._claim_waiters = ClaimWaiters(self._watches, self._store.replica)
         self._server: asyncio.Server | None = None
         self.objects: Objects = NoObjects()
 
@@ -227,8 +226,9 @@ class StoreServer:
         if not self._machine.takes_part or (store.machine.problem and _needs_state(kind, data)):
             self._loop.call_soon(reply, store.refusal or self._absence())
             return 0
-        if store.is_deleting and kind in (RequestKind.WAIT, RequestKind.WATCH):
-            self._delayed[number := next(self._relay_numbers)] = kind, data, reply
+        if not self._gate.is_open and kind in (RequestKind.WAIT, RequestKind.WATCH):
+            number = next(self._relay_numbers)
+            self._gate.run(partial(self._resubmit, kind, data, reply), number)
             return number
         self.schedule_flush()
         data, reply = self.objects.intercept(kind, data, reply)
@@ -251,20 +251,11 @@ class StoreServer:
             return 0
         return number
 
-    def _answer_waiting(self) -> None:
-        if self._store.is_deleting:
-            return
-        if self._reads.delayed:
-            self._reads.resume()
-        if self._delayed:
-            delayed, self._delayed = self._delayed, {}
-            for kind, data, reply in delayed.values():
-                try:
-                    self.submit(kind, data, reply)
-                except WireError as error:
-                    reply(Refused(str(error)))
-        self._store.has_advanced = False
-        self._watches.answer()
+    def _resubmit(self, kind: int, data: bytes, reply: Reply) -> None:
+        try:
+            self.submit(kind, data, reply)
+        except WireError as error:
+            reply(Refused(str(error)))
 
     def _execute(self, data: bytes, reply: Reply) -> None:
         now = self._loop.time()
@@ -325,6 +316,7 @@ class StoreServer:
 
     def forget(self, number: int) -> None:
         """Stop waiting to respond to the request `number`, whose response is no longer needed."""
+        self._gate.cancel(number)
         if number < 0:
             self._claim_waiters.forget(-number)
         elif number in self._relayed:
@@ -333,7 +325,7 @@ class StoreServer:
             pass
         elif number in self._waiting:
             self._waiting[number] = lambda _: None
-        elif self._delayed.pop(number, None) is None:
+        else:
             self._writes.forget(number)
 
     # --- the state machine
@@ -436,19 +428,18 @@ class StoreServer:
             while True:
                 while (output := store.poll()) is not None:
                     self.take(output)
-                if not self._deferred:
+                if self._deferred:
+                    self._deferred.pop(0)()
+                elif self._gate.waiting and self._gate.is_open:
+                    self._gate.release()
+                else:
                     break
-                self._deferred.pop(0)()
             if self._is_member_due:
                 self._is_member_due = False
                 self._pump()
-            if (
-                store.has_advanced
-                or not self._watches.is_idle
-                or self._delayed
-                or self._reads.delayed
-            ):
-                self._answer_waiting()
+            if (store.has_advanced or not self._watches.is_idle) and self._gate.is_open:
+                store.has_advanced = False
+                self._watches.answer()
             self.objects.flush()
         finally:
             self._is_scheduled = False

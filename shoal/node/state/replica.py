@@ -55,6 +55,7 @@ from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0
 from shoal.errors import ShoalError
 from shoal.node.state.cached_responses import LARGE, completed, shortened
 from shoal.node.state.digests import PendingDigest
+from shoal.node.state.read_gate import ReadGate
 from shoal.node.state.versions import COMPLETE, upgraded
 from shoal.node.state.versions import VERSIONS as VERSIONS  # noqa: PLC0414
 from shoal.node.wire.batches import RESULT_BYTES, decode_batch, encode_batch
@@ -109,7 +110,7 @@ class Replica(SessionState):
     """One server's replica of the key-value store and of the Raft client sessions.
 
     Attributes:
-        store: The key-value store. Callers may read the store, but must not modify it directly.
+        store: The key-value store. Callers may read it through `read_gate`, but not modify it.
         sessions: The Raft client sessions, with the responses that clients have not acknowledged.
         index: The index of the last applied entry.
         version: The store version in force.
@@ -127,6 +128,7 @@ class Replica(SessionState):
     __slots__ = (
         "_prepared",
         "pending_digest",
+        "read_gate",
         "remaining",
         "rules",
         "store",
@@ -151,6 +153,7 @@ class Replica(SessionState):
     def __init__(self) -> None:
         super().__init__({STORE: (min(VERSIONS), max(VERSIONS)), COMPLETE: (1, 1)})
         self.store = Store()
+        self.read_gate = ReadGate()
         self.version = 1
         self.rules = VERSIONS[1]
         self.digested.add(STORE)

@@ -167,7 +167,6 @@ class ReplicatedStore:
             self._covered = self.raft.snapshot.index
             self.watches = Watches(self.replica.store)
         self._applier = StepwiseApplier(self.replica, self.watches)
-        self._sizes, self._key_count = Sizes(0, None, 0, 0, 0, 0), 0
 
     # --- the sans-I/O interface
 
@@ -393,14 +392,12 @@ class ReplicatedStore:
 
     @property
     def sizes(self) -> Sizes:
-        """What this server holds. Before store version 2, this takes time for each key.
+        """What this server holds. Before store version 2, this takes time for each key."""
+        return self.replica.read_gate.latest(self._measure, Sizes(0, None, 0, 0, 0, 0))
 
-        While `is_deleting`, this and `key_count` keep their last values.
-        """
-        if self.is_deleting:
-            return self._sizes
+    def _measure(self) -> Sizes:
         store, snapshot = self.replica.store, self.raft.snapshot
-        self._sizes = Sizes(
+        return Sizes(
             data=store.usage()[1],
             quota=quota_of(store),
             history=store.history_size,
@@ -408,19 +405,14 @@ class ReplicatedStore:
             log=self.raft.log_size,
             snapshot=0 if snapshot is None else snapshot.size,
         )
-        return self._sizes
 
     @property
     def key_count(self) -> int:
         """The number of keys, without Shoal's internal keys."""
-        if not self.is_deleting:
-            self._key_count = self.replica.store.count("")
-        return self._key_count
+        return self.replica.read_gate.latest(self._count_keys, 0)
 
-    @property
-    def is_deleting(self) -> bool:
-        """Whether a large deletion is in progress, which a direct read may complete in one step."""
-        return self._applier.is_deleting
+    def _count_keys(self) -> int:
+        return self.replica.store.count("")
 
     @property
     def is_alone(self) -> bool:
@@ -551,7 +543,7 @@ class ReplicatedStore:
         The expiry timer runs only on the leader.
         """
         raft, expiry = self.raft, self._expiry
-        if self._applier.is_deleting:
+        if not self.replica.read_gate.is_open:
             expiry.due, self._has_applied = None, True
             return
         if raft.role is not _LEADER:

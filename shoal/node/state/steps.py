@@ -42,17 +42,11 @@ class _Step:
 
 
 class StepwiseApplier:
-    """Applies entries to a replica and its watches.
-
-    Attributes:
-        is_deleting: Whether a large deletion is incomplete in the store or in the watches. Using
-            either meanwhile is correct, but can complete the deletion in one long step.
-    """
+    """Applies entries to a replica and its watches."""
 
     def __init__(self, replica: Replica, watches: Watches) -> None:
         self._replica = replica
         self._watches = watches
-        self.is_deleting = False
 
     def apply(self, entries: Entries) -> Steps[object]:
         """Yield between steps, and return what `Replica.apply_entries` would."""
@@ -86,7 +80,8 @@ class StepwiseApplier:
 
     def _completing(self) -> Steps[bytes | None]:
         """Do the work that the last entry has left; return the result of `Replica.remaining`."""
-        replica, response, self.is_deleting = self._replica, None, True
+        replica, response = self._replica, None
+        replica.read_gate.is_open = False
         store = replica.store
         try:
             while replica.remaining is not None:
@@ -104,7 +99,7 @@ class StepwiseApplier:
                 yield from islice(self._watches.distributing(), 0, None, 2 * _SLICES)
             yield from islice(replica.follow_deletion(), 0, None, 2 * _SLICES)
             if not store.busy:
-                self.is_deleting = False
+                replica.read_gate.is_open = True
                 return response
 
 

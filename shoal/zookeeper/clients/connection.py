@@ -237,7 +237,7 @@ class Connection(asyncio.Protocol):
             self._sessions.heard(self._grant.session)
             self.traffic.last_request = packet[: _HEAD.size]
             is_free = self._work is None and self._has_room and not self._queue
-            is_free = is_free and self._turns.is_open and not self._sessions.node.is_deleting
+            is_free = is_free and self._turns.is_open and self._sessions.copy.read_gate.is_open
             if is_free and len(packet) >= _HEAD.size and self._authentication.is_sufficient:
                 xid, op = _HEAD.unpack_from(packet)
                 if op in _LOCAL and not (
@@ -318,8 +318,8 @@ class Connection(asyncio.Protocol):
         elif op in CHANGES:
             self._write()
         elif op in _LOCAL:
-            if self._sessions.node.is_deleting:
-                self._start(self._sessions.node.until_readable())
+            if not self._sessions.copy.read_gate.is_open:
+                self._start(self._sessions.copy.read_gate.wait())
             elif not self._turns.is_open:
                 self._awaits_turn = True
                 self._turns.run(self, self._take_turn)
@@ -483,7 +483,7 @@ class Connection(asyncio.Protocol):
                 else:
                     grant, password = await sessions.open(timeout)
             await sessions.wait_for_upgrade()
-            await sessions.node.until_readable()
+            await sessions.copy.read_gate.wait()
         finally:
             sessions.handshakes.discard(self)
         if grant is None or grant.session not in sessions.copy.passwords:

@@ -30,7 +30,6 @@ class Figures:
         self.settings = settings
         self._tls = tls
         self._began = time.monotonic()
-        self._known = 0, 0, 0  # reported again during a large deletion
 
     @property
     def mode(self) -> str:
@@ -53,11 +52,12 @@ class Figures:
 
     def _totals(self) -> tuple[int, int, int]:
         """Return the znodes, their bytes and the ephemeral ones."""
-        if not self.sessions.node.is_deleting:
-            copy = self.sessions.copy
-            owned = sum(map(copy.store.state.sessions.key_count, map(session_id, copy.passwords)))
-            self._known = *copy.zookeeper.usage.of("/"), owned // 2  # a znode has two such keys
-        return self._known
+        return self.sessions.copy.read_gate.latest(self._count, (0, 0, 0))
+
+    def _count(self) -> tuple[int, int, int]:
+        copy = self.sessions.copy
+        owned = sum(map(copy.store.state.sessions.key_count, map(session_id, copy.passwords)))
+        return *copy.zookeeper.usage.of("/"), owned // 2  # a znode has two such keys
 
     @property
     def ephemerals(self) -> dict[int, tuple[str, ...]]:

@@ -30,7 +30,7 @@ def command_page(figures: Figures, path: str) -> Page:
         found["error"] = f"Unknown command: {name}"
     elif name not in _ALWAYS and not figures.sessions.is_serving:
         found["error"] = "This ZooKeeper instance is not currently serving requests"
-    elif name == "dump" and figures.sessions.node.is_deleting:
+    elif name == "dump" and not figures.sessions.copy.read_gate.is_open:
         found["error"] = DELETING
     else:
         found = _PAGES[name](figures) | found

@@ -342,14 +342,14 @@ class Sessions:
             self.end()
         elif not self.accepts_handshakes:
             self._end_handshakes()
-        if self.node.is_deleting:
+        if not self.copy.read_gate.is_open:
             for client in self.clients.values():
                 client.answer_ping()
         if self._heard:
             # Do not wait for earlier renewals, because a slow disk must not delay the next renewal.
             self._propose(RENEW, tuple(self._heard))
             self._heard = {}
-        if self.node.leads and not self.node.is_deleting:
+        if self.node.leads and self.copy.read_gate.is_open:
             self._configure()
             self._delete_expired_nodes(now)
             self._check_quotas(now)

@@ -35,7 +35,7 @@ def answer_word(figures: Figures, word: str) -> str:
         return ""
     if word not in {"ruok", "conf", "envi"} and not figures.sessions.is_serving:
         return "This ZooKeeper instance is not currently serving requests\n"
-    if word == "dump" and figures.sessions.node.is_deleting:
+    if word == "dump" and not figures.sessions.copy.read_gate.is_open:
         return f"{DELETING}\n"
     return "".join(_WORDS[word](figures))
 

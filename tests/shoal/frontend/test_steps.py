@@ -9,6 +9,8 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
+from itertools import product
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
@@ -18,7 +20,7 @@ import pytest
 from kazoo.client import KazooClient
 
 import shoal.sync
-from kvstore import DeleteRange, Put
+from kvstore import DeleteRange, Put, Store
 from kvstore.dialects.etcd import watches
 from kvstore.dialects.zookeeper.draft import Draft
 from kvstore.snapshots.snapshot import SnapshotReader
@@ -31,6 +33,7 @@ from shoal.etcd.state.replica import EtcdReplica
 from shoal.etcd.state.requests import encode_request
 from shoal.etcd_api import translation
 from shoal.node.state.replica import PENDING
+from shoal.zookeeper.clients.words import _WORDS
 from shoal.zookeeper.state.replica import ZookeeperReplica
 from shoal.zookeeper.wire.requests import Entry
 from tests.shoal.logs.record import compared
@@ -118,6 +121,96 @@ def test_etcd(forced, way):
             assert events.result() == KEYS
 
     assert counts == {len(KEYS), 0}
+    assert forced == [0]
+
+
+@contextmanager
+def during_a_deletion(monkeypatch, delete):
+    """Pause the deletion that `delete` starts; yield a function that starts a request."""
+    begun, futures = threading.Event(), []
+    with ThreadPoolExecutor(64) as pool, monkeypatch.context() as patch:
+        patch.setattr(Store, "resume", lambda _: begun.set())
+        futures.append(pool.submit(delete))
+        assert begun.wait(30)
+        yield lambda *arguments: futures.append(pool.submit(*arguments))
+        time.sleep(1.5)  # the requests arrive, and periodic tasks run
+    for future in futures:
+        future.result()
+
+
+def test_no_etcd_request_or_timer_completes_a_deletion(forced, monkeypatch):
+    old = {"key": encoded("old/"), "range_end": encoded("old0")}
+    bodies = {
+        "kv/range": old | {"revision": 2},
+        "kv/txn": {"success": [{"request_range": old | {"serializable": True}}]},
+        "kv/put": {"key": encoded("new")},
+        "lock/lock": {"name": encoded("lock"), "lease": 7},
+        "lease/timetolive": {"ID": 7, "keys": True},
+    }
+    others = "lease/leases", "cluster/member/list", "auth/user/list"
+    maintenance = "status", "hash", "alarm", "snapshot", "defragment"
+    monkeypatch.setattr("shoal.etcd.services.compaction.INTERVAL", 0.1)
+    options = {"auto-compaction-mode": "revision", "auto-compaction-retention": "1000"}
+    with in_process("etcd", **options) as server, grpc.insecure_channel(server.address) as channel:
+        api, watch = f"{server.url}/v3", etcd_method(channel, "Watch/Watch", "stream_stream")
+        request = pb.WatchRequest(create_request={"key": b"old/", "range_end": b"old0"})
+        call(f"{api}/lease/grant", {"ID": 7, "TTL": 600})
+        for key in KEYS[:8]:
+            call(f"{api}/kv/put", {"key": encoded(key)})
+        next(stream := watch(iter([request])))
+        with during_a_deletion(monkeypatch, lambda: call(f"{api}/kv/deleterange", old)) as start:
+            stream.cancel()
+            start(next, watch(iter([request])))
+            for path in (*bodies, *others, *(f"maintenance/{name}" for name in maintenance)):
+                start(call, f"{api}/{path}", bodies.get(path, {}))
+            start(call, f"{server.url}/metrics")
+
+    assert forced == [0]
+
+
+def test_no_consul_request_or_timer_completes_a_deletion(forced, monkeypatch):
+    paths = (
+        *("agent/self", "agent/members", "agent/metrics", "agent/services", "status/leader"),
+        *("catalog/nodes", "catalog/services", "health/service/consul", "health/state/any"),
+        *("coordinate/nodes", "session/list", "query", "event/list", "snapshot", "kv/old/001"),
+        "operator/raft/configuration",
+    )
+    with in_process("consul") as server:
+        api = f"{server.url}/v1"
+        consul_fill(server)
+        delete = partial(call, f"{api}/kv/old/?recurse", method="DELETE")
+        with during_a_deletion(monkeypatch, delete) as start:
+            for path, option in product(paths, ("", "stale", "index=1&wait=1s")):
+                start(call, f"{api}/{path}?{option}")
+            start(call, f"{api}/agent/service/register", {"Name": "web"}, "PUT")
+            start(call, f"{api}/kv/new", None, "PUT")
+
+    assert forced == [0]
+
+
+def test_no_zookeeper_request_or_timer_completes_a_deletion(forced, monkeypatch):
+    def connect():
+        with kazoo(server) as new:
+            new.sync("/")
+
+    with (
+        in_process("zookeeper", tickTime=500) as server,
+        kazoo(server) as owner,
+        kazoo(server) as reader,
+        kazoo(server) as writer,
+        kazoo(server) as leaver,
+    ):
+        for key in KEYS[:8]:
+            owner.create(f"/{key}", ephemeral=True, makepath=True)
+        leaver.get_children("/old", watch=bool)
+        with during_a_deletion(monkeypatch, owner.stop) as start:
+            start(connect)
+            start(leaver.stop)
+            start(reader.get_acls, "/old")
+            start(writer.create, "/new")
+            for word in _WORDS:
+                start(four_letters, server, word.encode())
+
     assert forced == [0]
 
 

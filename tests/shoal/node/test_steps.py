@@ -10,6 +10,7 @@ import shoal
 from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.state.state import State
 from kvstore.watches import cursor
+from shoal.node.node import BARRIERS, SWEEP_INTERVAL
 from shoal.node.state import replica, steps
 from shoal.node.state.replicated_store import ReplicatedStore
 from tests.support.simulated_store import URL, with_servers
@@ -25,6 +26,7 @@ def longest(monkeypatch):
     monkeypatch.setattr(State, "slice_size", 10)
     monkeypatch.setattr(steps, "CHANGES_MAX", 40)
     monkeypatch.setattr("shoal.node.state.replicated_store.STEP_TIME_MIN", 0.06)
+    monkeypatch.setattr("shoal.testing.sim.nodes.TIMEOUT_MAX", 600)
     most, sizes = [0], {}
     next_timeout = ReplicatedStore.next_timeout  # a driver calls this after each step
 
@@ -81,6 +83,52 @@ def test_a_large_deletion_is_atomic_and_costs_no_lock_or_leadership(longest, way
 
     with_servers(story)
     assert 0 < longest[0] <= 50
+
+
+def test_a_job_that_becomes_due_waits_for_a_large_deletion(longest):
+    async def story(cluster, nodes):
+        leader = next(iter(nodes.values()))
+        queue = leader.queue("mail", ttl=60)
+
+        async def work():
+            async with queue.take():
+                return cluster.now
+
+        await fill(leader)
+        worker = asyncio.create_task(work())
+        await queue.put(b"retry", delay=1.0)
+        await asyncio.sleep(0.5)
+        await leader.delete_all("old/")
+        deleted = cluster.now
+        assert deleted <= await worker < deleted + 0.5
+
+    with_servers(story)
+    assert 0 < longest[0] <= 50
+
+
+def test_no_periodic_task_completes_a_large_deletion(longest, monkeypatch):
+    monkeypatch.setattr("shoal.node.state.replicated_store.STEP_TIME_MIN", SWEEP_INTERVAL / 30)
+
+    async def story(cluster, nodes):
+        leader = next(iter(nodes.values()))
+        await leader._backend.write(kvstore.SessionOpen("s", ttl=3_600_000))
+        await leader._backend.write(kvstore.Put(f"{BARRIERS}x", b"", owner="s"))
+        await fill(leader, owner="s")
+        await leader._backend.write(kvstore.SessionClose("s"))
+
+    with_servers(story, timeout=2 * SWEEP_INTERVAL)
+    assert 0 < longest[0] <= 50
+
+
+def test_a_reader_that_bypasses_the_gate_fails_the_test(longest, forcing_readers):
+    async def story(cluster, nodes):
+        leader = next(iter(nodes.values()))
+        await fill(leader)
+        asyncio.get_running_loop().call_later(1, leader.machine.store._count_keys)
+        await leader.delete_all("old/")
+
+    with_servers(story)
+    assert "_count_keys" in forcing_readers.pop()
 
 
 def test_a_watch_reads_each_change_of_a_large_deletion_once(longest, monkeypatch):
