@@ -158,7 +158,7 @@ class Cluster(Hosts):
             check: Whether to check invariants at every step. A step is one call of a state
                 machine's input method, such as `receive_datagram`.
             check_every: The number of steps, counted over the whole cluster, between calls of a
-                state machine's `check_invariants` method; 0 disables the calls. Each call checks
+                state machine's optional `check_invariants`; 0 disables the calls. Each call checks
                 only the state machine that handled the latest step.
             view: Given a state machine that `make` created, returns the `Memberlist` inside it.
             on_event: Called with a member's name and each event of that member, after the event was
@@ -536,7 +536,7 @@ class Cluster(Hosts):
     def stepped(self, name: str, machine: Any) -> None:
         """Check the invariants of the state machine `name` after it has handled an input."""
         assert self.invariants is not None
-        self.invariants.stepped(name, machine, self.clock(name))
+        self.invariants.stepped(name, machine, self.clock(name), may_be_overdue=bool(self.disks))
 
     def _event(self, name: str, event: Any) -> None:
         kind = type(event)

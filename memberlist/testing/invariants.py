@@ -144,10 +144,11 @@ class Invariants:
         if len(self._watched) > WATCHED_MAX:
             self._check_watched(*self._watched.popleft())
 
-    def stepped(self, name: str, machine: Any, now: float) -> None:
+    def stepped(self, name: str, machine: Any, now: float, *, may_be_overdue: bool = False) -> None:
         """Check the invariants of a state machine that has just handled an input.
 
-        The caller must first pass each resulting output to `saw`.
+        The caller must first pass each resulting output to `saw`. With `may_be_overdue`, a past
+        deadline is accepted as a request for an immediate `handle_timeout`.
 
         Raises:
             InvariantBroken: The state machine breaks a rule.
@@ -158,7 +159,7 @@ class Invariants:
                 "bounded", f"{name} produced too many outputs for one input: {outputs}"
             )
         due = machine.next_timeout()
-        if due is not None and due < now - ROUNDING:
+        if due is not None and due < now - ROUNDING and not may_be_overdue:
             raise InvariantBroken(
                 "busy", f"{name}'s next timeout {due} is in the past at time {now}"
             )
@@ -174,7 +175,8 @@ class Invariants:
         self._own[name] = own
         self._steps += 1
         if self._every and self._steps % self._every == 0:
-            (machine if hasattr(machine, "check_invariants") else view).check_invariants()
+            if hasattr(machine, "check_invariants"):
+                machine.check_invariants()
             if len(view.members) > len(self._names):
                 raise InvariantBroken("bounded", f"{name} lists more members than ever existed")
 

@@ -205,6 +205,22 @@ def test_members_that_cannot_join_are_reported():
         played(make=Loner)
 
 
+def test_only_a_server_may_have_an_overdue_timer():
+    class Overdue(Server):
+        is_due = True
+
+        def next_timeout(self):
+            return -1.0 if self.is_due else self.inner.next_timeout()
+
+        def handle_timeout(self, now):
+            self.is_due = False
+            self.inner.handle_timeout(now)
+
+    played(make=Overdue)
+    with pytest.raises(InvariantBroken, match="in the past"):
+        played(make=Overdue, disk=None)
+
+
 def test_a_timer_that_stays_due_is_reported(monkeypatch):
     class Spinning(Server):
         def handle_timeout(self, _):

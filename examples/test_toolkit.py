@@ -1,0 +1,40 @@
+"""Test `toolkit.py` under generated faults, with `python -m pytest examples/test_toolkit.py`."""
+
+from typing import Any
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from toolkit import Agent
+
+import kvstore as kv
+from kvstore.testing import UNKNOWN, Operation, Read, Registers, Write, check
+from memberlist.testing import Birth, Cluster
+from memberlist.testing.strategies import Call, Recover, calls, play, scenarios
+from raft.testing import SimulatedDisk
+from raft.wal import WalStorage
+
+PUTS = st.integers(1, 9).map(lambda number: kv.Put("key", b"%d" % number))
+
+
+def make(birth: Birth) -> Agent:
+    storage = WalStorage(birth.disk, log_id=birth.rng.randbytes(16))
+    return Agent(birth.name, storage, rng=birth.rng, now=birth.now)
+
+
+def operation(name: str, call: Call, start: float, end: Any = None, got: Any = None) -> Operation:
+    request = Write(call.args[0].value) if call.method == "write" else Read()
+    value = UNKNOWN if got is None else got.entry and got.entry.value
+    return Operation(name, request, start, end, value)
+
+
+@settings(deadline=None, max_examples=50)
+@given(scenarios(calls("write", PUTS), calls("read", st.just(kv.Get("key")))))
+def test_the_servers_act_as_one_store(scenario: list[Any]) -> None:
+    cluster = Cluster(
+        make, seed=1, by_name=True, disk=SimulatedDisk, view=lambda agent: agent.gossip.membership
+    )
+    reads = [Call(name, "read", (kv.Get("key"),)) for name in ("n1", "n2", "n3", "n4")]
+    history = [operation(*asked) for asked in play([*scenario, Recover(), *reads], cluster)]
+    assert all(each.returned for each in history[-4:]), "a server did not recover"
+    assert len({agent.server.raft.cluster_id for agent in cluster.machines.values()}) == 1
+    assert (report := check(Registers(), history)), str(report)
