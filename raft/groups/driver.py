@@ -3,14 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Protocol
 
 from raft.groups.outputs import GroupOutput, Output, SendFrame
 from raft.outputs import PersistGroups
 from raft.statemachine.outputs import RequestCompleted, RequestFailed, Task
 
-if TYPE_CHECKING:
-    from raft.groups.groups import Groups
+
+class _Host(Protocol):
+    """What `pump` needs of `Groups`."""
+
+    def poll(self) -> Output | None:
+        """Return the next output."""
+
+    def handle_timeout(self, now: float, /) -> None:
+        """Fire the timers that are due."""
+
+    def persisted(self, seq: int, now: float, /) -> None:
+        """Report a durable write."""
 
 
 class Storage(Protocol):
@@ -21,7 +31,7 @@ class Storage(Protocol):
 
 
 def pump(
-    groups: Groups[Any],
+    groups: _Host,
     now: float,
     send: Callable[[str, bytes], object],
     storage: Storage,
@@ -35,7 +45,7 @@ def pump(
     If the call raises, stop the host and restart it from its storage.
 
     Args:
-        groups: The host's groups.
+        groups: The host's `Groups`.
         now: The current time.
         send: Called with the destination host and a frame, which the transport must pass to the
             destination's `Groups.receive`. Delivery may be unreliable.

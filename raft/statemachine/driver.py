@@ -3,15 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Protocol
+from typing import Protocol
 
 from raft.codec import encode
 from raft.outputs import Persist, SendMessage
 from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed, Task
 from raft.stored import NOTHING_STORED, Stored
 
-if TYPE_CHECKING:
-    from raft.statemachine.machine import ReplicatedStateMachine
+
+class _Server(Protocol):
+    """What `pump` needs of a `ReplicatedStateMachine`."""
+
+    def poll(self) -> Output | None:
+        """Return the next output."""
+
+    def handle_timeout(self, now: float, /) -> None:
+        """Fire the timers that are due."""
+
+    def persisted(self, seq: int, now: float, /) -> None:
+        """Report a durable write."""
 
 
 class Storage(Protocol):
@@ -43,7 +53,7 @@ def load(storage: LoadableStorage | None, stored: Stored) -> Stored:
 
 
 def pump(
-    server: ReplicatedStateMachine,
+    server: _Server,
     now: float,
     send: Callable[[str, bytes], object],
     storage: Storage | None,
@@ -58,7 +68,7 @@ def pump(
     storage.
 
     Args:
-        server: The server.
+        server: A `ReplicatedStateMachine`.
         now: The current time.
         send: Called with the destination server's ID and an encoded message, which the transport
             must pass to the destination's `receive`. Delivery may be unreliable.
@@ -102,7 +112,7 @@ def pump(
         server.persisted(persists[-1].seq, now)
 
 
-def _check_storage(server: ReplicatedStateMachine, storage: Storage | None) -> None:
+def _check_storage(server: _Server, storage: Storage | None) -> None:
     own = getattr(server, "_own_storage", None)
     if own is not None and own is not storage:
         raise ValueError("the server was given another storage: call `server.pump(now, send)`")

@@ -97,6 +97,29 @@ def test_time_stops_while_the_cluster_is_down(source):
     assert hosts.submit("c", b"x") == pytest.approx(before + 1.1, abs=0.06)
 
 
+def test_a_complete_checkpoint_has_the_time():
+    hosts = Hosts(Durable, "a")
+    hosts.start("a", Durable(hosts.application("a").saved))
+    hosts.run(3.0)
+    time = hosts.submit("a", b"x")
+    hosts.start("a", Durable(hosts.application("a").saved))
+    hosts.run(3.0)  # The first checkpoint after a start is complete.
+
+    assert Applier(Durable(hosts.application("a").saved)).time == time > 0
+
+
+def test_only_one_entry_for_deadlines_is_in_flight():
+    hosts = Hosts()
+    hosts.submit("a", b"lock 0.1")
+    leader, hosts.isolated = hosts.servers["a"], {"a"}
+    last = leader.raft.last_index
+    for _ in range(3):
+        hosts.run(0.2)
+        hosts.call("a", "update", leader.applier.status())
+
+    assert leader.raft.last_index == last + 1
+
+
 def test_a_restore_continues_from_the_last_entry_of_the_backup():
     old = Hosts(kind=Deferred)
     old.submit("a", b"short 1")

@@ -48,6 +48,19 @@ def test_a_rejection_of_another_clusters_leader_is_ignored():
     assert not hosts.outcomes
 
 
+def test_a_server_that_responds_is_added_although_another_gets_its_messages_too():
+    hosts = Hosts(Untimed)
+    hosts.start("d", Untimed(), initial=())
+    hosts.call("a", "add_server", "d")
+    cluster_id = hosts.servers["a"].raft.cluster_id
+    for _ in range(30):
+        rejection = ProposeResponse("a", "d", 0, Mode.MISADDRESSED, cluster_id=cluster_id)
+        hosts.call("a", "receive", rejection)
+        hosts.run(0.05)
+
+    assert list(map(type, hosts.outcomes)) == [RequestCompleted]
+
+
 REQUESTS = [("submit", b"x"), ("query", b"x"), ("add_server", "d")]
 
 
