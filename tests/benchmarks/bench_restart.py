@@ -1,9 +1,9 @@
 """Measure the CPU time of three servers whose leader restarts under many clients.
 
-    PYTHONPATH=CHECKOUT python tests/benchmarks/bench_restart.py [--clients N] [--kill] [--down N]
+    PYTHONPATH=CHECKOUT python tests/benchmarks/bench_restart.py [--clients N] [--kill] [--encrypt]
 
-The servers and clients run the code in CHECKOUT, which may be an earlier release. Traffic is
-encrypted, and each client holds one registration. It reads `/proc`, so it needs Linux.
+The servers and clients run the code in CHECKOUT, which may be an earlier release. Each client
+holds one registration. It reads `/proc`, so it needs Linux.
 """
 
 import argparse
@@ -22,6 +22,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import shoal
+import shoal.remote.shoal
 import shoal.sync
 from tests.benchmarks.processor_time import used
 from tests.support.ports import free_place, free_port
@@ -30,7 +31,7 @@ KEY = base64.b64encode(bytes(32)).decode()
 PROCESSES = 4
 
 
-def run_clients(url, numbers, ttl, pipe):
+def run_clients(url, numbers, options, pipe):
     """Register the clients, and then answer each message with their counters."""
     connections = {"store": 0, "gossip": 0}
 
@@ -41,21 +42,24 @@ def run_clients(url, numbers, ttl, pipe):
     async def run():
         stores, registrations = [], []
         for number in numbers:
-            stores.append(store := shoal.connect(url, key=KEY))
+            stores.append(store := shoal.connect(url, key=options.key, timeout=30))
             await store.start()
-            registrations.append(store.register(f"clients/{number}", b"", ttl=ttl))
+            registrations.append(store.register(f"clients/{number}", b"", ttl=options.ttl))
             await asyncio.gather(registrations[-1].__aenter__(), asyncio.sleep(0.06))
         while await asyncio.to_thread(pipe.recv):
             retries = sum(each._backend._connection.repeated for each in stores)
             pipe.send((retries, *connections.values()))
 
+    shoal.remote.shoal.AGAIN = shoal.remote.shoal.REFRESH  # as in clients that started long ago
     logging.disable()
     sys.addaudithook(count)
     asyncio.run(run())
 
 
 class Cluster:
-    def __init__(self, stack):
+    def __init__(self, stack, key):
+        source = str(Path(shoal.__file__).parents[1])
+        self.environment = os.environ | {"SHOAL_KEY": key or "", "PYTHONPATH": source}
         self.stack, self.folder = stack, Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.places = {f"n{number}": (free_place(), free_port()) for number in (1, 2, 3)}
         self.url = "shoal://" + ",".join(bind for bind, _ in self.places.values())
@@ -74,7 +78,7 @@ class Cluster:
         self.servers[name] = server = subprocess.Popen(
             [sys.executable, "-m", "shoal", "serve", *flags.split(), *joins],
             cwd=self.folder,
-            env=os.environ | {"SHOAL_KEY": KEY, "PYTHONPATH": str(Path(shoal.__file__).parents[1])},
+            env=self.environment,
             stdout=self.log,
             stderr=self.log,
         )
@@ -91,13 +95,13 @@ class Cluster:
 
 
 def measure(stack, options):
-    cluster, context = Cluster(stack), multiprocessing.get_context("spawn")
-    store = stack.enter_context(shoal.sync.connect(cluster.url, key=KEY, timeout=15))
+    cluster, context = Cluster(stack, options.key), multiprocessing.get_context("spawn")
+    store = stack.enter_context(shoal.sync.connect(cluster.url, key=options.key, timeout=15))
     store.put("probe", b"")
     workers = {}
     for first in range(PROCESSES):
         ours, theirs = context.Pipe()
-        arguments = cluster.url, range(first, options.clients, PROCESSES), options.ttl, theirs
+        arguments = cluster.url, range(first, options.clients, PROCESSES), options, theirs
         worker = context.Process(target=run_clients, args=arguments)
         worker.start()
         theirs.close()
@@ -119,7 +123,7 @@ def measure(stack, options):
         return {(entry.key, entry.mod_revision) for entry in store.list("clients/")}
 
     counters()
-    time.sleep(12)  # a new client refreshes its server list more often
+    time.sleep(6)  # until every client has refreshed its server list
     before = counters()
     time.sleep(5)
     report("5 s before the restart", before)
@@ -146,6 +150,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     add = parser.add_argument
     add("--clients", type=int, default=1000)
+    add("--encrypt", dest="key", action="store_const", const=KEY)
     add("--ttl", type=float, default=15, help="of the registrations")
     add("--kill", action="store_true", help="send SIGKILL, so that the leader does not hand over")
     add("--down", type=int, default=1, help="the number of servers that restart")
