@@ -31,7 +31,7 @@ from shoal.node.wire.batches import Batching
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.responses import Done
 from shoal.node.wire.skip import encode_skip
-from shoal.node.wire.status import STATUS_REQUEST, decode_absent, decode_status
+from shoal.node.wire.status import STATUS_REQUEST, decode_absent, decode_status, has_servers
 from shoal.node.wire.tls import TlsStream
 from shoal.remote.base import CLOSED, RemoteStore, Tls
 from shoal.remote.gateways import Gateways
@@ -44,8 +44,8 @@ START = 10.0
 #: started servers may not have discovered each other yet.
 AGAIN, REFRESH = 0.1, 5.0
 
-#: The average seconds between updates while a server reports the same status and no request is
-#: retried. An update costs a member a new connection, and the status only a request.
+#: The average seconds between updates while a server's status agrees with the list. An update costs
+#: a member a new connection, and the status only a request.
 REFRESH_MAX = 120.0
 
 #: The maximum number of live members that one update of the server list queries, in addition to the
@@ -279,8 +279,12 @@ class ShoalServers(ShoalBackend, RemoteStore):
             await asyncio.sleep(pause)
             pause = min(2 * pause, REFRESH)
             status = await self._poll(client) if pause == REFRESH else None
-            if status is None or (status, client.repeated) != known or now() >= due:
-                known = status, client.repeated
+            state: object = status, client.repeated
+            if status and has_servers(status, self._servers):  # then an election needs no update
+                state = decode_absent(status)
+            is_stuck = status is None or client.backoff.is_long_outage(client.clock.time())
+            if is_stuck or (state and state != known) or now() >= due:
+                known = state
                 some = self._rng.sample(self._members, min(len(self._members), CANDIDATES_MAX))
                 errors = await self._discover([it for it in some if it not in self._url.addresses])
                 due = now() + (0 if errors else self._rng.uniform(0.5, 1.5) * REFRESH_MAX)
@@ -293,8 +297,8 @@ class ShoalServers(ShoalBackend, RemoteStore):
 
     async def _poll(self, client: StoreClient) -> bytes | None:
         """Return one server's status; None unless it has a leader and agrees with the list."""
-        server = self._polled or client.tracker.choose(RequestKind.STALE, "")
-        self._polled = ""
+        server = client.tracker.leader or self._polled
+        server, self._polled = server or client.tracker.choose(RequestKind.STALE, ""), ""
         try:
             answer = await client.read_from(server, STATUS_REQUEST)
         except ConnectionError:

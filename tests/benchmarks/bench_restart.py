@@ -105,6 +105,7 @@ def measure(stack, options):
         worker = context.Process(target=run_clients, args=arguments)
         worker.start()
         theirs.close()
+        stack.callback(ours.close)
         stack.callback(worker.kill)
         workers[worker.pid] = ours
 
@@ -130,6 +131,8 @@ def measure(stack, options):
 
     registered, leader = registrations(), re.findall(r"(\w+) leads", cluster.read_log())[-1]
     names = sorted(cluster.servers, key=lambda name: name != leader)[: options.down]
+    # All clients renew at multiples of this interval. Let the restart interrupt a renewal.
+    time.sleep((-0.3 - time.monotonic()) % (options.ttl / 4))
     before, began = counters(), time.monotonic()
     for server in map(cluster.servers.get, names):
         (server.kill if options.kill else server.terminate)()

@@ -5,12 +5,16 @@ The request is a stale read with a reserved payload, as Shoal 0.4 expects.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Final
+from typing import TYPE_CHECKING, Final
+from zlib import crc32
 
 import msgpack
 from attrs import frozen
+
+if TYPE_CHECKING:
+    from shoal.node.cluster.server_tag import ServerInfo
 
 STATUS_REQUEST: Final = b"\xc1shoal status"
 
@@ -32,12 +36,16 @@ class ClusterStatus:
     has_quorum: bool
 
 
-def encode_status(status: ClusterStatus, absent: Sequence[str] = ()) -> bytes:
+def encode_status(
+    status: ClusterStatus,
+    absent: Sequence[str] = (),
+    servers: Mapping[str, ServerInfo] | None = None,
+) -> bytes:
     """Return a server's response to `STATUS_REQUEST`.
 
     `absent` names the servers that are down or belong to another cluster. Shoal 0.4 ignores it.
     """
-    fields = status.leader, status.voters, status.learners, absent
+    fields = status.leader, status.voters, status.learners, absent, _checksum(servers or {})
     return STATUS_REQUEST + bytes(msgpack.packb(fields))
 
 
@@ -62,6 +70,19 @@ def decode_absent(data: bytes) -> frozenset[str]:
         case (_, _, _, tuple(names), *_):
             return frozenset(name for name in names if isinstance(name, str))
     return frozenset()
+
+
+def has_servers(data: bytes, servers: Mapping[str, ServerInfo]) -> bool:
+    """Return whether the responder knows the same live servers; False if it runs Shoal 0.5."""
+    match _fields(data):
+        case (_, _, _, _, int(checksum), *_):
+            return checksum == _checksum(servers)
+    return False
+
+
+def _checksum(servers: Mapping[str, ServerInfo]) -> int:
+    live = [(id_, it.address, it.server.joined) for id_, it in servers.items() if it.is_alive]
+    return crc32(msgpack.packb(sorted(live)))
 
 
 def _fields(data: bytes) -> object:
