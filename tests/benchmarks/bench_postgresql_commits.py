@@ -7,6 +7,7 @@ offers RATE orders a second on 32 connections, or as many as possible if RATE is
 workers finish a backlog of empty jobs, and ten other clients each hold a lock.
 """
 
+import logging
 import re
 import sys
 import threading
@@ -44,6 +45,7 @@ def measure(server, statement, seconds, rate):
 
 
 def main(seconds=15, rate=400):
+    logging.disable(logging.WARNING)
     print("| Commit, ms | `enqueue` | Orders per second | Jobs per second | Lost locks |")
     print("|--:|---|--:|--:|--:|")
     for delay in (5, 10):

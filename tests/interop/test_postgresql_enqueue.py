@@ -10,6 +10,8 @@ from psycopg.types.json import Jsonb
 
 import shoal
 import shoal.sync
+from kvstore import Get
+from shoal import txn
 from shoal.remote.postgresql import hints
 from tests.interop.postgresql import ISOLATION_LEVELS, PgBouncer, Postgres
 from tests.support.waiting import wait_until
@@ -265,6 +267,34 @@ def test_a_poll_names_a_queue_whose_job_is_behind_a_large_transaction(app, store
     *_, next_poll, keys = results[0][1]
     assert next_poll <= 1000
     assert f"{queue.name}/jobs".encode().hex() in keys
+
+
+def test_only_the_reads_that_cover_a_new_job_wait_for_a_commit(server, app):
+    with shoal.sync.connect(server.url("reads")) as store:
+        before = store.put("a", b"").mod_revision
+        store.put("a", b"1")
+        reads = [
+            lambda key: key in store.keys(""),
+            store.get,
+            lambda key: store.transact(txn.get("a"), when=[txn.exists(key)]),
+        ]
+        for finds in reads:
+            (id_,) = app.execute("SELECT reads.enqueue('mail', 'job')").fetchone()
+            assert list(store.keys("a")) == ["a"]
+            assert store.read(Get("a", revision=before)).entry.value == b""
+            assert server.sql("SELECT count(*) FROM reads.incoming") == 1
+            assert finds(f"mail/jobs/{id_}")
+
+
+def test_a_waiting_watch_sees_a_new_job(app, store, queue):
+    watches = store._original._backend._hints
+    watch = store.watch_all(f"{queue.name}/jobs/", after=store.put(queue.name, b"").mod_revision)
+    with ThreadPoolExecutor(1) as pool, closing(watch):
+        event = pool.submit(next, watch)
+        wait_until(lambda: watches._watches and watches._alarm and not watches._alarm.done())
+        enqueue(app, queue.name, "job")
+
+        assert event.result(15).entry.value == b"job"  # sooner than the watch's own timeout
 
 
 def test_a_slow_commit_delays_no_other_commit():

@@ -264,6 +264,24 @@ BEGIN
     head.revision := rev;
 END $$;
 
+-- Whether the reads `ops` must call `admit`. A busy application always has pending jobs, and other
+-- reads would delay renewals if they took the write lock. A poll leaves recent jobs to the workers.
+CREATE OR REPLACE FUNCTION "shoal".must_admit(ops jsonb, head "shoal".head, now bigint)
+RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+DECLARE
+    sources record;
+BEGIN
+    SELECT count(*), array_agg(DISTINCT prefix) AS prefixes, min(started) AS oldest INTO sources
+    FROM (SELECT * FROM "shoal".pending(head) LIMIT 1000) first;
+    RETURN sources.count = 1000
+        OR ops @> '[{"op": "hint"}]' AND abs(now - "shoal".milliseconds(sources.oldest)) > 200
+        OR EXISTS (
+            SELECT FROM jsonb_path_query(ops, 'strict $.** ? (exists(@.high))') op,
+                unnest(sources.prefixes) prefix
+            WHERE "shoal".bytes(op, 'low') < prefix || decode('ff', 'hex')
+                AND "shoal".bytes(op, 'high') > prefix);
+END $$;
+
 -- Whether the result of any of `ops` depends on committed jobs that are not keys yet.
 CREATE OR REPLACE FUNCTION "shoal".awaits_jobs(ops jsonb, head "shoal".head) RETURNS boolean
 LANGUAGE sql STABLE AS $$

@@ -137,7 +137,7 @@ def events(selection: Range, after: int) -> Op | Refusal:
 
 
 def claim(command: ClaimFirst) -> Op | Refusal:
-    """Return the operation for `ClaimFirst`, which needs level 2 of the schema."""
+    """Return the operation for `ClaimFirst`, which needs level 3 of the schema."""
     fault = fields.first_refusal(
         claim_fault(command),
         fields.new_key_fault(command.claims, LIMITS),

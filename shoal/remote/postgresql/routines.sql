@@ -484,7 +484,7 @@ BEGIN
 END $$;
 
 -- Executes reads in one snapshot. Returns null if they must go through `write` instead, because
--- a recovery or an expiry is due, or because applications have added jobs.
+-- a recovery or an expiry is due, or because of `must_admit`.
 -- The settings keep a plan that was made for an empty table usable for a large one.
 CREATE OR REPLACE FUNCTION "shoal".read(ops jsonb) RETURNS json LANGUAGE plpgsql STABLE
 SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
@@ -513,7 +513,8 @@ BEGIN
             FROM "shoal".state() s WHERE is_recovered AND ((s.head).due <= now) IS NOT TRUE);
     END IF;
     SELECT (s.head).* INTO head FROM "shoal".state() s WHERE is_recovered;
-    IF NOT FOUND OR head.due <= now OR EXISTS (SELECT FROM "shoal".pending(head)) THEN
+    IF NOT FOUND OR head.due <= now THEN RETURN NULL; END IF;
+    IF EXISTS (SELECT FROM "shoal".pending(head)) AND "shoal".must_admit(ops, head, now) THEN
         RETURN NULL;
     END IF;
     FOR n IN 0 .. jsonb_array_length(ops) - 1 LOOP

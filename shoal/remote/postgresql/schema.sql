@@ -220,7 +220,7 @@ WHERE oid = ANY (old_routines) AND ctid <> ALL (old_places) AND CASE level
     WHEN 1 THEN proname NOT IN (
         'clock', 'bytes', 'entry', 'snapshot', 'hint', 'events', 'list', 'names', 'compare',
         'query', 'branches', 'expire', 'compact', 'recover', 'read', 'transact', 'apply', 'write')
-    ELSE proname = 'misses_pass'
+    ELSE proname IN ('misses_pass', 'must_admit')
 END;
 IF FOUND THEN
     RAISE duplicate_function USING MESSAGE = format('function %I already exists', statement);
