@@ -274,17 +274,21 @@ class ShoalServers(ShoalBackend, RemoteStore):
     async def _refresh(self) -> None:
         """Refresh the server list regularly, because servers may be replaced over time."""
         now, client = asyncio.get_running_loop().time, self._running_client()
-        pause, due, known = AGAIN, 0.0, None
+        pause, due = AGAIN, 0.0
+        known: tuple[bytes | None, int] = None, 0
         while True:
             await asyncio.sleep(pause)
             pause = min(2 * pause, REFRESH)
             status = await self._poll(client) if pause == REFRESH else None
-            state: object = status, client.repeated
+            state = status, client.repeated
             if status and has_servers(status, self._servers):  # then an election needs no update
-                state = decode_absent(status)
-            is_stuck = status is None or client.backoff.is_long_outage(client.clock.time())
-            if is_stuck or (state and state != known) or now() >= due:
-                known = state
+                # A newly absent server may belong to a later cluster.
+                is_changed = bool(decode_absent(status) - decode_absent(known[0] or b""))
+                is_changed |= client.backoff.is_long_outage(client.clock.time())
+            else:
+                is_changed = status is None or state != known
+            known = state
+            if is_changed or now() >= due:
                 some = self._rng.sample(self._members, min(len(self._members), CANDIDATES_MAX))
                 errors = await self._discover([it for it in some if it not in self._url.addresses])
                 due = now() + (0 if errors else self._rng.uniform(0.5, 1.5) * REFRESH_MAX)
@@ -302,6 +306,8 @@ class ShoalServers(ShoalBackend, RemoteStore):
         try:
             answer = await client.read_from(server, STATUS_REQUEST)
         except ConnectionError:
+            if client.tracker.leader == server:
+                client.tracker.leader = ""
             return None
         data = answer.result if type(answer) is Done else b""
         status = decode_status(data, has_quorum=False)

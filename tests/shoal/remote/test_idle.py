@@ -42,3 +42,15 @@ def test_an_idle_client_fetches_the_member_list_only_after_a_change(fetches, cha
             assert fetches
 
     with_servers(story)
+
+
+def test_an_idle_client_stops_polling_a_dead_leader():
+    async def story(cluster, _nodes):
+        async with shoal.connect(URL) as client:
+            await client.put("key", b"")
+            leader = client._backend._connection.tracker.leader.partition(".")[0]
+            cluster._world.kill(cluster._world.hosts[leader])
+            await asyncio.sleep(30)
+            assert client._backend._polled.partition(".")[0] not in ("", leader)
+
+    with_servers(story)
