@@ -93,7 +93,7 @@ def _install(
     count = len(_before(runs, index + 1))
     if cut != index + 1 and index <= last and count and runs[count - 1][1] == snapshot.term:
         return last, runs[count - 1 :]  # a compaction
-    if index <= committed:
+    if 0 < index <= committed:
         raise _overwrite(index)
     return index, ((index, snapshot.term),)
 
