@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
 from os import urandom
 from random import Random
-from typing import Any
+from typing import Any, TypedDict, Unpack
 
 import memberlist
 import serfevents
@@ -32,7 +32,6 @@ from serfevents import (
     Status,
     is_valid_name,
 )
-from serfevents.queries import NO_FILTER
 from shoal.serf.coordinates import Coordinates
 from shoal.serf.routing import (
     NotSent,
@@ -55,6 +54,15 @@ __all__ = [
 ]
 
 DEFAULT_CONFIG = memberlist.Config.lan(app_versions=(2, 5, 5))
+
+
+class _QueryOptions(TypedDict, total=False):
+    nodes: Iterable[str] | None
+    tags: Mapping[str, str]
+    ack: bool
+    relay_factor: int
+    timeout: float | None
+    broadcast: bool
 
 
 def _accept_all(_: object) -> bool:
@@ -395,35 +403,10 @@ class SerfAgent(Routing):
         self._require_room()
         return int(self._command(self.events.fire, name, payload, now, coalesce=coalesce))
 
-    def query(
-        self,
-        name: str,
-        payload: bytes,
-        now: float,
-        *,
-        nodes: Iterable[str] | None = NO_FILTER,
-        tags: Mapping[str, str] = {},
-        ack: bool = False,
-        relay_factor: int = 0,
-        timeout: float | None = None,
-        broadcast: bool = True,
-    ) -> int:
+    def query(self, name: str, payload: bytes, now: float, **options: Unpack[_QueryOptions]) -> int:
         """Send a query and return its ID; see `SerfEvents.query` for options and outputs."""
         self._require_room()
-        return int(
-            self._command(
-                self.events.query,
-                name,
-                payload,
-                now,
-                nodes=nodes,
-                tags=tags,
-                ack=ack,
-                relay_factor=relay_factor,
-                timeout=timeout,
-                broadcast=broadcast,
-            )
-        )
+        return int(self._command(self.events.query, name, payload, now, **options))
 
     def respond(self, query: QueryReceived | int, payload: bytes, now: float) -> None:
         """Respond to a query. Only one response is allowed; see `SerfEvents.respond`."""

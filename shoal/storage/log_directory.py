@@ -70,7 +70,7 @@ class LogDirectory(WalStorage):
 
     def __init__(
         self,
-        path: str | os.PathLike[str],
+        path: str | Path | os.PathLike[str],
         *,
         segment_bytes: int = SEGMENT_BYTES,
         trailing: int = 1024,
@@ -124,7 +124,7 @@ class Directory(Files):
         ValueError: An operation was called after `close`.
     """
 
-    def __init__(self, path: str | os.PathLike[str]) -> None:
+    def __init__(self, path: str | Path | os.PathLike[str]) -> None:
         if not os.fspath(path):
             raise ValueError("path is empty: name a directory for the log")
         self._path = path = Path(path)
