@@ -414,8 +414,6 @@ class StoreServer:
             self._send_outputs()
             if self._log_writer.pending:
                 self.schedule_flush()
-        if self._store.replica.version != self._stated.store_version:
-            self._restate()
         self._wake_by(self._store.next_timeout())
         if self._conditions:
             self._check_conditions()
@@ -438,8 +436,7 @@ class StoreServer:
                 self._is_member_due = False
                 self._pump()
             if (store.has_advanced or not self._watches.is_idle) and self._gate.is_open:
-                store.has_advanced = False
-                self._watches.answer()
+                self._report_changes()
             self.objects.flush()
         finally:
             self._is_scheduled = False
@@ -449,6 +446,12 @@ class StoreServer:
             self._write_answers()
         if self._peers.outgoing:
             self._peers.flush()
+
+    def _report_changes(self) -> None:
+        self._store.has_advanced = False
+        self._watches.answer()
+        if self._store.replica.version != self._stated.store_version:
+            self._restate()
 
     def _write_answers(self) -> None:
         answered, self._answered = self._answered, []

@@ -159,6 +159,8 @@ class ReplicatedStore:
         self._step_at = inf
         # Exists while the store has many compacted changes to free.
         self._freeing: Pace | None = None
+        # False only if no snapshot, freeing or digest is in progress.
+        self._has_background_work = False
         # Entries up to this index are applied at once, so that a restart does not show older state.
         self._replayed = self.raft.commit_index
         if self.raft.snapshot is not None and not self.machine.applied_index:
@@ -201,14 +203,15 @@ class ReplicatedStore:
         """Return the time at which to call `handle_timeout`, or None if no timer is pending."""
         due, own = self.machine.next_timeout(), self._expiry.due
         if self._tasks:
-            return self._step_at if due is None else min(due, self._step_at)
-        if (digest := self.replica.pending_digest) is not None:
-            own = min(inf if own is None else own, digest.due or self.machine.now)
-        if self._freeing is not None:
-            own = min(inf if own is None else own, self._freeing.due or self.machine.now)
-        if self._snapshots.is_writing and (snapshot := self._snapshots.due) is not None:
-            own = snapshot if own is None else min(own, snapshot)
+            own = self._step_at
+        elif self._has_background_work:
+            own = min(self._background_times() + ([] if own is None else [own]), default=None)
         return due if own is None or (due is not None and due <= own) else own
+
+    def _background_times(self) -> list[float]:
+        paces = self.replica.pending_digest, self._freeing
+        times = [pace.due or self.machine.now for pace in paces if pace is not None]
+        return times if (snapshot := self._snapshots.due) is None else [*times, snapshot]
 
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due at `now`; a call before the deadline has no effect."""
@@ -476,6 +479,7 @@ class ReplicatedStore:
 
     def _take_snapshot(self, task: TakeSnapshot) -> None:
         self._snapshots.begin(task)
+        self._has_background_work = True
         if self.replica.halted is not None:
             self._snapshots.cancel(self.machine)
         self._snapshots.resume(self.machine)  # sets the timer, in case no input follows
@@ -495,7 +499,9 @@ class ReplicatedStore:
         if self._snapshots.is_writing:
             self._snapshots.log_grew(entries.size)
         if self._freeing is None and self.replica.store.unfreed:
-            self._freeing = Pace()
+            self._freeing, self._has_background_work = Pace(), True
+        if self.replica.pending_digest is not None:
+            self._has_background_work = True
         self.machine.finished(task, responses, self.machine.now)
         self._outputs.append(event)
         if self._limits is not None and self._limited_term != self._applied_term:
@@ -538,21 +544,18 @@ class ReplicatedStore:
     # --- housekeeping, after every input
 
     def _upkeep(self) -> None:
-        """Update the expiry timer for keys and sessions, and continue any snapshot in progress.
-
-        The expiry timer runs only on the leader.
-        """
-        raft, expiry = self.raft, self._expiry
-        if not self.replica.read_gate.is_open:
-            expiry.due, self._has_applied = None, True
-            return
-        if raft.role is not _LEADER:
-            expiry.due = None
-        elif self._has_applied or raft.term != expiry.rebased_term:
+        """Update the leader's expiry timer, and continue any background work."""
+        if self.raft.role is not _LEADER or not self.replica.read_gate.is_open:
+            self._expiry.due, self._has_applied = None, True
+        elif self._has_applied or self.raft.term != self._expiry.rebased_term:
             self._has_applied = False
-            expiry.reschedule(self.machine.now)
-        if self._snapshots.is_writing:
-            self._snapshots.resume(self.machine)
+            self._expiry.reschedule(self.machine.now)
+        if self._has_background_work and self.replica.read_gate.is_open:
+            self._continue_background_work()
+            self._has_background_work = self._snapshots.is_writing or bool(self._background_times())
+
+    def _continue_background_work(self) -> None:
+        self._snapshots.resume(self.machine)
         if self._freeing is not None and self._freeing.is_due(self.machine.now):
             self.replica.store.free()
             if not self.replica.store.unfreed:

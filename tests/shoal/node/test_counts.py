@@ -1,6 +1,7 @@
-"""The log entries, Raft messages and syncs of a write, a lock and a job, in virtual time."""
+"""The log entries, Raft messages, syncs and calls of a write, a lock and a job, in virtual time."""
 
 import asyncio
+import sys
 from collections import Counter
 from itertools import count
 
@@ -80,3 +81,29 @@ def test_the_work_of_three_servers_for_each_operation(monkeypatch):
         assert 3 * entries <= syncs <= 3 * entries + 1, case
         # For each follower: the entry, its acknowledgement, and at times the commit index.
         assert 4 * entries <= messages < 7 * entries + 1, case
+
+
+@pytest.mark.parametrize(("callers", "calls_max"), [(1, 830), (64, 168)])
+def test_the_function_calls_of_three_servers_for_a_put(callers, calls_max):
+    counts = []
+
+    def note(frame, event, _):
+        if event == "call":
+            package, *rest = frame.f_globals.get("__name__", "").split(".")
+            counts[-1] += package in {"shoal", "raft", "kvstore"} and "testing" not in rest
+
+    async def story(cluster, nodes):
+        leader, before = next(iter(nodes.values())), sys.getprofile()
+        for _ in range(6):
+            counts.append(0)
+            sys.setprofile(note)
+            try:
+                await asyncio.gather(*(put(leader) for _ in range(callers)))
+                await asyncio.sleep(0.02)  # the followers apply the entry
+            finally:
+                sys.setprofile(before)
+
+    with_servers(story, consensus=QUIET)
+
+    # Some rounds include heartbeats or gossip.
+    assert calls_max / 2 < min(counts) / callers <= calls_max
