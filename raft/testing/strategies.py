@@ -98,7 +98,7 @@ _CLOCKS = (0.0, 100.0, 86_400.0, 3_000_000.0)
 _RATES = (1.0, 0.995)
 _CONDITIONS = [Conditions(loss, other, other) for loss, other in product((0.02, 0.2), (0.1, 0.3))]
 #: From simultaneous calls to about one commit apart.
-_OVERLAPS = st.builds(Overlap, st.integers(2, 6), st.sampled_from([0.0, 0.001, 0.004]))
+_OVERLAPS = st.builds(Overlap, st.integers(3, 8), st.sampled_from([0.0, 0.001, 0.004]))
 
 
 #: A placeholder for a server name in a step. When the step is performed, the placeholder is
@@ -228,7 +228,8 @@ def _episodes(servers: int) -> SearchStrategy[Step | _Episode]:
     power_cut = _Episode([Overlap(servers + 1, 0.001)], 1, [*map(Restart, names), Wait(3.0)])
     others = [Upgrade(), Upgrade(), Wait(15.0), power_cut, Wait(65.0)]
     groups: list[Any] = [restarts, lags, lags, crashes, others]
-    return _one_of(faults(servers), *map(st.sampled_from, groups), _OVERLAPS, faults(servers))
+    fault = faults(servers)
+    return _one_of(fault, _OVERLAPS, *map(st.sampled_from, groups), _OVERLAPS, fault)
 
 
 def _expanded(items: Iterable[Step | _Episode]) -> list[Step]:
@@ -256,8 +257,8 @@ def scenarios(
 ) -> SearchStrategy[list[Step]]:
     """Return a strategy for lists of steps that interleave client calls with faults.
 
-    Most scenarios give each host its own clock, overlap calls, and lose, duplicate and reorder
-    messages. Many send a snapshot to a replica that has state.
+    Most scenarios give each host its own clock, and lose, duplicate and reorder messages. Many
+    overlap calls, and send a snapshot to a replica that has state.
 
     Args:
         uses: Strategies for client steps, which are about half of all steps: the results of
