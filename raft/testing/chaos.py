@@ -32,10 +32,10 @@ from raft.membership.changes import (
     Transition,
 )
 from raft.outputs import ForwardFinished, SendMessage
-from raft.testing.cluster import Cluster, make_raft, raft_of
+from raft.testing.cluster import Cluster, make_raft
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
-from raft.testing.host import Application, Journal
+from raft.testing.host import Application, Birth, Journal
 from raft.testing.invariants import InvariantBroken
 from raft.testing.mixes import Mix, draw_config
 from raft.testing.progress import Traffic, check_agreement, check_rest, check_serving, standing
@@ -86,8 +86,8 @@ class Chaos:
         *,
         steps: int = 2500,
         theme: str | None = None,
-        make: Callable[..., Any] = make_raft,
-        view: Callable[[Any], Any] = raft_of,
+        make: Callable[[Birth], Any] | Callable[[], Any] = make_raft,
+        view: Callable[[Any], Any] = lambda machine: machine,
         application: Callable[[], Application] = Journal,
         use: Use | None = None,
         on_output: Callable[[str, Any], None] | None = None,

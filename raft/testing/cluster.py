@@ -54,9 +54,9 @@ def make_raft(birth: Birth) -> Raft:
     return Raft(birth.name, birth.config, rng=birth.rng, now=birth.now, stored=birth.stored)
 
 
-def raft_of(machine: Any) -> Any:
-    """Return the `Raft` that a server is or holds. This is the default for `view`."""
-    if hasattr(machine, "commit_index"):
+def _raft_of(machine: Any) -> Any:
+    """Return the `Raft` that a server is or holds."""
+    if type(machine) is Raft or hasattr(machine, "commit_index"):
         return machine
     raft = getattr(machine, "raft", None)
     return raft if isinstance(raft, Raft) else find_part(machine, Raft) or machine
@@ -79,7 +79,7 @@ class Cluster(Network):
 
     def __init__(
         self,
-        make: Callable[..., Any] = make_raft,
+        make: Callable[[Birth], Any] | Callable[[], Any] = make_raft,
         *,
         seed: int,
         config: Config | None = None,
@@ -94,7 +94,7 @@ class Cluster(Network):
         check_every: int = 8,
         application: Callable[[], Application] = Journal,
         make_disk: Callable[[Random], Disk] | None = None,
-        view: Callable[[Any], Any] = raft_of,
+        view: Callable[[Any], Any] = lambda machine: machine,
         on_output: Callable[[str, Any], None] | None = None,
         on_input: Callable[[str, str, tuple[Any, ...]], None] | None = None,
         streaming: bool = False,
@@ -123,7 +123,7 @@ class Cluster(Network):
                 `raft.statemachine`. The simulator applies the committed entries to it.
             make_disk: Called with a random number generator to create each server's disk. If None,
                 each server gets a plain `Disk`.
-            view: Returns the `Raft` inside a server. By default, its attributes are searched.
+            view: Returns the `Raft` of a server that does not hold it in an attribute.
             on_output: Called with the server's name and each output, before the output is
                 processed.
             on_input: Called before each input, with the server's name, the method name and the
@@ -136,7 +136,7 @@ class Cluster(Network):
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config()
         self._default_config = None if config else self.config
-        self.view = view
+        self.view: Callable[[Any], Any] = lambda machine: _raft_of(view(machine))
         self.disks: dict[str, Disk] = {}
         # Servers that were ever witnesses. Such a server lacks the payloads of commands, even after
         # its removal from the cluster.

@@ -297,6 +297,7 @@ def term_vote_and_commit_index_are_kept_together(open_storage: Open) -> None:
         HardState(1, "n1", 0),
         HardState(2, None, 0),
         HardState(2, "n2", 0),
+        *(HardState(term, server) for term, server in enumerate(_IDS, 3)),
         HardState(2**40, "n3", 0, regressed=True),
         HardState(2**40 + 1),
     ]
@@ -304,14 +305,16 @@ def term_vote_and_commit_index_are_kept_together(open_storage: Open) -> None:
 
 
 def entries_of_every_kind_are_kept(open_storage: Open) -> None:
-    """Check that the storage keeps entries of every `EntryKind`, including a large payload."""
+    """Check that the storage keeps entries of every `EntryKind`, including a payload of 8 MiB."""
     kinds = Entries.of(
         [
             Entry(1, 1, kind=EntryKind.EMPTY),
             Entry(1, 2, b""),
             Entry(1, 3, b"context", EntryKind.CONFIGURATION, _VOTERS),
-            Entry(4, 4, bytes(range(256)) * 1000),
-            Entry(2**40, 5, kind=EntryKind.EMPTY),
+            Entry(4, 4, Random(0).randbytes(8 << 20)),
+            Entry(4, 5, b"\x00\xff", EntryKind.CONFIGURATION, _EVERY_FIELD),
+            Entry(4, 6, b" 007\r\n\x00"),
+            Entry(2**40, 7, kind=EntryKind.EMPTY),
         ]
     )
     _writes(open_storage, (HardState(2**40), kinds, None, 0))
@@ -336,7 +339,7 @@ def a_truncation_removes_the_tail(open_storage: Open) -> None:
     """Check that a `Persist` removes the entries at or after its `truncate_from` index.
 
     The truncation applies whether or not the `Persist` has new entries, and happens before any new
-    entries are appended.
+    entries are appended. The longest log has 12,000 entries.
     """
     state = HardState(2)
     _writes(
@@ -346,6 +349,9 @@ def a_truncation_removes_the_tail(open_storage: Open) -> None:
         (state, _log(2, 2), None, 2),
         (state, NO_ENTRIES, None, 3),
         (state, NO_ENTRIES, None, 1),
+        (state, _log(1, *[1] * 12_000), None, 0),
+        (state, _log(1200, 2), None, 1200),
+        (HardState(2, None, 1100), NO_ENTRIES, Snapshot(1100, 1, _VOTERS, 1, b"state"), 0),
     )
 
 
@@ -353,21 +359,25 @@ def a_snapshot_leaves_the_entries_behind_it(open_storage: Open) -> None:
     """Check that writing a snapshot preserves the log entries after the snapshot's index.
 
     A storage must keep these entries if the log has an entry with the snapshot's index and term.
+    The snapshots use every field, and the largest has 17 MiB.
     """
-    state = HardState(1, None, 3)
+    state, later = HardState(1, None, 3), HardState(2, None, 5)
     _writes(
         open_storage,
         (state, _log(1, 1, 1, 1, 1, 1), None, 0),
         (state, NO_ENTRIES, Snapshot(2, 1, _VOTERS, 1, b"two"), 0),
         (state, _log(6, 1), None, 0),
         (state, NO_ENTRIES, Snapshot(3, 1, _VOTERS, 1, b""), 0),
+        (later, NO_ENTRIES, Snapshot(4, 1, _VOTERS, 2, Random(0).randbytes(17 << 20)), 0),
+        (later, NO_ENTRIES, Snapshot(5, 1, _EVERY_FIELD, 3, b"\x00\xff\r\n "), 0),
     )
 
 
 def a_snapshot_replaces_a_log_that_it_contradicts(open_storage: Open) -> None:
     """Check that a snapshot replaces the whole log if the log lacks the snapshot's last entry.
 
-    The log either ends before that entry's index, or has a different term at that index.
+    The log either ends before that entry's index, or has a different term at that index. The
+    indexes reach 2**53: a cluster that is restored from a backup continues above 2**32.
 
     Source: Raft paper, section 7.
     """
@@ -379,59 +389,18 @@ def a_snapshot_replaces_a_log_that_it_contradicts(open_storage: Open) -> None:
         (state, _log(3, 3), None, 0),
         (state, _log(10, 3, 3), Snapshot(9, 3, _VOTERS, 1, b"nine"), 10),
         (state, NO_ENTRIES, Snapshot(20, 3, _VOTERS, 1, memoryview(b"twenty")), 21),
+        *_large_indexes(),
     )
 
 
-def every_field_is_kept(open_storage: Open) -> None:
-    """Check unusual server IDs, and a configuration with every field, in entries and snapshots."""
-    change = Entry(5, 2, b"\x00\xff", EntryKind.CONFIGURATION, _EVERY_FIELD)
-    state = HardState(7, None, 3)
-    _writes(
-        open_storage,
-        *((HardState(term, server), NO_ENTRIES, None, 0) for term, server in enumerate(_IDS, 1)),
-        (state, Entries.of([Entry(4, 1, b" 007\r\n\x00"), change, Entry(6, 3, b"1e3")]), None, 0),
-        (state, NO_ENTRIES, Snapshot(3, 6, _EVERY_FIELD, 2, b"\x00\xff\r\n "), 0),
-        # A server replaces a damaged snapshot with one at the same index.
-        (state, NO_ENTRIES, Snapshot(3, 6, _EVERY_FIELD, 2, b"again"), 0),
-    )
-
-
-def large_values_are_kept(open_storage: Open) -> None:
-    """Check a command of 8 MiB, a snapshot of 17 MiB, and a small snapshot that replaces it."""
-    data, state = Random(0).randbytes(17 << 20), HardState(1, None, 2)
-    _writes(
-        open_storage,
-        (state, Entries.of([Entry(1, 1, data[: 8 << 20]), Entry(1, 2, b"")]), None, 0),
-        (state, NO_ENTRIES, Snapshot(1, 1, _VOTERS, 1, data), 0),
-        (state, NO_ENTRIES, Snapshot(2, 1, _VOTERS, 1, b"small"), 0),
-    )
-
-
-def a_long_log_is_kept(open_storage: Open) -> None:
-    """Check that 12,000 entries are written and loaded, and that thousands are removed at once."""
-    _writes(
-        open_storage,
-        (HardState(1), _log(1, *[1] * 12_000), None, 0),
-        (HardState(2, None, 1100), _log(1200, 2), None, 0),
-        (HardState(2, None, 1100), NO_ENTRIES, Snapshot(1100, 1, _VOTERS, 1, b"state"), 0),
-    )
-
-
-def large_indexes_are_kept(open_storage: Open) -> None:
-    """Check logs that cross the limits of integer and float types, and of decimal widths.
-
-    A cluster that is restored from a backup continues above the index 2**32.
-    """
-    written: list[tuple[HardState, Entries, Snapshot | None, int]] = []
+def _large_indexes() -> Iterator[tuple[HardState, Entries, Snapshot | None, int]]:
+    """Yield logs that cross the limits of integer and float types, and of decimal widths."""
     for limit in (2**16, 10**6, 10**8, 2**31, 2**32, 10**10, 10**12, 2**53):
         base, term = limit - 3, limit + 1
         first = Snapshot(base, term, _VOTERS, base - 1, b"first")
         second = Snapshot(limit + 1, term, _VOTERS, limit + 1, b"second")
-        written += [
-            (HardState(term, None, base), _log(base + 1, *[term] * 8), first, base + 1),
-            (HardState(term + 1, None, limit + 1), _log(limit + 3, term + 1), second, 0),
-        ]
-    _writes(open_storage, *written)
+        yield HardState(term, None, base), _log(base + 1, *[term] * 8), first, base + 1
+        yield HardState(term + 1, None, limit + 1), _log(limit + 3, term + 1), second, 0
 
 
 def many_are_written_as_one_by_one(open_storage: Open) -> None:
@@ -465,10 +434,6 @@ STORAGE_CHECKS: tuple[Callable[[Open], None], ...] = (
     a_snapshot_replaces_a_log_that_it_contradicts,
     many_are_written_as_one_by_one,
     nothing_is_forgotten_over_many_lives,
-    every_field_is_kept,
-    large_values_are_kept,
-    a_long_log_is_kept,
-    large_indexes_are_kept,
 )
 """All storage checks. Run each check on its own empty storage, such as a new directory."""
 

@@ -226,8 +226,17 @@ def _episodes(servers: int) -> SearchStrategy[Step | _Episode]:
         for name in names
     ]
     power_cut = _Episode([Overlap(servers + 1, 0.001)], 1, [*map(Restart, names), Wait(3.0)])
-    others = [Upgrade(), Upgrade(), Wait(15.0), power_cut, Wait(65.0)]
-    groups: list[Any] = [restarts, lags, lags, crashes, others]
+    # A server's requests take effect, but it hears nothing until they have timed out.
+    timeouts = [
+        _Episode(
+            [Overlap(servers + 4), *(Cut(peer, name) for peer in names if peer != name)],
+            4,
+            [Wait(12.0), Heal()],
+        )
+        for name in names
+    ]
+    others = [Upgrade(), power_cut, *timeouts, Wait(65.0)]
+    groups: list[Any] = [restarts, lags, lags, lags, crashes, crashes, others]
     fault = faults(servers)
     return _one_of(fault, _OVERLAPS, *map(st.sampled_from, groups), _OVERLAPS, fault)
 
@@ -243,13 +252,14 @@ def _expanded(items: Iterable[Step | _Episode]) -> list[Step]:
 
 
 def _setup(servers: int) -> SearchStrategy[Any]:
-    """Return a strategy for the first steps, which usually set the clocks and the links."""
+    """Return a strategy for the first steps, which set the clocks, the links and the version."""
     names = [f"n{number}" for number in range(2, servers + 1)]
     clocks = [
         _Episode([*(Reboot(name, apart * at, rate) for at, name in enumerate(names, 1)), Wait(2.0)])
         for apart, rate in product(_CLOCKS[1:], _RATES)
     ]
-    return st.tuples(*(st.sampled_from([_Episode([]), *each]) for each in (clocks, _CONDITIONS)))
+    groups: list[Any] = [clocks, _CONDITIONS, [_Episode([], 15, [Upgrade()])]]
+    return st.tuples(*(st.sampled_from([_Episode([]), *each]) for each in groups))
 
 
 def scenarios(
