@@ -44,7 +44,7 @@ class Timekeeper:
             term, elapsed = status.deadline
             # The wait is unknown until the replica has applied a timestamp of this term.
             due = self._started_at + elapsed + _MARGIN if term == self._term else now
-            self.due = max(due, self._earliest)
+            self.due = max(due, self._earliest, now)
 
     def handle_timeout(self, now: float) -> None:
         """Propose the entry that is due. Applying it changes the replica's status."""

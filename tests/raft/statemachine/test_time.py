@@ -66,6 +66,12 @@ def test_a_deadline_that_stays_due_fires_again_after_a_pause():
     assert not holders(hosts)
 
 
+def test_a_deadline_in_the_past_is_due_now():
+    hosts = Hosts(names="a")
+    hosts.submit("a", b"x -1")
+    assert hosts.servers["a"].next_timeout() == hosts.clock("a")
+
+
 def test_a_deadline_fires_after_a_failed_leadership_transfer():
     hosts = Hosts()
     hosts.submit("a", b"lock 0.2")
