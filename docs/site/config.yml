@@ -21,6 +21,7 @@ nav:
       - how-to/replicated-objects.md
       - how-to/membership.md
       - how-to/frameworks.md
+      - how-to/simulators.md
       - how-to/testing.md
       - how-to/test-servers.md
       - how-to/
