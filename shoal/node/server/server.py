@@ -283,7 +283,9 @@ class StoreServer:
         """Return the response to `STATUS_REQUEST`."""
         if not self._machine.takes_part:
             return self._store.refusal or self._absence()
-        return Done(encode_status(self._status(), self._machine.absent_servers))
+        return Done(
+            encode_status(self._status(), self._machine.absent_servers, self._machine.own_servers)
+        )
 
     def _status(self) -> ClusterStatus:
         """Return this server's view of the cluster.

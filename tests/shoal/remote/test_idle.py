@@ -25,7 +25,7 @@ def fetches(monkeypatch):
 
 
 @pytest.mark.parametrize("change", ["leader", "connection"])
-def test_an_idle_client_fetches_the_member_list_only_after_a_change(fetches, change):
+def test_the_member_list_is_fetched_after_a_failure_but_not_an_election(fetches, change):
     async def story(cluster, nodes):
         async with shoal.connect(URL) as client:
             await asyncio.sleep(12)
@@ -39,7 +39,7 @@ def test_an_idle_client_fetches_the_member_list_only_after_a_change(fetches, cha
             else:
                 cluster._world.kill(cluster._world.hosts[client._backend._polled.partition(".")[0]])
             await asyncio.sleep(8)
-            assert fetches
+            assert bool(fetches) == (change == "connection")
 
     with_servers(story)
 
