@@ -13,8 +13,8 @@ loses its disk keeps its name, but gets a new server ID.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
   a learner as soon as a majority of the other voters is reachable. The server is promoted again
   once it has the whole log.
-- A server that an operator has removed leaves the configuration as soon as a
-  majority of the remaining voters is reachable, and is not added again.
+- A server that an operator has removed leaves the configuration as soon as a majority of the
+  remaining voters is reachable, and is not added again.
 - A server that has left is removed, and so is a dead learner. The old server ID of a member that
   has lost its disk is removed once the member's new server ID is a voter.
 
@@ -155,9 +155,8 @@ class Autopilot:
         voters = configuration.voters
         if self._roster is not None or configuration.learners or configuration.is_joint:
             return False
-        if self._learner_since:  # `next_change` must discard the state of former learners
-            return False
-        if len(voters) % 2 == 0 or len(voters) != len(servers):
+        # `next_change` must discard the state of former learners.
+        if self._learner_since or len(voters) % 2 == 0 or len(voters) != len(servers):
             return False
         for id_, peer in servers.items():
             has_left = peer.liveness is Liveness.LEFT

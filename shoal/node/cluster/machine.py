@@ -263,7 +263,7 @@ class NodeMachine(SerfAgent):
 
     # --- the sans-I/O interface
 
-    def poll(self) -> object | None:  # type: ignore[override]
+    def poll(self) -> Any:
         """Remove and return the next output, or None. Gossip outputs precede store outputs."""
         if self._outputs:
             return self._outputs.popleft()
