@@ -100,7 +100,7 @@ class _Chunked(_Applying, Protocol):
         """See `ChunkedApplication`."""
 
 
-AnyApplication: TypeAlias = _Whole | _Chunked
+AnyApplication: TypeAlias = Application | ChunkedApplication | _Whole | _Chunked
 """An `Application` or a `ChunkedApplication`, with or without `version` and `now` parameters."""
 
 

@@ -7,6 +7,7 @@ import pytest
 from raft import Config, Raft
 from raft.groups import Groups
 from raft.statemachine import InlineStateMachine, ReplicatedStateMachine, Settings, pump
+from raft.statemachine.state import ReplicaStatus
 from raft.testing import SimulatedDisk
 from raft.wal import GroupStorage, StreamingStorage, WalStorage
 from tests.raft.statemachine.support import Ledger
@@ -92,6 +93,17 @@ def test_groups_write_to_the_storage_of_their_host():
         groups.add("h", lone(storage=wal()), 9.0)
     with pytest.raises(TypeError, match="storage="):
         Groups().pump(0.0, print)
+
+
+def test_a_replica_without_an_origin_restores_the_stored_snapshot():
+    first = lone(storage=wal(), settings=Settings(snapshot_bytes=1))
+    results(first)
+    options = {"storage": first.storage, "status": ReplicaStatus(records_origin=False)}
+    server = ReplicatedStateMachine("a", rng=Random(1), now=0.0, **options)
+
+    server.finished(server.poll(), None, 0.0)
+
+    assert server.applied_index == first.raft.snapshot.index
 
 
 def test_raft_has_a_default_config():

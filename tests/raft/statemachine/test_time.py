@@ -211,6 +211,9 @@ def test_a_quiescent_leader_wakes_at_the_deadline():
     assert hosts.messages == sent
     hosts.run(0.3)
     assert not holders(hosts)
+    assert hosts.call("a", "quiesce")
+    hosts.run(5.0)
+    assert hosts.submit("b", b"x") == near(hosts.now)
 
 
 def test_an_existing_cluster_gets_time_with_a_new_version():

@@ -1,10 +1,13 @@
 """Requests that involve a foreign, misnamed or removed server fail promptly, with the cause."""
 
+from random import Random
+
 import pytest
 
 from raft import Config
-from raft.messages import ProposeResponse
-from raft.statemachine import RequestCompleted
+from raft.groups import Groups
+from raft.messages import Heartbeat, ProposeResponse
+from raft.statemachine import InlineStateMachine, RequestCompleted
 from raft.statemachine.membership import Mode
 from tests.raft.statemachine.timed import Hosts, Untimed
 
@@ -59,6 +62,14 @@ def test_a_server_that_responds_is_added_although_another_gets_its_messages_too(
         hosts.run(0.05)
 
     assert list(map(type, hosts.outcomes)) == [RequestCompleted]
+
+
+def test_groups_send_no_rejection():
+    groups = Groups(idle_timeout=None)
+    groups.add("g", InlineStateMachine(Untimed(), "a", rng=Random(1), now=0.0), 0.0)
+    groups["g"].receive(Heartbeat("d", "b", 2), 0.0)
+
+    assert [each.output.reason for each in iter(groups.poll, None)] == ["not for us"]
 
 
 REQUESTS = [("submit", b"x"), ("query", b"x"), ("add_server", "d")]
