@@ -46,6 +46,18 @@ def test_a_member_leaves_while_it_answers_queries(number):
     assert members["a"].serf.member("c").status is se.Status.LEFT
 
 
+def test_a_response_after_the_layer_has_stopped_is_dropped():
+    members = cluster()
+    members["a"].serf.query("load", b"", 2.0, nodes=["c"], timeout=60.0)
+    (query,) = (each for _, each in run(members, 2, 3) if isinstance(each, se.QueryReceived))
+    leaving, now = members["c"], 3.0
+    leaving.serf.leave(now)
+    while leaving.layer.next_timeout() is not None:
+        list(run(members, now, now := now + 0.02))
+    leaving.serf.respond(query, b"0.3", now)
+    assert receivers(run(members, now, now + 3), se.Left | se.QueryAnswered) == ["c"]
+
+
 def test_a_new_member_gets_no_old_event():
     members = cluster()
     members["a"].serf.fire("reboot", b"", 2.0)
