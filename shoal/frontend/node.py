@@ -20,6 +20,7 @@ from shoal.node.client.pending import Decode, plain
 from shoal.node.cluster.machine import NodeMachine
 from shoal.node.embedded import EmbeddedNode
 from shoal.node.platform import InlinePlatform
+from shoal.node.readable import until_readable
 from shoal.node.server.metrics import Timings
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.batches import Batching
@@ -196,13 +197,13 @@ class FrontendNode(EmbeddedNode):
         # Another server may respond if this server currently has no known leader.
         index = int.from_bytes(await self.send_read(b""), "big")
         await self.until(lambda: self.copy.index >= index)
-        await self.copy.read_gate.wait()
+        await until_readable(self.copy)
 
     async def in_turn(self, source: Hashable, read: Callable[[], T]) -> T:
         """Call `read` when it is the turn of `source`, and no large deletion is in progress."""
         turns, gate = loop_turns(), self.copy.read_gate
         while not (found := await turns.call(source, lambda: (read(),) if gate.is_open else ())):
-            await gate.wait()
+            await until_readable(self.copy)
         return found[0]
 
     async def until(self, holds: Callable[[], bool]) -> None:

@@ -34,6 +34,7 @@ from shoal.node.core import NodeCore
 from shoal.node.objects.messages import PREFIX as OBJECT_PREFIX
 from shoal.node.objects.replica import ObjectReplica
 from shoal.node.platform import NodePlatform
+from shoal.node.readable import until_readable
 from shoal.node.readiness import why_not_ready
 from shoal.node.settings import REQUEST_TIMEOUT
 from shoal.node.state.replica import Replica
@@ -366,13 +367,13 @@ class _NodeStore(ShoalBackend):
             if store is None or store.raft.role is not raft.Role.LEADER:
                 swept = None
                 continue
-            await store.replica.read_gate.wait()
+            await until_readable(store.replica)
             found = store.replica.store.query(_RECIPE_KEYS)
             index = found.index if isinstance(found, CountOk) else None
             if index is None or index != swept:
                 with suppress(ShoalError):
                     is_complete = await sweep_lock_keys(self)
-                    await store.replica.read_gate.wait()
+                    await until_readable(store.replica)
                     if store.replica.store.range(BARRIERS, limit=1).keys:
                         await sweep_barriers(self)
                     swept = index if is_complete else None

@@ -2,6 +2,7 @@
 
 import inspect
 import traceback
+from itertools import dropwhile
 
 import pytest
 
@@ -9,13 +10,14 @@ from kvstore.state.state import State
 from shoal.node.state.steps import StepwiseApplier
 
 #: Modules that read the store on behalf of their caller.
-INTERMEDIATE = ("kvstore.", "shoal.node.state.replica.", f"{__name__}.")
+INTERMEDIATE = ("kvstore.", "shoal.node.state.replica.")
 
 
 def is_read_by_a_server():
     frames = traceback.walk_stack(inspect.currentframe())
     names = (frame.f_globals.get("__name__", "") + "." for frame, _ in frames)
-    reader = next(name for name in names if not name.startswith(INTERMEDIATE))
+    callers = dropwhile(lambda name: name.startswith("tests."), names)  # wrappers of `finish`
+    reader = next(name for name in callers if not name.startswith(INTERMEDIATE))
     return reader.startswith("shoal.") and not reader.startswith("shoal.testing.")
 
 

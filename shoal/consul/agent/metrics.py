@@ -24,6 +24,7 @@ from shoal.consul.agent.servers import consensus
 from shoal.consul.state.tree import path
 from shoal.metrics import Distribution, Family, counter, gauge, render, summary
 from shoal.metrics.families import Labels
+from shoal.node.readable import until_readable
 
 if TYPE_CHECKING:
     from shoal.consul.agent.agent import Agent
@@ -131,7 +132,7 @@ async def _figures(agent: Agent) -> list[Family]:
     """Return all of the agent's gauges and counters, except the `process_*` metrics."""
     figures = [*_gossip(agent), *_runtime(agent)]
     if (replica := agent.node.replica_here) is not None:
-        await replica.read_gate.wait()
+        await until_readable(replica)
         figures += [*_raft(agent), *_state(agent), *await _autopilot(agent)]
     counts = agent.telemetry.counts.items()
     return figures + [counter(name, agent.telemetry.help[name], count) for name, count in counts]

@@ -35,6 +35,7 @@ from shoal.consul.web.response_cache import Lookup
 from shoal.coordination.errors import NoAnswer, OutcomeUnknown
 from shoal.errors import ShoalError
 from shoal.node.client.client import StoreClient
+from shoal.node.readable import until_readable
 from shoal.node.wire.messages import RequestKind
 from shoal.node.wire.watch_messages import encode_wait
 
@@ -121,7 +122,7 @@ class StateClient:
                 await self._hold(partial(replica.admits, call))
             if replica is not None and acl_precheck.is_needed(replica, token):
                 await self._by_quorum.join()
-                await replica.read_gate.wait()
+                await until_readable(replica)
                 if (refused := acl_precheck.refusal(replica, call)) is not None:
                     return cast("T", refused)
             # An HTTP/1.1 connection has one request at a time, so each write is its own source.
@@ -245,7 +246,7 @@ class StateClient:
             raise ConsulError(500, NO_LEADER) from None
         except ShoalError as error:
             raise ConsulError(500, f"rpc error making call: {error}") from error
-        await replica.read_gate.wait()
+        await until_readable(replica)
         version = None if lookup is None else replica.generation(call)
         if lookup is not None and (found := lookup(version)) is not None:
             found = Found(found.value, found.index, found.watch, replica.store.applied_index)

@@ -29,6 +29,7 @@ from shoal.etcd.state.users import ROOT, Users
 from shoal.etcd.web.calls import Caller, Respond
 from shoal.etcd_api.classes import MessageClass
 from shoal.node.client.pending import Outcome
+from shoal.node.readable import until_readable
 
 #: The etcd version whose API this server implements.
 VERSION: Final = "3.5.24"
@@ -262,7 +263,7 @@ class Backend:
                     await self.node.until(lambda: self.etcd.revision >= wanted)
             except TimeoutError:
                 self._acknowledged = 0
-        await self.copy.read_gate.wait()
+        await until_readable(self.copy)
 
     async def do(self, method: str, caller: Caller, **fields: Any) -> Any:
         """Execute the gRPC method `method` through the Raft log, on behalf of `caller`.

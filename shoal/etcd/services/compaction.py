@@ -14,6 +14,7 @@ from kvstore.dialects.etcd.messages import EtcdError
 from shoal.etcd.configuration.retention import Retention
 from shoal.etcd.services.backend import Backend
 from shoal.etcd.web.calls import Caller
+from shoal.node.readable import until_readable
 
 #: Seconds between compactions in `revision` mode.
 INTERVAL: Final = 300.0
@@ -41,7 +42,7 @@ async def compact_always(backend: Backend, retention: Retention) -> None:
     past = deque([(clock(), backend.etcd.revision)])
     while True:
         await asyncio.sleep(pause)
-        await backend.copy.read_gate.wait()
+        await until_readable(backend.copy)
         now, newest = clock(), backend.etcd.revision
         revision = newest - retention.revisions
         if retention.seconds:

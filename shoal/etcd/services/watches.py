@@ -23,6 +23,7 @@ from shoal.etcd.state.records import field
 from shoal.etcd.web.calls import Call, Exchange, Method
 from shoal.etcd_api.translation import event, watch_create_request
 from shoal.net.turns import loop_turns
+from shoal.node.readable import until_readable
 
 #: The events that are encoded without a pause.
 _EVENTS_MAX: Final = 1000
@@ -64,7 +65,7 @@ class Watching:
         """
         while True:
             await asyncio.sleep(interval)
-            await self._backend.copy.read_gate.wait()
+            await until_readable(self._backend.copy)
             self._backend.etcd.pass_time(asyncio.get_running_loop().time())
             self.changed()
 
@@ -76,7 +77,7 @@ class Watching:
 
         Yield a function that returns the watch's next response.
         """
-        await self._backend.copy.read_gate.wait()
+        await until_readable(self._backend.copy)
         stream, wakeup = self._backend.etcd.watch(), asyncio.Event()
 
         async def next_response() -> WatchResponse:

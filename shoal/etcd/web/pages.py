@@ -17,6 +17,7 @@ from shoal.etcd.services.backend import VERSION, Backend
 from shoal.etcd.web.answers import json_response
 from shoal.etcd.web.calls import for_client
 from shoal.metrics import CONTENT_TYPE
+from shoal.node.readable import until_readable
 
 #: The protobuf descriptors of etcd's alarm types, by enum number.
 ALARMS: Final = pb.AlarmRequest.DESCRIPTOR.fields_by_name["alarm"].enum_type.values_by_number
@@ -50,7 +51,7 @@ async def answer_page(
         trouble = alarm or await _trouble(backend, is_local=is_local)
         return web.Response(text=f"{trouble or 'ok'}\n", status=503 if trouble else 200)
     if request.path == "/metrics":
-        await backend.copy.read_gate.wait()
+        await until_readable(backend.copy)
         try:
             return web.Response(body=metrics().encode(), headers={"Content-Type": CONTENT_TYPE})
         except ShoalError as error:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Hashable
 from typing import Any, TypeVar
 
@@ -13,7 +12,7 @@ class ReadGate:
     """Closed while a log entry is partly applied to the store or its watches.
 
     A read that bypasses the gate is correct, but can complete the entry in one long step, during
-    which a leader sends no heartbeats.
+    which a leader sends no heartbeats. A task waits with `shoal.node.readable.until_readable`.
 
     Attributes:
         is_open: Set by `StepwiseApplier`.
@@ -37,16 +36,6 @@ class ReadGate:
 
     def cancel(self, key: Hashable) -> None:
         self.waiting.pop(key, None)
-
-    async def wait(self) -> None:
-        """Wait until the gate is open. It stays open until the caller next suspends."""
-        while not self.is_open:
-            opened = asyncio.Event()
-            self.run(opened.set, opened)
-            try:
-                await opened.wait()
-            finally:
-                self.cancel(opened)
 
     def latest(self, method: Callable[[], T], default: T) -> T:
         """Call `method`; while the gate is closed, return its last result or `default`."""

@@ -23,6 +23,7 @@ from kvstore.dialects.zookeeper.values import Code, WatchedEvent, ZookeeperError
 from shoal.errors import ShoalError
 from shoal.net.addresses import format_address
 from shoal.net.turns import loop_turns
+from shoal.node.readable import until_readable
 from shoal.zookeeper.clients.audit import audit
 from shoal.zookeeper.clients.authentication import Authentication
 from shoal.zookeeper.clients.sessions import LOGGER, Sessions
@@ -319,7 +320,7 @@ class Connection(asyncio.Protocol):
             self._write()
         elif op in _LOCAL:
             if not self._sessions.copy.read_gate.is_open:
-                self._start(self._sessions.copy.read_gate.wait())
+                self._start(until_readable(self._sessions.copy))
             elif not self._turns.is_open:
                 self._awaits_turn = True
                 self._turns.run(self, self._take_turn)
@@ -483,7 +484,7 @@ class Connection(asyncio.Protocol):
                 else:
                     grant, password = await sessions.open(timeout)
             await sessions.wait_for_upgrade()
-            await sessions.copy.read_gate.wait()
+            await until_readable(sessions.copy)
         finally:
             sessions.handshakes.discard(self)
         if grant is None or grant.session not in sessions.copy.passwords:

@@ -4,7 +4,9 @@ import asyncio
 from functools import partial
 from itertools import count
 
+from shoal.node.readable import until_readable
 from shoal.node.state.read_gate import ReadGate
+from shoal.node.state.replica import Replica
 
 
 def test_readers_run_once_and_in_order_unless_cancelled():
@@ -24,9 +26,9 @@ def test_readers_run_once_and_in_order_unless_cancelled():
 
 def test_a_task_keeps_waiting_if_the_gate_closes_before_it_runs():
     async def main():
-        gate = ReadGate()
+        gate = (replica := Replica()).read_gate
         gate.is_open = False
-        task = asyncio.create_task(gate.wait())
+        task = asyncio.create_task(until_readable(replica))
         await asyncio.sleep(0)
         gate.is_open = True
         gate.release()

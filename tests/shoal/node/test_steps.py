@@ -10,7 +10,7 @@ import shoal
 from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.state.state import State
 from kvstore.watches import cursor
-from shoal.node.node import BARRIERS, SWEEP_INTERVAL
+from shoal.node.node import _RECIPE_KEYS, SWEEP_INTERVAL
 from shoal.node.state import replica, steps
 from shoal.node.state.replicated_store import ReplicatedStore
 from tests.support.simulated_store import URL, with_servers
@@ -39,9 +39,9 @@ def longest(monkeypatch):
     return most
 
 
-async def fill(node, **options):
+async def fill(node, prefix="old/", **options):
     for start in range(0, KEYS, 125):
-        puts = (kvstore.Put(f"old/{n:05}", b"x", **options) for n in range(start, start + 125))
+        puts = (kvstore.Put(f"{prefix}{n:05}", b"x", **options) for n in range(start, start + 125))
         assert await node._backend.write(kvstore.Txn(then=tuple(puts)))
 
 
@@ -112,8 +112,7 @@ def test_no_periodic_task_completes_a_large_deletion(longest, monkeypatch):
     async def story(cluster, nodes):
         leader = next(iter(nodes.values()))
         await leader._backend.write(kvstore.SessionOpen("s", ttl=3_600_000))
-        await leader._backend.write(kvstore.Put(f"{BARRIERS}x", b"", owner="s"))
-        await fill(leader, owner="s")
+        await fill(leader, f"{_RECIPE_KEYS.prefix}old/", owner="s")
         await leader._backend.write(kvstore.SessionClose("s"))
 
     with_servers(story, timeout=2 * SWEEP_INTERVAL)
