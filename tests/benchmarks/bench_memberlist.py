@@ -2,7 +2,8 @@
 
 Run `python -m tests.benchmarks.bench_memberlist`. It prints this process's CPU time per operation:
 the median and the minimum of several runs. Clusters have 1,000 members unless a row says otherwise,
-and compression is off.
+and both libraries have their default settings, which include compression. A push/pull is the whole
+exchange at the receiver: it decodes and merges the peer's state, and encodes its own.
 
 If `go` is on the `PATH` and Debian's `golang-github-hashicorp-memberlist-dev` is installed, the Go
 library runs the jobs that it shares with this benchmark. The two sides alternate `--rounds` times,
@@ -43,11 +44,11 @@ def node(index: int, incarnation: int = 1) -> Node:
     return Node(f"member-{index:05d}", address, META, VERSIONS, incarnation)
 
 
-def machine(members: int, keyring: Keyring | None = None) -> Memberlist:
+def machine(members: int, keyring: Keyring | None = None, **settings: bool) -> Memberlist:
     """Return a quiet machine that knows so many members."""
     # Decode the records as gossip would, so that they are recognised immediately.
     known = [intern(node(index)) for index in range(2, members + 1)]
-    config = Config.lan(compression=False, members_max=200_000)
+    config = Config(**settings)
     result = Memberlist(
         "member-00001",
         ("10.0.0.1", 7946),
@@ -230,7 +231,7 @@ def gossip(queued: int) -> Run:
                 spent = time.process_time() - begun
                 packets = 0
                 while (out := target.poll()) is not None:
-                    packets += type(out) is SendDatagram and len(out.data) > 1000
+                    packets += type(out) is SendDatagram and len(out.data) > 200
                 if packets > 1:
                     total += spent
                     sent += packets
@@ -247,25 +248,27 @@ def forget() -> None:
     unpack_ip.cache_clear()
 
 
-def push_pull(members: int, *, known: bool, heard: bool = True) -> Run:
-    """Merge a full state; `heard` says whether this process had decoded the same records before."""
+def push_pull(members: int, *, known: bool, compression: bool = True) -> Run:
+    """Answer a push/pull whose members are all known, or all new to this process."""
     records = [node(index) for index in range(2, members + 2)]
     message = encode_push_pull(False, records, b"")
-    target = machine(members + 1)
+    message = codec.encode_compressed(message) if compression else message
+    target = machine(members + 1, compression=compression)
 
     def run(count: int) -> float:
         total = 0.0
         for _ in range(count):
             receiver = target if known else machine(1)
-            if not heard:
+            if not known:
                 forget()
             stream = receiver.stream_accepted(PEER, 10.0)
             data = bytes(bytearray(message))
             begun = time.process_time()
             receiver.stream_received(stream, data, 10.0)
+            sent = outputs(receiver)
             total += time.process_time() - begun
-            while (out := receiver.poll()) is not None:
-                assert type(out) is not SendStream or out.data
+            assert SendStream in map(type, sent)
+            assert len(receiver.members) == members + 1
         return total
 
     return run
@@ -279,7 +282,6 @@ def measure(run: Run, count: int, repeats: int) -> list[float]:
     return [run(count) / count * 1e6 for _ in range(repeats)]
 
 
-UNKNOWN_CLUSTER = "push/pull of 5,000, unknown cluster"
 #: The operation, the factory of its run, and the number of operations in one run.
 ROWS: list[tuple[str, Callable[[], Run], int]] = [
     ("ping in, ack out", ping, 20_000),
@@ -290,12 +292,11 @@ ROWS: list[tuple[str, Callable[[], Run], int]] = [
     ("gossip of 100 queued, per packet", lambda: gossip(100), 200),
     ("gossip of 10,000 queued, per packet", lambda: gossip(9_999), 200),
     ("ping in, ack out, AES-GCM", ping_encrypted, 20_000),
+    ("push/pull of 500 known", lambda: push_pull(500, known=True), 20),
+    ("the same without compression", lambda: push_pull(500, known=True, compression=False), 20),
     ("push/pull of 5,000 known", lambda: push_pull(5000, known=True), 5),
     ("push/pull of 5,000 into empty", lambda: push_pull(5000, known=False), 5),
-    (UNKNOWN_CLUSTER, lambda: push_pull(5000, known=False, heard=False), 5),
 ]
-#: The Go library has no cache of decoded records, so one of its results applies to both rows.
-SAME_IN_GO = {UNKNOWN_CLUSTER: "push/pull of 5,000 into empty"}
 
 #: Whose cost must not grow with the table: 1,000 against 10,000 members.
 GROWTH: list[tuple[str, Callable[[int], Run]]] = [
@@ -322,13 +323,13 @@ def main() -> None:
         for _ in range(arguments.rounds):
             theirs.append(peer())
             for name, make, count in ROWS:
-                if not arguments.compared or SAME_IN_GO.get(name, name) in theirs[0]:
+                if not arguments.compared or name in theirs[0]:
                     ours[name] += measure(make(), count, arguments.repeats)
     print(f"{'CPU us per operation':38}{'median':>10}{'minimum':>10}{'Go':>12}{'ratio':>8}")
     for name, times in ours.items():
         row = f"{name:38}{statistics.median(times):10.2f}{min(times):10.2f}"
-        if (same := SAME_IN_GO.get(name, name)) in theirs[0]:
-            go = min(results[same] for results in theirs)
+        if name in theirs[0]:
+            go = min(results[name] for results in theirs)
             row += f"{go:12.2f}{min(times) / go:8.2f}"
         print(row)
     if arguments.compared:

@@ -9,7 +9,7 @@ are this process's CPU time for all three servers, as the median and minimum of 
 The output includes recorded results of other libraries on the same workload, measured on two cores
 with CPython 3.11.7, Go 1.27 and Rust 1.95. The libraries are etcd-io/raft after v3.7.0 with one
 MsgProp per batch, tikv/raft-rs 0.7 with batch_append, hashicorp/raft 1.7.3, PySyncObj 0.3.17 and
-rraft-py 0.2.27. The last section, `builds`, measures the compiled build and PySyncObj on this host.
+rraft-py 0.2.27. The last section, `builds`, measures the compiled build and etcd-raft on this host.
 Missing a target is not an error.
 """
 

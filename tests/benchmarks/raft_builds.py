@@ -1,4 +1,4 @@
-"""Compare the pure and compiled builds of `raft`, and PySyncObj and etcd's raft if installed.
+"""Compare the pure and compiled builds of `raft`, and etcd's raft if installed.
 
 Both builds are made from copies of the checkout. The compiled build uses the command in
 `raft/README.md`, which needs a C compiler and takes a minute or two. Each implementation runs in a
@@ -15,7 +15,6 @@ import subprocess
 import sys
 from collections.abc import Callable
 from functools import partial
-from importlib.util import find_spec
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -31,11 +30,6 @@ import json
 from statistics import fmean
 from tests.benchmarks.bench_raft import per_entry
 print(json.dumps([fmean(per_entry(batch, 16)) * 1e6 for batch in (1, 16, 256)]))
-"""
-PYSYNCOBJ = """
-import json
-from tests.benchmarks.peers.raft_pysyncobj import measure
-print(json.dumps([1e6 / measure(batch, 3) for batch in (1, 16, 256)]))
 """
 
 
@@ -69,15 +63,15 @@ def run(program: str, folder: Path) -> list[float]:
     return found
 
 
-def build_etcd_raft(folder: Path) -> Callable[[], list[float]]:
-    """Build the benchmark of etcd's raft, and return a function that runs it."""
-    program = folder / "etcd_raft"
+def build_go(folder: Path, name: str, *arguments: str) -> Callable[[], list[float]]:
+    """Build `peers/NAME.go`, and return a function that runs it."""
+    program = folder / name
     subprocess.run(
-        ["go", "build", "-o", program, ROOT / "tests/benchmarks/peers/etcd_raft.go"],
+        ["go", "build", "-o", program, ROOT / f"tests/benchmarks/peers/{name}.go"],
         env=os.environ | {"GO111MODULE": "off", "GOPATH": str(GO_PATH)},
         check=True,
     )
-    return lambda: json.loads(subprocess.check_output([program]))
+    return lambda: json.loads(subprocess.check_output([program, *arguments]))
 
 
 def main() -> None:
@@ -88,10 +82,8 @@ def main() -> None:
             "compiled": partial(run, OURS, copy(Path(temporary, "compiled"), compiled=True)),
             "pure": partial(run, OURS, pure),
         }
-        if find_spec("pysyncobj"):
-            programs["PySyncObj"] = partial(run, PYSYNCOBJ, pure)
         if shutil.which("go") and (GO_PATH / "src/go.etcd.io/etcd/raft").is_dir():
-            programs["etcd-raft"] = build_etcd_raft(Path(temporary))
+            programs["etcd-raft"] = build_go(Path(temporary), "etcd_raft")
         passes = [{name: measure() for name, measure in programs.items()} for _ in range(PASSES)]
     print("\nus per entry through three servers, 16-byte payloads; ratio to the compiled build")
     print(f"{'batch':>6}" + "".join(f"{name:>20}" for name in programs))

@@ -5,8 +5,8 @@
 package memberlist
 
 import (
-	"bufio"
 	"bytes"
+	"encoding/binary"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -58,7 +58,7 @@ func measuredMember(members int, key []byte) (*Memberlist, *wire) {
 	transport := &wire{}
 	config := DefaultLANConfig()
 	config.Name, config.Transport, config.SecretKey = "member-00001", transport, key
-	config.EnableCompression, config.LogOutput = false, io.Discard
+	config.LogOutput = io.Discard
 	m, err := newMemberlist(config)
 	checkMeasured(err)
 	checkMeasured(m.setAlive())
@@ -110,9 +110,8 @@ func measuredProbes() func(int) float64 {
 		ack := buffer.Bytes()
 		place := bytes.Index(ack, []byte("SeqNo")) + 6
 		m.sequenceNum = 1 << 30 // so that each takes four bytes
-		transport.answer = func(ping []byte) {
-			at := bytes.Index(ping, []byte("SeqNo")) + 6
-			copy(ack[place:place+4], ping[at:at+4])
+		transport.answer = func([]byte) {
+			binary.BigEndian.PutUint32(ack[place:], m.sequenceNum)
 			m.ingestPacket(ack, peer, time.Now())
 		}
 		group[index] = m
@@ -126,18 +125,36 @@ func measuredProbes() func(int) float64 {
 	}
 }
 
-func measuredPushPull(known bool) func(int) float64 {
-	const members = 5000
-	var message bytes.Buffer
+// stream is a connection that delivers `request`, and counts the bytes of the response.
+type stream struct {
+	net.Conn
+	request io.Reader
+	written int
+}
+
+func (s *stream) Read(data []byte) (int, error)  { return s.request.Read(data) }
+func (s *stream) Write(data []byte) (int, error) { s.written += len(data); return len(data), nil }
+func (s *stream) RemoteAddr() net.Addr           { return peer }
+func (s *stream) SetDeadline(time.Time) error    { return nil }
+func (s *stream) Close() error                   { return nil }
+
+func measuredPushPull(members int, known, compression bool) func(int) float64 {
+	message := bytes.NewBuffer([]byte{byte(pushPullMsg)})
 	handle := codec.MsgpackHandle{}
-	encoder := codec.NewEncoder(&message, &handle)
+	encoder := codec.NewEncoder(message, &handle)
 	checkMeasured(encoder.Encode(&pushPullHeader{members, 0, false}))
 	for index := 2; index < members+2; index++ {
 		node := measuredNode(index)
 		checkMeasured(encoder.Encode(&pushNodeState{
 			node.Node, node.Addr, node.Port, node.Meta, node.Incarnation, StateAlive, node.Vsn}))
 	}
+	if compression {
+		compressed, err := compressPayload(message.Bytes())
+		checkMeasured(err)
+		message = compressed
+	}
 	m, _ := measuredMember(members+1, nil)
+	m.config.EnableCompression = compression
 	return func(count int) float64 {
 		total := 0.0
 		for range make([]struct{}, count) {
@@ -145,12 +162,12 @@ func measuredPushPull(known bool) func(int) float64 {
 				m, _ = measuredMember(1, nil)
 			}
 			begun := measuredTime()
-			reader := bufio.NewReader(bytes.NewReader(message.Bytes()))
-			handle := codec.MsgpackHandle{}
-			join, nodes, state, err := m.readRemoteState(reader, codec.NewDecoder(reader, &handle))
-			checkMeasured(err)
-			checkMeasured(m.mergeRemoteState(join, nodes, state))
+			connection := &stream{request: bytes.NewReader(message.Bytes())}
+			m.handleConn(connection)
 			total += measuredTime() - begun
+			if connection.written == 0 || m.NumMembers() != members+1 {
+				log.Fatal("the exchange failed")
+			}
 		}
 		return total
 	}
@@ -164,11 +181,13 @@ func Measure() {
 		count int
 		run   func(int) float64
 	}{
-		{"ping in, ack out", 20000, measuredPings(false)},
+		{"ping in, ack out", 5000, measuredPings(false)},
 		{"probe tick: pick, ping, ack handled", 5000, measuredProbes()},
-		{"ping in, ack out, AES-GCM", 20000, measuredPings(true)},
-		{"push/pull of 5,000 known", 5, measuredPushPull(true)},
-		{"push/pull of 5,000 into empty", 5, measuredPushPull(false)},
+		{"ping in, ack out, AES-GCM", 5000, measuredPings(true)},
+		{"push/pull of 500 known", 20, measuredPushPull(500, true, true)},
+		{"the same without compression", 20, measuredPushPull(500, true, false)},
+		{"push/pull of 5,000 known", 5, measuredPushPull(5000, true, true)},
+		{"push/pull of 5,000 into empty", 5, measuredPushPull(5000, false, true)},
 	} {
 		job.run(job.count)
 		runtime.GC()

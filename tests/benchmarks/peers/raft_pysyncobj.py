@@ -1,4 +1,4 @@
-"""Run the workload of `tests.benchmarks.bench_raft` on PySyncObj, passing messages as objects.
+"""Run the workload of `bench_statemachine` on PySyncObj, passing messages as objects.
 
 Only the transport is replaced. PySyncObj's 100 ms append timer is forced to expire before each
 leader tick, because the timer would otherwise determine the result. Servers tick only as often as
