@@ -21,7 +21,7 @@ from tests.support.waiting import wait_until
 pytestmark = pytest.mark.interop
 
 #: The release that creates each old level.
-CODE = {1: "0.4.0", 3: "1e79c297"}
+CODE = {1: "0.4.0", 3: "0.5.0"}
 
 FROM_LEVEL_1 = pytest.mark.parametrize("old_level", [1], indirect=True)
 FROM_LEVEL_3 = pytest.mark.parametrize("old_level", [3], indirect=True)
