@@ -36,8 +36,8 @@ from shoal import SerfAgent
 from shoal.disk import LogDirectory
 
 GOSSIP, RAFT = b"g", b"r"  # the first byte of a message
-# Every message must fit in a datagram.
-GOSSIP_CONFIG = memberlist.Config.lan(message_size=8192, app_versions=(2, 5, 5))
+# Every message must fit in a datagram. A seed that is down is retried every `heal_interval`.
+GOSSIP_CONFIG = memberlist.Config.lan(message_size=8192, heal_interval=5.0, app_versions=(2, 5, 5))
 RAFT_CONFIG = raft.Config(append_size_max=8192, payload_size_max=7168)
 
 
