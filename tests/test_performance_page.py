@@ -1,4 +1,4 @@
-"""The table of servers agrees with itself and with its chart."""
+"""The performance page agrees with itself, its chart and the README."""
 
 import re
 
@@ -24,3 +24,11 @@ def test_the_chart_shows_the_rates_of_the_table():
 
     expected = [text.get_text() for axes in figure.axes for text in axes.texts]
     assert drawn == expected, "run `python -m tests.benchmarks.chart`"
+
+
+def test_the_readme_quotes_the_cost_of_a_command():
+    readme = (chart.PAGE.parents[2] / "README.md").read_text(encoding="utf-8")
+    row = re.search(r"^\| 16 \|(.*)", chart.PAGE.read_text(encoding="utf-8"), re.MULTILINE)[1]
+    leader, _, *peers = re.findall(r"[\d.]+", row)
+
+    assert re.findall(r"([\d.]+) µs", readme) == [leader, *peers]
