@@ -9,7 +9,7 @@ from raft.groups import Groups
 from raft.messages import Heartbeat, ProposeResponse
 from raft.statemachine import InlineStateMachine, RequestCompleted
 from raft.statemachine.membership import Mode
-from tests.raft.statemachine.timed import Hosts, Untimed
+from tests.raft.statemachine.timed import Deferred, Hosts, Untimed
 
 
 @pytest.mark.parametrize("caller", "ab")
@@ -112,3 +112,12 @@ def test_a_server_whose_id_is_reused_serves_again():
     hosts.request("a", "add_server", "c")
 
     assert type(hosts.request("c", "submit", b"x")) is RequestCompleted
+
+
+def test_abandoning_a_server_fails_the_query_that_its_application_runs():
+    hosts = Hosts(Untimed, "a", kind=Deferred)
+    request = hosts.call("a", "query", b"")
+
+    [failure] = hosts.servers["a"].abandon("removed", hosts.clock("a"))
+
+    assert (failure.request, failure.reason) == (request, "removed")
