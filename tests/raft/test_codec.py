@@ -362,3 +362,11 @@ def test_a_message_above_the_limit_is_not_read() -> None:
     assert decode(data, size_max=len(data)) == MESSAGES[1]
     assert MESSAGE_BYTES_MAX >= 2**26
     assert VERSION == 1
+
+
+def test_unknown_elements_around_the_origin_are_ignored():
+    elements = msgpack.unpackb(encode(TimeoutNow("n2", "n1", 7)))
+
+    message = decode(msgpack.packb([*elements, "cluster", b"later", 5, 6]))
+
+    assert (message.term, message.cluster_id, message.origin) == (7, "cluster", 5)
