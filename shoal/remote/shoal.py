@@ -20,7 +20,7 @@ from shoal.errors import Unreachable
 from shoal.member.list_remote import list_remote_members
 from shoal.member.remote_member import decode_member
 from shoal.net.addresses import format_address
-from shoal.net.race import AllFailed, addresses_of, race
+from shoal.net.race import STAGGER, AllFailed, addresses_of, race
 from shoal.node.client.backoff import Backoff
 from shoal.node.client.client import StoreClient
 from shoal.node.client.store import ShoalBackend
@@ -168,8 +168,10 @@ class ShoalServers(ShoalBackend, RemoteStore):
         """
         attempts = [partial(self._query, each, is_in_url=False) for each in members]
         attempts += [partial(self._query_name, each) for each in self._url.addresses]
+        # Busy members respond late, and each running client would then query all of them.
+        stagger = max(STAGGER, REFRESH / 2 / len(attempts)) if self._servers else STAGGER
         try:
-            await race(attempts, Unreachable)
+            await race(attempts, Unreachable, stagger=stagger)
         except AllFailed as failed:
             return failed.errors
         known = set(self._members) if self._affinity.is_formed else ()
