@@ -13,7 +13,7 @@ from raft.codec import DecodeError, decode_batch
 from raft.groups.batches import Batches
 from raft.groups.bootstrap import Bootstrap, check_generation, marks_omitted_version
 from raft.groups.budget import LogBudget
-from raft.groups.driver import pump
+from raft.groups.draining import drain
 from raft.groups.group import STORING, Group, M
 from raft.groups.identity import check_host, host_of
 from raft.groups.inbox import Inbox
@@ -401,7 +401,7 @@ class Groups(Generic[M]):
     ) -> list[RequestCompleted | RequestFailed]:
         """Call `raft.groups.pump` with the constructor's `storage`."""
         self._check_managed()
-        return pump(self, now, send, self._replicas.storage, handle=handle)
+        return drain(self, now, send, self._replicas.storage, handle)
 
     def poll(self) -> Output | None:
         """Return the next output, or None if there is no output.

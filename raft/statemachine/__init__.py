@@ -31,7 +31,6 @@ from typing import TYPE_CHECKING
 
 from raft.outputs import DigestMismatch, Halted, VersionActivated
 from raft.statemachine.control import Control
-from raft.statemachine.driver import pump
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,
@@ -48,6 +47,7 @@ from raft.statemachine.settings import Settings
 if TYPE_CHECKING:
     from raft.statemachine.application import AnyApplication, Application, ChunkedApplication
     from raft.statemachine.applier import Applier
+    from raft.statemachine.driver import pump
     from raft.statemachine.inline import InlineStateMachine
 
 __all__ = [
@@ -75,12 +75,12 @@ __all__ = [
 
 
 def _load(name: str) -> object:
-    """Load on first use what a program with its own replica does not need."""
+    """Load on first use what a program with its own replica and driver does not need."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from raft.statemachine import application, inline  # noqa: PLC0415
+    from raft.statemachine import application, driver, inline  # noqa: PLC0415
 
-    return (vars(application) | vars(inline))[name]
+    return (vars(application) | vars(driver) | vars(inline))[name]
 
 
 def __dir__() -> list[str]:

@@ -4,21 +4,29 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from random import Random
-from typing import Any
+from typing import Any, TypedDict, Unpack, overload
 
 from raft.arguments import check_stored
 from raft.config import Config
 from raft.membership.configuration import Configuration
 from raft.outputs import SnapshotChunkRequested
-from raft.raft import DEFAULT_CONFIG
 from raft.statemachine.application import AnyApplication
 from raft.statemachine.applier import Applier
-from raft.statemachine.driver import LoadableStorage, load
+from raft.statemachine.draining import LoadableStorage, load
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot
-from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
+from raft.statemachine.settings import Settings
 from raft.stored import NOTHING_STORED, SnapshotData, SnapshotFile, Stored
 from raft.wal.streaming import SnapshotFiles
+
+
+class _Options(TypedDict, total=False):
+    settings: Settings
+    initial: Configuration | Iterable[str]
+    snapshot_due: Callable[[int, int, int], bool] | None
+    initial_state: bytes | Iterable[bytes] | None
+    first_index: int
+    initial_version: int | None
 
 
 class InlineStateMachine(ReplicatedStateMachine):
@@ -47,24 +55,44 @@ class InlineStateMachine(ReplicatedStateMachine):
 
     _INLINE = frozenset({Apply, Query, TakeSnapshot, Restore, SnapshotChunkRequested})
 
+    @overload
     def __init__(
         self,
         application: AnyApplication,
         /,
-        id: str,  # noqa: A002  # as in `Raft`
-        config: Config = DEFAULT_CONFIG,
+        id: str,
+        config: Config = ...,
         *,
         rng: Random,
         now: float,
+        storage: LoadableStorage | None,
+        **options: Unpack[_Options],
+    ) -> None: ...
+
+    @overload
+    def __init__(
+        self,
+        application: AnyApplication,
+        /,
+        id: str,
+        config: Config = ...,
+        *,
+        rng: Random,
+        now: float,
+        stored: Stored = ...,
+        snapshots: SnapshotFiles | None = None,
+        **options: Unpack[_Options],
+    ) -> None: ...
+
+    def __init__(
+        self,
+        application: AnyApplication,
+        /,
+        *arguments: Any,
         storage: LoadableStorage | None = None,
         stored: Stored = NOTHING_STORED,
         snapshots: SnapshotFiles | None = None,
-        settings: Settings = DEFAULT_SETTINGS,
-        initial: Configuration | Iterable[str] = (),
-        snapshot_due: Callable[[int, int, int], bool] | None = None,
-        initial_state: bytes | Iterable[bytes] | None = None,
-        first_index: int = 1,
-        initial_version: int | None = None,
+        **options: Any,
     ) -> None:
         if storage is not None and snapshots is not None:
             raise ValueError("pass `storage` or `snapshots`, not both")
@@ -79,20 +107,7 @@ class InlineStateMachine(ReplicatedStateMachine):
         self.applier = Applier(application, snapshots)
         self.applier.check(stored)
         self._files = snapshots
-        super().__init__(
-            id,
-            config,
-            rng=rng,
-            now=now,
-            stored=stored,
-            settings=settings,
-            initial=initial,
-            snapshot_due=snapshot_due,
-            status=self.applier.status(),
-            initial_state=initial_state,
-            first_index=first_index,
-            initial_version=initial_version,
-        )
+        super().__init__(*arguments, stored=stored, status=self.applier.status(), **options)
         self._own_storage = storage
 
     def _keep(self, chunks: Iterator[bytes]) -> SnapshotData | SnapshotFile:

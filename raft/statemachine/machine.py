@@ -44,7 +44,7 @@ from raft.outputs import (
 from raft.raft import DEFAULT_CONFIG, Raft
 from raft.statemachine.commands import Commands
 from raft.statemachine.control import HOLD, UNDECLARED, Control, control_entry
-from raft.statemachine.driver import LoadableStorage, load, pump
+from raft.statemachine.draining import LoadableStorage, drain, load
 from raft.statemachine.inbox import Inbox
 from raft.statemachine.initial import InitialState, first_configuration, first_state
 from raft.statemachine.membership import Goal, Membership, Mode
@@ -299,7 +299,7 @@ class ReplicatedStateMachine:
                 "the server has no storage: pass `storage` to its constructor, or call"
                 " `raft.statemachine.pump`"
             )
-        return pump(self, now, send, self._own_storage, handle=handle)
+        return drain(self, now, send, self._own_storage, handle)
 
     def poll(self) -> Output | None:  # noqa: C901  # hot path
         """Remove and return the oldest queued output; return None if the queue is empty."""

@@ -34,6 +34,8 @@ def calls(log: WalStorage | StreamingStorage, groups: Groups[InlineStateMachine]
     InlineStateMachine(app, "a", rgn=rng, now=0.0)  # wrong
     InlineStateMachine(app, "a", rng=rng, now="noon")  # wrong
     InlineStateMachine(app, "a", rng=rng, now=0.0, storage=3)  # wrong
+    InlineStateMachine(app, "a", rng=rng, now=0.0, storage=log, stored=log.load())  # wrong
+    InlineStateMachine(app, "a", rng=rng, now=0.0, inital=["a"])  # wrong
     ReplicatedStateMachine("a", rng=rng, now=0.0, storage="data")  # wrong
     server.pump(0.0, len)  # wrong
     server.poll().request  # wrong
