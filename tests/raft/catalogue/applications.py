@@ -313,14 +313,15 @@ class RestoreKeepsRows(Bank):
         self.apply(0, data)
 
 
+_NAMES = KEYS.map(bytes.decode)
 _WRITES = st.one_of(
-    st.builds(kvstore.Put, KEYS, KEYS),
-    st.builds(kvstore.Put, KEYS, KEYS, ttl=st.just(3000)),
-    st.builds(kvstore.Delete, KEYS),
+    st.builds(kvstore.Put, _NAMES, KEYS),
+    st.builds(kvstore.Put, _NAMES, KEYS, ttl=st.just(3000)),
+    st.builds(kvstore.Delete, _NAMES),
 )
 correct(
     for_scenarios(
         calls("submit", _WRITES.map(kvstore.encode_command)),
-        calls("query", st.builds(kvstore.Get, KEYS).map(kvstore.encode_command)),
+        calls("query", st.builds(kvstore.Get, _NAMES).map(kvstore.encode_command)),
     )(simulate)
 )(kvstore.Replica)

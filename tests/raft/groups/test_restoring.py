@@ -189,7 +189,8 @@ def test_a_snapshot_of_a_restarted_survivor_gives_a_warning():
 
 def test_a_backup_whose_last_command_fails_keeps_the_survivor(monkeypatch):
     hosts = with_a_restarted_survivor()
-    monkeypatch.setattr(Ledger, "apply", lambda *each: 1 / (each[2] != b"last") and b"")
+    apply = Ledger.apply
+    monkeypatch.setattr(Ledger, "apply", lambda *each: 1 / (each[2] != b"last") and apply(*each))
 
     failure = hosts.ask("a", "create", [*"ade"], generation=2, state=hosts.backup("a"))
 
