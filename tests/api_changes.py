@@ -21,7 +21,15 @@ ROOT = Path(__file__).parents[1]
 ALLOWED = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE}
 
 #: The beginnings of reports that are no break. Empty this after a release.
-ACCEPTED = ()
+ACCEPTED = (
+    "memberlist.testing.cluster.Cluster: Base class",  # it is now an indirect base
+    "raft.sessions.outcomes.Execute: Base class",  # it was private
+    *(  # the same values have other names
+        f"raft.statemachine.machine.ReplicatedStateMachine.__init__: Parameter default was {change}"
+        for change in ("changed config", "changed settings")
+    ),
+    "serfevents.serfevents.SerfEvents.join_begun: Parameter default",  # None acts as False
+)
 
 
 def load(root, packages):
