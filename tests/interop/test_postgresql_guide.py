@@ -206,11 +206,11 @@ UNTIDY_TEST = """
 """
 
 
-def django_project(server, folder, **database):
+def django_project(server, folder, **settings):
     """Write a project with the guide's modules, and return its management command."""
     _, orders, _, worker, tests = blocks("how-to/transactions.md", "python")
-    database |= {"ENGINE": "django.db.backends.postgresql", "NAME": "app", "USER": "app"}
-    database |= {"PASSWORD": PASSWORD, "HOST": "127.0.0.1", "PORT": server.port}
+    database = {"ENGINE": "django.db.backends.postgresql", "NAME": "app", "USER": "app"}
+    database |= {"PASSWORD": PASSWORD, "HOST": "127.0.0.1", "PORT": server.port} | settings
     modules = {"__init__": "", "models": ORDER, "jobs": JOBS, "orders": orders}
     modules |= {"management/commands/work": worker, "tests": tests + UNTIDY_TEST}
     modules["settings"] = f"{SETTINGS}DATABASES = dict(default={database})"
@@ -239,6 +239,21 @@ def test_the_django_worker_recovers_from_a_restart(server, store, tmp_path, max_
             worker.terminate()
 
     assert (worker.returncode, store.queue("mail").size()) == (0, 0)
+
+
+def test_the_django_worker_uses_options_and_libpq_variables(server, store, tmp_path):
+    options = {"application_name": "a shop & more", "isolation_level": 3, "prepare_threshold": 5}
+    manage = django_project(server, tmp_path, USER="", PASSWORD="", PORT="", OPTIONS=options)
+    variables = {"PGUSER": "app", "PGPASSWORD": PASSWORD, "PGPORT": str(server.port)}
+    query = "SELECT 1 FROM pg_stat_activity WHERE application_name = 'a shop & more'"
+    worker = subprocess.Popen(manage("work"), env=os.environ | variables)
+    with worker, server.connect("app") as db:
+        try:
+            wait_until(lambda: worker.poll() is not None or db.execute(query).fetchone())
+        finally:
+            worker.terminate()
+
+    assert worker.returncode == 0
 
 
 def test_the_django_tests_run_only_their_own_jobs(server, store, tmp_path):
