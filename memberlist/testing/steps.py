@@ -378,7 +378,7 @@ class LoseDisk(Restart):
 
 
 #: The default time, in seconds, for servers to form a cluster or to replace one of them.
-REPAIR_TIME = 20.0
+REPAIR_TIME = 10.0
 
 
 @frozen
