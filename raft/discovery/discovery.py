@@ -9,11 +9,11 @@ from typing import Final
 from attrs import evolve, frozen
 
 from raft.arguments import check_time, check_type
-from raft.discovery.autopilot import Autopilot
+from raft.discovery.autopilot import FORGOTTEN_AFTER, Autopilot
 from raft.discovery.bootstrap import BootstrapState, is_chosen, join_instead, next_bootstrap_state
 from raft.discovery.identity import Identity, check_storage, load_identity
 from raft.discovery.peers import Liveness, Peer, parse_announcement, server_name
-from raft.discovery.problems import find_problems
+from raft.discovery.problems import explain_wait, find_problems
 from raft.errors import AlreadyBootstrapped, ProposalDropped
 from raft.membership.changes import MEMBERS_MAX
 from raft.membership.configuration import Configuration
@@ -22,6 +22,8 @@ from raft.statemachine.state import MEMBERSHIP
 
 #: A learner is promoted only if it is seen to catch up within one election timeout.
 _CHECKS_PER_ELECTION_TIMEOUT: Final = 5
+#: Election timeouts after which a server reports that it has no cluster.
+_REPORT_AFTER: Final = 30
 
 
 @frozen
@@ -73,7 +75,7 @@ class Discovery:
             server, confirm=self._confirm, may_vote=lambda id_, **_: server.may_promote(id_)
         )
         self._is_led = False
-        self._due = server.now
+        self._due = self._started_at = server.now
         self._announcements: dict[str | bytes, Liveness] = {}
         self._reported: set[Announce | DiscoveryProblem] = set()
 
@@ -109,8 +111,17 @@ class Discovery:
         peers, problems = self._parse(announcements)
         self._bootstrap(peers, now)
         if raft.cluster_id:
+            for id_ in self._unresponsive(peers):
+                if id_ in raft.configuration.voters:  # A removed learner would be added again.
+                    peers[id_] = peers[id_]._replace(liveness=Liveness.FAILED)
+                problems.append(
+                    f"{id_!r} is listed as alive, but does not respond: check the transport, or"
+                    " delete its announcement"
+                )
             self._autopilot.campaign_early(raft.cluster_id, peers, now)
             self._autopilot.reconcile(raft.cluster_id, peers, now)
+        elif now >= self._started_at + _REPORT_AFTER * raft.config.election_timeout:
+            problems.append(explain_wait(self._identity.state, peers))
         problems += find_problems(raft, self._identity.state, peers)
         self._announcements = announcements
         self._due = now + raft.config.election_timeout / _CHECKS_PER_ELECTION_TIMEOUT
@@ -131,6 +142,15 @@ class Discovery:
             elif peer.is_alive:
                 problems.append(f"ignoring {peer.id!r}, which has this server's name")
         return dict(sorted(peers.items())), sorted(problems)
+
+    def _unresponsive(self, peers: dict[str, Peer]) -> list[str]:
+        """Return the members that are listed as alive, but do not respond to this leader."""
+        raft = self._server.raft
+        if raft.leader != raft.id or raft.is_quiescent:
+            return []
+        limit = FORGOTTEN_AFTER * raft.config.election_timeout
+        silent = (each.id for each in raft.status().peers if each.silent_for >= limit)
+        return [id_ for id_ in silent if id_ in peers and peers[id_].is_alive]
 
     def _bootstrap(self, peers: dict[str, Peer], now: float) -> None:
         """Advance the protocol as far as possible, and update this server's item in `peers`."""

@@ -86,8 +86,8 @@ def server_id(name: str, storage: DiscoveryStorage, rng: Random) -> str:
         return identity.state.id
     if not is_empty:
         raise ValueError(
-            "the storage has a log but no server ID: a server that uses discovery must begin with"
-            " an empty storage"
+            "the storage has a log but no server ID: to use discovery, restore a backup into a new"
+            " cluster with empty storages"
         )
     # The other inputs help if `rng` has the same seed at every start.
     seed = repr((rng.getrandbits(64), getattr(storage, "log_id", b""), identity))

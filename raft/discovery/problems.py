@@ -39,5 +39,19 @@ def find_problems(raft: Raft, state: BootstrapState, peers: Mapping[str, Peer]) 
         )
 
 
+def explain_wait(state: BootstrapState, peers: Mapping[str, Peer]) -> str:
+    """Return why a server has no cluster."""
+    own = peers[state.id]
+    advice = "check the transport, or delete the announcements of servers that no longer exist"
+    if members := [id_ for id_, peer in peers.items() if is_bootstrapped({id_: peer})]:
+        return f"the cluster of {_listed(members)} has not added this server: {advice}"
+    if not own.expect:
+        return "this server has expect=0, and has discovered no cluster to join"
+    found = [id_ for id_, peer in peers.items() if peer.is_alive and peer.expect == own.expect]
+    if len(found) < own.expect:
+        return f"this server has discovered only {len(found)} of {own.expect} servers"
+    return f"the servers {_listed(found)} have not all agreed to form a cluster: {advice}"
+
+
 def _listed(ids: Iterable[str]) -> str:
     return ", ".join(map(repr, ids))

@@ -208,3 +208,13 @@ def test_a_lost_majority_is_reported_and_forms_no_new_cluster():
     [problem] = hosts.problems["c"]
     assert "have lost their storage" in problem
     assert len(hosts.clusters) == 1
+
+
+@pytest.mark.slow
+def test_one_server_starts_a_cluster_from_a_backup():
+    old, new = Hosts("abc").settle(), Hosts("bc", expect=0, seed=1)
+    old.servers["a"].submit(b"kept", old.now)
+    old.run(2)
+    id_ = server_id("a", new_storage(new.disks["a"]), new.rng)
+    new.start("a", 0, initial=[id_], initial_state=old.servers["a"].applier.backup())
+    assert new.settle().data("c") == b"kept"
