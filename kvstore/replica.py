@@ -146,6 +146,7 @@ class Replica:
         store, step = self._store, max(1, index - self._log_index)
         if step >= _RESTORE_GAP:
             # Clients may know revisions that the backup lacks, and must not resume from them.
+            self.watches._lose_ahead()  # noqa: SLF001
             Store.skip_to(store, max(store.applied_index, store.state.newest) + step - 1)
             step = 1
         applied = Store.apply(

@@ -350,6 +350,15 @@ class Watches:
                 watcher.move(history, end, newest)
                 self._ready[id_] = None
 
+    def _lose_ahead(self) -> None:
+        """Lose the watches that resume after a revision that the store has not reached."""
+        self._distribute()
+        following = self._newest + 1
+        for id_, watcher in self._all.items():
+            if not isinstance(watcher, Wait) and (watcher.spec.from_revision or 0) > following:
+                watcher.lose()
+                self._ready[id_] = None
+
     def reset(self, store: Store) -> None:
         """Replace the watched store with `store`, for example after restoring a snapshot.
 

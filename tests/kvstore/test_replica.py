@@ -234,3 +234,14 @@ def test_a_watch_can_be_cancelled_while_draining():
     assert next(batches).watch == first
     replica.watches.cancel(second)
     assert not list(batches)
+
+
+@pytest.mark.parametrize(("ahead", "kind"), [(1, "events"), (2, "lost")])
+def test_a_watch_that_resumes_beyond_a_backup_is_lost_at_the_first_write(ahead, kind):
+    old = Driven()
+    revision = old.write(kv.Put("w/a", b"")).entry.mod_revision
+    new = Driven().install(old)
+    new.watch(from_revision=revision + ahead, may_lag=True)
+    new.index += 2**32
+    new.write(kv.Put("w/b", b""))
+    assert [batch.kind for batch in new.watches.drain(0.0)] == [kind]
