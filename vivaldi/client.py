@@ -15,7 +15,7 @@ from random import Random
 
 from vivaldi.config import Config, Profile
 from vivaldi.coordinate import Coordinate, Interval, check_coordinate, confidence_band
-from vivaldi.errors import InvalidCoordinate, Rejection, SampleRejected
+from vivaldi.errors import DecodeError, InvalidCoordinate, Rejection, SampleRejected
 from vivaldi.memory import Memory, aged
 from vivaldi.serf_rule import SerfRule
 from vivaldi.stats import Stats
@@ -114,21 +114,21 @@ class Client:
         other_error = other.error if 0.0 <= other.error <= unsure else unsure
         return confidence_band(own.distance_to(other), own.error, other_error, factor=BAND_FACTOR)
 
-    def update(self, peer: str, other: Coordinate, rtt: float) -> Coordinate:
+    def update(self, peer: str, other: Coordinate | bytes, rtt: float) -> Coordinate:
         """Update the coordinate from one sample: a peer, its coordinate and the measured RTT.
 
         Args:
             peer: The peer's name, under which recent round trip times are stored to filter
                 outliers.
-            other: The coordinate that the peer reports.
+            other: The coordinate that the peer reports, or its bytes from `Coordinate.encode`.
             rtt: The round trip time in seconds; 0 <= rtt <= `Config.rtt_max`.
 
         Returns:
             The new coordinate, to send to peers.
 
         Raises:
-            InvalidCoordinate: `other` differs from the local coordinate in its `space` name or
-                number of dimensions, or has a field that is not finite; see the exception's
+            InvalidCoordinate: `other` is malformed, differs from the local coordinate in its
+                `space` or dimensions, or has a field that is not finite; see the exception's
                 `reason`. The default update rule has further checks, which `Config.serf()` omits.
                 These checks reject a negative `error` or `height`, an `error` above
                 `Config.error_max`, and a `height`, `adjustment` or `vector` that is too large for
@@ -139,6 +139,8 @@ class Client:
         """
         rule = self._rule
         try:
+            if isinstance(other, bytes):
+                other = self._decode(other)
             if len(other.vector) != self._dimensions or other.space != self._space:
                 self._check_space(other)
             coordinate = rule.update(peer, other, rtt)
@@ -159,6 +161,12 @@ class Client:
         if rtt == 0.0:
             stats.zero_rtts += 1
         return coordinate
+
+    def _decode(self, payload: bytes) -> Coordinate:
+        try:
+            return Coordinate.decode(payload, space=self._space)
+        except DecodeError as error:
+            raise InvalidCoordinate(Rejection.MALFORMED) from error
 
     def _check_space(self, other: Coordinate) -> None:
         """Check that `other` has this client's coordinate space name and number of dimensions.

@@ -20,6 +20,7 @@ class Rejection(Enum):
     HEIGHT_RANGE = "claimed height is outside its range"
     ADJUSTMENT_RANGE = "claimed adjustment is outside its range"
     RTT_RANGE = "round trip time is not a number of seconds within its range"
+    MALFORMED = "payload is not an encoded coordinate"
 
 
 class VivaldiError(Exception):

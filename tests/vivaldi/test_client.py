@@ -166,3 +166,17 @@ def test_a_client_names_the_argument_that_it_can_not_be_made_with() -> None:
         Client({}, rng=Random(1))  # type: ignore[arg-type]
     with pytest.raises(TypeError, match="error_max must be a number, not '1'"):
         Config(error_max="1")  # type: ignore[arg-type]
+
+
+def test_a_payload_is_decoded_in_the_clients_space() -> None:
+    first, second, peer = (client(Config(space="wan")) for _ in range(3))
+    other = peer.coordinate
+    assert first.update("a", other.encode(), 0.04) == second.update("a", other, 0.04)
+
+
+@pytest.mark.parametrize("payload", [b"", b"\x01\xc1", b"\x02"])
+def test_a_malformed_payload_is_a_rejected_sample(payload: bytes) -> None:
+    node = client(Config())
+    with pytest.raises(InvalidCoordinate):
+        node.update("a", payload, 0.04)
+    assert (node.stats.rejected[Rejection.MALFORMED], node.peers_known) == (1, 0)
