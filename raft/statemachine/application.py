@@ -125,12 +125,21 @@ def check_time_from_version(application: Any, versions: tuple[int, int] | None) 
             f" {highest}, not {version!r}"
         )
     parameters = ("index", "command", "version") if versions else ("index", "command")
+    _check_call(application, "apply", *parameters, now=0.0)
+    if callable(getattr(application, "expire", None)):
+        with suppress(ValueError):  # a built-in method may have no signature
+            has_version = versions and "version" in signature(application.expire).parameters
+            options = {"version": version} if has_version else {}
+            _check_call(application, "expire", "index", "now", **options)
+    return version
+
+
+def _check_call(application: object, name: str, *arguments: str, **options: float) -> None:
     try:
         with suppress(ValueError):  # a built-in method may have no signature
-            signature(application.apply).bind(*parameters, now=0.0)
+            signature(getattr(application, name)).bind(*arguments, **options)
     except TypeError:
         raise TypeError(
             f"{type(application).__name__} sets `time_from_version`, so it must have a method"
-            f" `apply({', '.join(parameters)}, now)`"
+            f" `{name}({', '.join((*arguments, *options))})`"
         ) from None
-    return version

@@ -284,6 +284,7 @@ def test_expire_receives_the_version_if_it_has_that_parameter():
         ({"time_from_version": 2}, ValueError, "highest supported version, 1, not 2"),
         ({"time_from_version": True}, ValueError, "not True"),
         ({"expire": None}, TypeError, "a method `expire`"),
+        ({"expire": lambda self, now: None}, TypeError, r"expire\(index, now\)"),
         ({"apply": lambda self, index, command: b""}, TypeError, r"apply\(index, command, now\)"),
     ],
 )
