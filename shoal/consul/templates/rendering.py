@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping
+from functools import partial
+from inspect import isroutine
 from typing import Any, Final, NoReturn
 
 import jinja2
@@ -57,8 +59,11 @@ class _Absent(jinja2.ChainableUndefined):
     def __new__(cls, hint: Any = None, obj: Any = no_object, name: Any = None, **_: Any) -> Any:
         if hint or not has(kind := type(obj)):
             return super().__new__(cls)
-        fields = ", ".join(fields_dict(kind))
-        return _UnknownField(f"a {kind.__name__.lower()} has no field {name!r}; use {fields}")
+        fields = fields_dict(kind)
+        hint = f"a {kind.__name__.lower()} has no field {name!r}; use {', '.join(fields)}"
+        if str(name).lower() in {each.replace("_", "") for each in fields}:
+            raise jinja2.UndefinedError(hint)  # `default` would hide consul-template's spelling
+        return _UnknownField(hint)
 
     def __contains__(self, item: object) -> bool:
         return False
@@ -69,6 +74,18 @@ class _Absent(jinja2.ChainableUndefined):
         )
 
     __iter__ = __repr__ = __str__
+
+
+def _reject_function(value: object) -> object:
+    if isroutine(value):
+        name = value.__name__
+        raise TypeError(f"{name!r} is a function: call it, or write [{name!r}] for a key")
+    return value
+
+
+def _reject_non_json(value: object) -> NoReturn:
+    str(value)  # an undefined value raises an error that names it
+    raise TypeError(f"{type(value).__name__} is not JSON serializable")
 
 
 class _KeepLineEndings(Extension):
@@ -106,11 +123,15 @@ class Template:
         self._name = name
         self._environment = jinja2.Environment(
             undefined=_Absent,
+            finalize=_reject_function,
             extensions=[_KeepLineEndings],
             keep_trailing_newline=True,
             trim_blocks=True,
             lstrip_blocks=True,
             autoescape=False,  # noqa: S701 - configuration files, not HTML
+        )
+        self._environment.policies["json.dumps_function"] = partial(
+            json.dumps, default=_reject_non_json
         )
         self._environment.filters |= {
             "from_json": json.loads,

@@ -230,6 +230,8 @@ def render_service(body):
         "{{ s.meta.Typo }}",
         "{{ 'a' ~ s.meta.Typo.b }}",
         "{{ [s.meta.Typo] }}",
+        "{{ s.Typo | tojson }}",
+        "{{ {'a': s.meta.Typo} | tojson(indent=2) }}",
         "{% if s.Typo %}a{% endif %}",
         "{% for tag in s.Typo %}a{% endfor %}",
         "{% for tag in Typo %}a{% endfor %}",
@@ -241,6 +243,21 @@ def render_service(body):
 def test_an_unknown_field_is_named(body):
     with pytest.raises(TemplateFault, match="'Typo'"):
         render_service(body)
+
+
+@pytest.mark.parametrize(
+    ("expression", "message"),
+    [
+        ("s.Port | default(8080)", "no field 'Port'"),
+        ("'a' if s.NodeAddress is defined", "no field 'NodeAddress'"),
+        ("s.name.upper", "'upper' is a function"),
+        ("{'items': 3}.items", "'items' is a function"),
+        ("s | tojson", "Service is not JSON serializable"),
+    ],
+)
+def test_a_mistake_renders_no_wrong_value(expression, message):
+    with pytest.raises(TemplateFault, match=message):
+        render_service("{{ " + expression + " }}")
 
 
 @pytest.mark.parametrize(
