@@ -221,8 +221,8 @@ def _episodes(servers: int) -> SearchStrategy[Step | _Episode]:
         for name in (*names, LEADER)
     ]
     crashes = [
-        _Episode([CrashSoon(name, outputs)], 1, [Restart(name)])
-        for outputs in (8, 1, 2, 3, 4, 6, 12, 16)
+        _Episode([CrashSoon(name, outputs)], 2, [Restart(name)])
+        for outputs in (8, 1, 2, 3, 5, 12, 20, 40)
         for name in names
     ]
     power_cut = _Episode([Overlap(servers + 1, 0.001)], 1, [*map(Restart, names), Wait(3.0)])

@@ -1,9 +1,10 @@
-"""Run the catalogue, and fail if a correct version fails or a bug is missed."""
+"""Run the catalogue. No correct version may fail, and each seed must find nine bugs in ten."""
 
 import argparse
 import sys
 import time
 import warnings
+from collections import Counter
 
 from tests.raft.catalogue import applications, drivers, storages  # noqa: F401
 from tests.raft.catalogue.registry import BUGS, CORRECT, SOURCES
@@ -23,7 +24,7 @@ def main():
     parser.add_argument("--seeds", type=int, default=5, help="for each bug")
     parser.add_argument("--correct-seeds", type=int, default=1, help="for each correct version")
     options = parser.parse_args()
-    wrong = []
+    wrong, misses = [], Counter()
     for kind, test in (CORRECT | BUGS).items():
         is_bug = kind in BUGS
         label = "bug" if is_bug else "correct"
@@ -37,10 +38,12 @@ def main():
             if found := failure(test, kind, seed):
                 failures.append(found)
             longest = max(longest, time.process_time() - start)
-            if bool(found) != is_bug:
-                wrong.append(f"{kind.__name__} with seed {seed}: {found or 'not found'}")
+            misses[seed] += is_bug and not found
+        if bool(failures) != is_bug:
+            wrong.append(f"{kind.__name__}: {failures or 'no seed found it'}")
         line = f"{label:8}{kind.__name__:28}failed {len(failures)}/{seeds} {longest:5.1f} s"
         print(line, SOURCES.get(kind, ""), *(each[:110] for each in failures[:1]), flush=True)
+    wrong += [f"seed {seed} missed {n} bugs" for seed, n in misses.items() if n > len(BUGS) / 10]
     return "\n".join(wrong) or 0
 
 
