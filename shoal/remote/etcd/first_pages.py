@@ -65,8 +65,9 @@ class FirstPages:
                 if bounds is not None and bounds.keys[:1] == [read.end]:
                     del bounds.keys[:step]
             step *= 2
-        for selection, page in zip(selections, pages, strict=True):
-            if selection.limit:
+        for selection, read, page in zip(selections, reads, pages, strict=True):
+            # A read that began before a listing ended must not replace its bounds.
+            if selection.limit and read == self._shorten(selection):
                 await self._update(selection, page)
         return pages
 

@@ -63,3 +63,24 @@ def test_a_claim_walks_a_small_part_of_the_backlog(monkeypatch, delay):
 
     assert max(walked) == 8000
     assert sum(walked) / 300 < WALK_MAX
+
+
+def test_late_responses_do_not_repeat_a_listing():
+    store, limits = kv.Store(), []
+    for number in range(2000):
+        store.apply(kv.Put(f"q/{number:04}"))
+
+    async def read(command):
+        if isinstance(command, kv.Range):
+            limits.append(command.limit)
+        else:  # the listing overtakes these reads
+            await asyncio.sleep(0)
+        return store.read(command)
+
+    async def story():
+        pages, head = FirstPages(read), kv.Range(start="q/", end="q0", limit=10)
+        await asyncio.gather(*(pages.read([head]) for _ in range(8)))
+
+    asyncio.run(story())
+
+    assert len(limits) == 1
