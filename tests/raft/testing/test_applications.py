@@ -174,11 +174,11 @@ def test_unequal_snapshots_need_a_digest(argument):
 @pytest.mark.parametrize(
     "result",
     [
-        lambda self: self.jobs,
-        lambda self: (self.jobs, [object()]),
-        lambda self: [float("nan")],
-        lambda self: (job for job in self.jobs),
-        lambda self: {}[self],
+        lambda self, _: (self.jobs, 1),
+        lambda self, _: (self.jobs, [object()]),
+        lambda self, _: [float("nan")],
+        lambda self, _: (job for job in self.jobs),
+        lambda self, _: {}[self],
     ],
 )
 def test_a_query_may_return_any_object(result):
@@ -294,3 +294,18 @@ def test_correct_applications_pass_chaos(kind, seed):
 def test_chaos_finds_an_incomplete_snapshot():
     with pytest.raises(InvariantBroken, match="restored a snapshot"):
         all(Chaos(number, make=apps.SnapshotOmitsField).play() is None for number in range(20))
+
+
+def test_chaos_compacts_nothing_while_no_server_runs():
+    assert Chaos(1, make=Total)._compact() is None
+
+
+@pytest.mark.slow
+def test_group_chaos_compares_its_own_ledgers():
+    chaos = GroupChaos(1, groups=1)
+    chaos.play(0)
+    first, _, *_ = chaos.cluster.replicas("g0").values()
+    first.applier.application.commands[-1] = b"other"
+
+    with pytest.raises(InvariantBroken, match="states"):
+        chaos._check("g0")

@@ -184,3 +184,10 @@ def test_teardown_of_an_uninitialised_machine_does_nothing() -> None:
 
     with pytest.raises(AssertionError):
         machine.take(Heal())
+
+
+@pytest.mark.slow
+@FEW
+@given(scenarios(steps_max=5) | scenarios(USES[0], servers=1, steps_max=5))
+def test_a_scenario_keeps_its_limit(scenario):
+    assert len(scenario) <= 5
