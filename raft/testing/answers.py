@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from copy import deepcopy
+from itertools import zip_longest
 from math import inf
 from typing import Any
 from warnings import warn
@@ -83,11 +84,16 @@ class Answers:
             "changes outside `apply`"
         )
         where = "earlier" if other == name else f"on {other}"
-        return f"{_shown(value)} on {name} but {_shown(expected)} {where}. {cause}"
+        pairs = enumerate(zip_longest(repr(value), repr(expected)))
+        at = next((position for position, (ours, theirs) in pairs if ours != theirs), 0)
+        return f"{_shown(value, at)} on {name} but {_shown(expected, at)} {where}. {cause}"
 
 
-def _shown(value: object) -> str:
+def _shown(value: object, position: int = 0) -> str:
+    """Return a part of the value's `repr` that includes `position`."""
     text = repr(value)
+    if position >= _SHOWN_MAX:
+        text = f"...{text[position - _SHOWN_MAX // 2 :]}"
     return text if len(text) <= _SHOWN_MAX else f"{text[:_SHOWN_MAX]}..."
 
 

@@ -121,3 +121,14 @@ def test_a_journal_knows_its_own_snapshots() -> None:
             journal.apply(number, b"%d" % number)
         copy.restore(journal.snapshot())
         assert (copy.count, copy.digest) == (journal.count, journal.digest)
+
+
+def test_a_message_shows_where_long_results_differ():
+    answers = Answers()
+    answers.differ("n1", 1, b"a" * 500 + b"1" + b"z" * 500)
+
+    message = answers.differ("n2", 1, b"a" * 500 + b"2" + b"z" * 500)
+
+    assert "a1z" in message
+    assert "a2z" in message
+    assert len(message) < 600
