@@ -11,7 +11,9 @@ from typing import TYPE_CHECKING
 
 from raft.messages import AppendEntries, InstallSnapshot, Message
 from raft.server.window import WINDOW_FIRST
+from raft.statemachine.applier import Applier
 from raft.testing.invariants import InvariantBroken
+from raft.testing.observer import find_part
 from raft.testing.service import Service
 
 if TYPE_CHECKING:
@@ -102,14 +104,17 @@ def check_rest(cluster: Cluster, seconds: float) -> None:
             Quiescence is checked only under certain conditions: for example, every member must be
             running and must have `Config.quiescence` enabled.
     """
-    before = cluster.messages
+    before, deadlines = cluster.messages, _deadlines(cluster)
     cluster.run(seconds)
+    if _deadlines(cluster) != deadlines:
+        return  # The application's timers keep the cluster busy.
     interval = min(cluster.config_of(name).heartbeat_interval for name in cluster.names)
     most = len(cluster.machines) ** 2 * (20 + 4 * seconds / interval)
     if cluster.messages - before > most:
-        raise InvariantBroken(
-            "liveness", f"the idle cluster sent too many messages: {cluster.messages - before}"
-        )
+        problem = f"the idle cluster sent too many messages: {cluster.messages - before}"
+        if deadlines:
+            problem += f". `next_deadline` stays at {min(deadlines)}: does `expire` remove it?"
+        raise InvariantBroken("liveness", problem)
     leader = cluster.leader
     if leader is None or not _may_sleep(cluster, leader):
         return
@@ -122,6 +127,13 @@ def check_rest(cluster: Cluster, seconds: float) -> None:
     cluster.run(seconds)
     if cluster.messages != before:
         raise InvariantBroken("liveness", f"the quiescent group sent messages: {standing(cluster)}")
+
+
+def _deadlines(cluster: Cluster) -> set[float]:
+    appliers = filter(
+        None, (find_part(host.machine, Applier) for host in cluster.machines.values())
+    )
+    return {at for each in appliers if (at := each._next_deadline()) is not None}  # noqa: SLF001
 
 
 def standing(cluster: Cluster) -> str:

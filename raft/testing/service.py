@@ -80,6 +80,15 @@ class Service(InlineStateMachine):
             self.applier.supported[name] = low, max(low, high - count)
             self.update(self.applier.status(), now)
 
+    @property
+    def deadline(self) -> float:
+        """The local time of the application's next deadline; infinity on a follower."""
+        return self._timekeeper.due
+
+    def reach_deadline(self, now: float) -> None:
+        """Fire the deadline's timer alone, before an overdue quorum check ends the term."""
+        self._timekeeper.handle_timeout(self._clock(now))
+
     def release(self) -> None:
         """Free a durable application's locks and open transaction, as the end of a process does."""
         applier = self.applier

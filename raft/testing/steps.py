@@ -23,6 +23,8 @@ from typing import Any, ClassVar, Protocol
 
 from attrs import define, frozen
 
+from raft.testing.service import Service
+
 # --- steps of all simulators
 
 #: The default virtual time, in seconds, for which the simulation runs after each step.
@@ -358,6 +360,35 @@ class Upgrade:
     def happen(self, cluster: Any) -> None:
         """Make every server support one more version."""
         cluster.withhold_versions(max(0, cluster.withheld_versions - 1))
+
+
+@frozen
+class SkipToDeadline:
+    """A step that pauses all servers until the application's next deadline, so `expire` runs.
+
+    It applies to deadlines from ten seconds to ten years away, and skips custom servers.
+    """
+
+    pace: ClassVar[float] = 0.0
+
+    def happen(self, cluster: Any) -> None:
+        """Advance the time without heartbeats, then wait for the election that follows."""
+        leader = cluster.leader
+        running = [name for name in cluster.machines if not cluster.is_paused(name)]
+        if leader not in running or not isinstance(cluster.machines[leader].machine, Service):
+            return
+        host = cluster.machines[leader]
+        wait = host.clock.shared(host.machine.deadline) - cluster.now
+        if not 10 <= wait <= 10 * 365 * 86_400:
+            return
+        for name in running:
+            cluster.pause(name)
+        cluster.run(wait + 0.001)  # allows for rounding
+        host.machine.reach_deadline(host.clock.local(cluster.now))
+        cluster.pump(leader)
+        for name in running:
+            cluster.resume(name)
+        cluster.run(3.0)
 
 
 @frozen

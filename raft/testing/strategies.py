@@ -54,6 +54,7 @@ from raft.testing.steps import (
     Resume,
     Run,
     SendSnapshot,
+    SkipToDeadline,
     Step,
     Throttle,
     Upgrade,
@@ -78,6 +79,7 @@ __all__ = [
     "Restart",
     "Resume",
     "SendSnapshot",
+    "SkipToDeadline",
     "Step",
     "Throttle",
     "Upgrade",
@@ -231,11 +233,11 @@ def _episodes(servers: int) -> SearchStrategy[Step | _Episode]:
         _Episode(
             [Overlap(servers + 4), *(Cut(peer, name) for peer in names if peer != name)],
             4,
-            [Wait(12.0), Heal()],
+            [Wait(12.0), SkipToDeadline(), Heal()],
         )
         for name in names
     ]
-    others = [Upgrade(), power_cut, *timeouts, Wait(65.0)]
+    others = [Upgrade(), power_cut, *timeouts, _Episode([SkipToDeadline(), Wait(65.0)])]
     groups: list[Any] = [restarts, lags, lags, lags, crashes, crashes, others]
     fault = faults(servers)
     return _one_of(fault, _OVERLAPS, *map(st.sampled_from, groups), _OVERLAPS, fault)
