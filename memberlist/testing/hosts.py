@@ -124,9 +124,10 @@ class Hosts(Network):
         return result
 
     def _arm(self, name: str, machine: Any) -> None:
-        if (due := machine.next_timeout()) is not None:
-            if name in self._clocks:
-                due = self._clocks[name].when(due)
+        if name not in self._clocks:
+            Network._arm(self, name, machine)  # noqa: SLF001
+        elif (due := machine.next_timeout()) is not None:
+            due = self._clocks[name].when(due)
             if due < self._armed.get(name, -inf):
                 self._armed[name] = due = max(due, self.now)
                 self.at(due, self._expire, name, due)

@@ -104,6 +104,12 @@ def test_timers_follow_the_clock():
     assert not cluster.events(MemberFailed)
 
 
+def test_a_member_with_its_own_clock_can_leave():
+    cluster, _ = played(Start((DAY,)), Call("n1", "leave"), Wait(5.0))
+
+    assert cluster.machine("n1").next_timeout() is None
+
+
 def test_invalid_arguments_change_nothing():
     cluster = Cluster(seed=1)
     cluster.start(1)
