@@ -80,7 +80,7 @@ def _blocks(data: bytes) -> Iterator[list[int]]:
     yield [*codes, END]
 
 
-def decompress(data: bytes, limit: int) -> bytes:
+def decompress(data: bytes, limit: int) -> bytes:  # noqa: C901  # hot path
     """Return the decompressed `data`; fail if the result exceeds `limit` bytes.
 
     Raises:
