@@ -350,6 +350,19 @@ class SendSnapshot:
 
 
 @frozen
+class IsolateDuringTransfer:
+    """A step that isolates the leader as it transfers leadership, so two servers act as leaders."""
+
+    def happen(self, cluster: Any) -> None:
+        """Start a transfer to another voter, and partition the leader from all servers."""
+        leader = cluster.leader
+        if leader and not cluster.is_paused(leader) and cluster.has_input(leader, "transfer"):
+            others = {*cluster.machine(leader).configuration.voters} - {leader}
+            cluster.call(leader, "transfer", min(others, default=leader))
+            cluster.partition([leader])
+
+
+@frozen
 class Upgrade:
     """A step that lets the cluster activate the application's next version.
 

@@ -46,6 +46,7 @@ from raft.testing.steps import (
     Cut,
     Heal,
     Isolate,
+    IsolateDuringTransfer,
     Overlap,
     Pause,
     Propose,
@@ -72,6 +73,7 @@ __all__ = [
     "Cut",
     "Heal",
     "Isolate",
+    "IsolateDuringTransfer",
     "Overlap",
     "Pause",
     "Propose",
@@ -237,8 +239,9 @@ def _episodes(servers: int) -> SearchStrategy[Step | _Episode]:
         )
         for name in names
     ]
+    two_leaders = [_Episode([Overlap(12, 0.02), IsolateDuringTransfer()], 10, [SendSnapshot()])]
     others = [Upgrade(), power_cut, *timeouts, _Episode([SkipToDeadline(), Wait(65.0)])]
-    groups: list[Any] = [restarts, lags, lags, lags, crashes, crashes, others]
+    groups: list[Any] = [restarts, lags, lags, lags, crashes, crashes, others, two_leaders]
     fault = faults(servers)
     return _one_of(fault, _OVERLAPS, *map(st.sampled_from, groups), _OVERLAPS, fault)
 

@@ -20,6 +20,7 @@ from raft.testing.strategies import (
     CrashSoon,
     Heal,
     Isolate,
+    IsolateDuringTransfer,
     Overlap,
     Propose,
     Reboot,
@@ -249,6 +250,15 @@ def test_overlapping_calls_are_pending_together():
     first, second, third = play([Overlap(2), READ, READ, READ], Cluster(Total, seed=1))
 
     assert second.called < first.returned < third.called
+
+
+def test_a_leader_that_is_isolated_during_a_transfer_still_leads():
+    cluster, step = Cluster(Total, seed=1), IsolateDuringTransfer()
+
+    play([step], cluster, heals=False)
+
+    assert sum(cluster.machine(name).leader == name for name in cluster.names) == 2
+    play([step, Restart("n1"), step], Cluster(Total, seed=1), servers=1)
 
 
 def test_a_reboot_sets_the_clock_and_lossy_links_recover():
