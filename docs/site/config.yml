@@ -1,6 +1,6 @@
 # Zensical's configuration, which build.py completes.
 site_name: Shoal
-site_description: Distributed systems in Python
+site_description: A sans-I/O toolkit for distributed systems in Python
 docs_dir: pages
 site_dir: site
 use_directory_urls: false
@@ -16,19 +16,21 @@ nav:
       - raft/index.md
       - kvstore/index.md
   - How-to guides:
+      - how-to/driver.md
+      - how-to/simulators.md
+      - how-to/sharding.md
       - how-to/recipes.md
       - how-to/connect.md
       - how-to/replicated-objects.md
       - how-to/membership.md
       - how-to/frameworks.md
-      - how-to/simulators.md
       - how-to/testing.md
       - how-to/test-servers.md
       - how-to/
       - examples/index.md
   - Operations: [operations/deploy.md, operations/]
   - Servers: [servers/]
-  - Concepts: [concepts/guarantees.md, concepts/, glossary.md]
+  - Concepts: [concepts/architecture.md, concepts/contract.md, concepts/guarantees.md, concepts/, glossary.md]
   - Reference: [reference/errors.md, reference/]
   - API: [api/]
   - Project: [project/]

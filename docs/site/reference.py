@@ -58,7 +58,7 @@ MODULES = {
     "raft.wal": "",
     "raft.testing": "Cluster",
     "raft.testing.strategies": "",
-    "kvstore": "Store Config Watches",
+    "kvstore": "Store Replica Config Watches",
     "kvstore.dialects.consul": "",
     "kvstore.dialects.etcd": "",
     "kvstore.dialects.etcd.messages": "",
@@ -94,7 +94,7 @@ SHADOWED = {
 #: the instances of all others, so the reference omits their constructors.
 CONSTRUCTED = (
     *("Node", "Member", "SerfAgent", "Driver", "Directory", "LogDirectory"),
-    *("Distribution", "Recorder"),
+    *("Distribution", "Recorder", "SerfSnapshot"),
 )
 
 #: The classes of the five packages whose instances come only from a function or another object.
