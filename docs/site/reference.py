@@ -107,7 +107,16 @@ IMPORTED_AS = {"shoal.coordination.txn": "shoal.txn"}
 LEGACY = ("PATIENCE",)
 
 #: Methods by which the parts of a simulator call each other.
-PLUMBING = ("held", "enter", "disturb", "stepped", "expect_input", "introduce", "until_crash", "compact_all")
+PLUMBING = (
+    "held",
+    "enter",
+    "disturb",
+    "stepped",
+    "expect_input",
+    "introduce",
+    "until_crash",
+    "compact_all",
+)
 
 #: A fenced block, a heading, a link, or a code span that is a name and perhaps a call.
 _TOKEN = re.compile(
