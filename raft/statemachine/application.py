@@ -117,6 +117,11 @@ def check_time_from_version(application: Any, versions: tuple[int, int] | None) 
     """Return the application's `time_from_version`, or `NEVER`."""
     version = getattr(application, "time_from_version", None)
     if version is None:
+        with suppress(ValueError, KeyError):  # no signature, or no such parameter
+            now = signature(application.apply, follow_wrapped=False).parameters["now"]
+            if now.kind is now.KEYWORD_ONLY and now.default is now.empty:
+                name = type(application).__name__
+                raise TypeError(f"`{name}.apply` needs `now`, so set `time_from_version`")
         return NEVER
     highest = 1 if versions is None else versions[1]
     if type(version) is not int or not 1 <= version <= highest:

@@ -2,6 +2,7 @@
 
 from math import inf, nan
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -351,3 +352,12 @@ def test_no_lease_ends_early_under_random_faults(seed):
     for position, (first, start) in enumerate(grants):
         for second, end in grants[position:]:
             assert end - start <= first_applied[second] - submitted[first][0] + 1e-6
+
+
+def test_an_application_that_needs_the_time_must_ask_for_it():
+    def make(apply):
+        return Applier(SimpleNamespace(apply=apply, snapshot=bytes, restore=len))
+
+    assert make(lambda index, command, *, now=0: None).time == 0
+    with pytest.raises(TypeError, match="set `time_from_version`"):
+        make(lambda index, command, *, now: None)
