@@ -14,6 +14,7 @@ import shoal
 import shoal.sync
 import shoal.testing
 from raft.sessions import Duplicate, Execute, Sessions
+from raft.sessions.requests import read_request
 from shoal.node.objects import handle
 from shoal.testing.runner.decorator import play
 
@@ -84,15 +85,16 @@ def test_commands_run_exactly_once_and_reads_are_linearizable():
 
 
 def test_the_check_notices_a_command_that_runs_twice(monkeypatch):
-    original = Sessions._command
+    original = Sessions.apply
 
-    def forgetful(self, command):
-        outcome = original(self, command)
+    def forgetful(self, index, data):
+        outcome = original(self, index, data)
         if isinstance(outcome, Duplicate):
-            outcome = self._executing = Execute(outcome.session, outcome.serial, command[-1])
+            payload = read_request(data)[-1]
+            outcome = self._executing = Execute(outcome.session, outcome.serial, payload)
         return outcome
 
-    monkeypatch.setattr(Sessions, "_command", forgetful)
+    monkeypatch.setattr(Sessions, "apply", forgetful)
     assert "executed twice" in first_failure(journal)
 
 
