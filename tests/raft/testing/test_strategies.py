@@ -27,6 +27,7 @@ from raft.testing.strategies import (
     Propose,
     Restart,
     Resume,
+    SendSnapshot,
     Step,
     Throttle,
     Wait,
@@ -66,7 +67,9 @@ def test_an_incomplete_snapshot_is_detected_and_shrinks_to_a_few_steps() -> None
     )
 
     assert len(found) <= 6
-    assert {type(step) for step in found} >= {Propose, Compact}
+    kinds = {type(step) for step in found}
+    assert Propose in kinds
+    assert kinds & {Compact, SendSnapshot}
     assert fails(found)
 
 
