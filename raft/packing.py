@@ -16,7 +16,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Sequence
-from itertools import pairwise
+from itertools import pairwise, starmap
 from typing import Any, TypeAlias
 
 from raft.entries import INDEX_MAX, NO_ENTRIES, TERM_MAX, Entries, Mark, TermRun
@@ -41,8 +41,7 @@ entries' indexes, the lengths of the encoded configurations, and the concatenate
 
 _SUPPLEMENT = b"cfg"
 _NO_MARKS = (b"", b"", b"", b"")
-_ONE_LENGTH = struct.Struct("<I").pack
-_ONE_RUN = struct.Struct("<QQ")
+_RUN = struct.Struct("<QQ")
 
 
 def describe_number(value: object) -> str:
@@ -79,8 +78,6 @@ def pack_strings(strings: Sequence[bytes]) -> tuple[bytes, bytes]:
     Each length is a 4-byte little-endian integer, so each string must be shorter than 4 GiB.
     """
     blob = b"".join(strings)  # A single string is not copied.
-    if len(strings) == 1:
-        return _ONE_LENGTH(len(blob)), blob
     return struct.pack(f"<{len(strings)}I", *map(len, strings)), blob
 
 
@@ -93,8 +90,6 @@ def unpack_strings(lengths: bytes, blob: bytes) -> tuple[bytes, ...]:
     """
     if type(lengths) is not bytes or type(blob) is not bytes or len(lengths) % 4:
         raise ValueError("a packed list of byte strings has a wrong type or invalid lengths")
-    if lengths == _ONE_LENGTH(len(blob)):
-        return (blob,)
     count = len(lengths) // 4
     sizes = struct.unpack(f"<{count}I", lengths)
     if sum(sizes) != len(blob):
@@ -111,12 +106,7 @@ def pack_entries(entries: Entries, *, portable: bool = False) -> Columns:
     If `portable` is true, each configuration entry is encoded without the cluster ID and without
     the list of removed servers.
     """
-    runs = entries.runs
-    if len(runs) == 1:
-        index, term = runs[0]
-        packed_runs = _ONE_RUN.pack(index, term)
-    else:
-        packed_runs = pack_numbers([number for run in runs for number in run])
+    packed_runs = b"".join(starmap(_RUN.pack, entries.runs))
     marks = _pack_marks(entries.marks, portable=portable) if entries.marks else _NO_MARKS
     lengths, blob = pack_strings(entries.payloads)
     return (entries.first_index, packed_runs, lengths, blob) + marks  # noqa: RUF005  # hot path
@@ -212,11 +202,9 @@ def unpack_entries(columns: Sequence[Any]) -> Entries:
     payloads = unpack_strings(lengths, blob)
     if type(first) is not int or not 0 < first <= INDEX_MAX - len(payloads):
         raise ValueError("the first index of the packed entries is not a valid log index")
-    if type(packed_runs) is bytes and len(packed_runs) == 16:
-        runs: tuple[TermRun, ...] = (_ONE_RUN.unpack(packed_runs),)
-    else:
-        numbers = iter(unpack_numbers(packed_runs))
-        runs = tuple(zip(numbers, numbers, strict=True))
+    if type(packed_runs) is not bytes or len(packed_runs) % _RUN.size:
+        raise ValueError("the terms of the packed entries are not pairs of 8-byte integers")
+    runs = tuple(_RUN.iter_unpack(packed_runs))
     if not payloads:
         if runs or marked != _NO_MARKS:
             raise ValueError("the packed entries have terms or entry types, but no payloads")
