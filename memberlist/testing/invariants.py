@@ -75,7 +75,7 @@ class Invariants:
     | `datagram-size` | no packet exceeds the configured size |
     | `mutation` | outputs that `poll` has returned, and shared member records, never change |
     | `bounded` | outputs per input are limited; no member list has more members than ever existed |
-    | `busy` | after an input, no deadline is in the past; no timer stays due for ever |
+    | `busy` | after an input, no deadline is in the past; no timer stays due forever |
 
     When a member forgets a peer, the checker discards the incarnation that the member last reported
     for that peer. When a member restarts, the checker discards all incarnations that the member has
