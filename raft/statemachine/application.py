@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from inspect import signature
 from typing import Any, Protocol, TypeAlias
+from warnings import warn
 
 from raft.statemachine.state import NEVER
 
@@ -116,12 +117,9 @@ def has_methods(application: object, *names: str, required: bool = False) -> boo
 def check_time_from_version(application: Any, versions: tuple[int, int] | None) -> int:
     """Return the application's `time_from_version`, or `NEVER`."""
     version = getattr(application, "time_from_version", None)
+    parameters = ("index", "command", "version") if versions else ("index", "command")
     if version is None:
-        with suppress(ValueError, KeyError):  # no signature, or no such parameter
-            now = signature(application.apply, follow_wrapped=False).parameters["now"]
-            if now.kind is now.KEYWORD_ONLY and now.default is now.empty:
-                name = type(application).__name__
-                raise TypeError(f"`{name}.apply` needs `now`, so set `time_from_version`")
+        _check_needs_no_time(application, len(parameters))
         return NEVER
     highest = 1 if versions is None else versions[1]
     if type(version) is not int or not 1 <= version <= highest:
@@ -129,7 +127,6 @@ def check_time_from_version(application: Any, versions: tuple[int, int] | None) 
             f"time_from_version must be an integer from 1 to the highest supported version,"
             f" {highest}, not {version!r}"
         )
-    parameters = ("index", "command", "version") if versions else ("index", "command")
     _check_call(application, "apply", *parameters, now=0.0)
     if callable(getattr(application, "expire", None)):
         with suppress(ValueError):  # a built-in method may have no signature
@@ -137,6 +134,25 @@ def check_time_from_version(application: Any, versions: tuple[int, int] | None) 
             options = {"version": version} if has_version else {}
             _check_call(application, "expire", "index", "now", **options)
     return version
+
+
+def _check_needs_no_time(application: Any, arguments: int) -> None:
+    name = type(application).__name__
+    with suppress(ValueError, KeyError):  # no signature, or no such parameter
+        parameters = signature(application.apply, follow_wrapped=False).parameters
+        now = parameters["now"]
+        is_passed = now.kind is not now.KEYWORD_ONLY and "now" in list(parameters)[:arguments]
+        if now.default is now.empty and not is_passed:
+            raise TypeError(f"`{name}.apply` needs `now`, so set `time_from_version`")
+    # Not an error, because an application may call these methods itself.
+    has_deadlines = hasattr(application, "next_deadline") and hasattr(application, "expire")
+    if has_deadlines and not hasattr(application, "time_from_version"):
+        warn(
+            f"the server never calls `{name}.expire`: set `time_from_version` to a version, or to"
+            " None if that is intended",
+            RuntimeWarning,
+            stacklevel=1,
+        )
 
 
 def _check_call(application: object, name: str, *arguments: str, **options: float) -> None:

@@ -361,3 +361,12 @@ def test_an_application_that_needs_the_time_must_ask_for_it():
     assert make(lambda index, command, *, now=0: None).time == 0
     with pytest.raises(TypeError, match="set `time_from_version`"):
         make(lambda index, command, *, now: None)
+    with pytest.raises(TypeError, match="set `time_from_version`"):
+        make(lambda index, command, now: None)
+    assert make(lambda now, command: None).time == 0
+
+
+def test_deadlines_without_a_declaration_give_a_warning():
+    methods = dict.fromkeys(("apply", "snapshot", "restore", "next_deadline", "expire"), print)
+    with pytest.warns(RuntimeWarning, match="never calls `SimpleNamespace.expire`"):
+        Applier(SimpleNamespace(**methods))
