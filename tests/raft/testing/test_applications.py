@@ -319,3 +319,9 @@ def test_group_chaos_compares_its_own_ledgers():
 
     with pytest.raises(InvariantBroken, match="states"):
         chaos._check("g0")
+
+
+def test_a_mistake_in_query_gives_a_warning_but_a_refusal_does_not():
+    run([ONE, READ], type("Refusing", (Total,), {"query": lambda self, query: {}[query]}))
+    with pytest.warns(UserWarning, match="query raised AttributeError.*valu"):
+        run([ONE, READ], type("Misspelt", (Total,), {"query": lambda self, query: self.valu}))
