@@ -20,6 +20,7 @@ from typing import Any
 from attrs import define
 
 from raft.entries import Entries
+from raft.raft import Raft
 from raft.sessions.client import ClientSession, SessionFull
 from raft.sessions.outcomes import SessionRegistered
 from raft.sessions.requests import Register, encode_request
@@ -145,10 +146,13 @@ class Commands:
         for command in self._sent.values():
             command.maybe_skipped = True
 
-    def handle_timeout(self, now: float) -> None:
+    def handle_timeout(self, raft: Raft, now: float) -> None:
         """Fail the commands whose deadline has passed."""
         while self.due <= now:
-            self._fail(next(iter(self.pending.values())), "the command timed out")
+            reason = "the command timed out"
+            if raft.id not in raft.configuration.members:
+                reason += f", and {raft.id!r} is not a member: check `initial` and the storage"
+            self._fail(next(iter(self.pending.values())), reason)
         if not self.pending:
             self._end_registration()
 

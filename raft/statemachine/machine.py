@@ -351,7 +351,7 @@ class ReplicatedStateMachine:
             self._timekeeper.handle_timeout(now)
         commands, membership, outbox = self._commands, self._membership, self._outbox
         if commands.pending or commands.registration is not None or membership.due != inf:
-            commands.handle_timeout(now)
+            commands.handle_timeout(self.raft, now)
             commands.send(now)
             membership.handle_timeout(now)
             outbox.handle_timeout(now)

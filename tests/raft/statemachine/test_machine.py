@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -551,3 +552,13 @@ def test_large_commands_on_a_slow_link_are_forwarded_once():
     assert {type(service.outcome("n2", number)) for number in numbers} == {RequestCompleted}
     service.run(3.0)
     assert service.machine("n1").last_index - before <= 14
+
+
+def test_a_timeout_says_that_the_server_is_not_a_member():
+    application = SimpleNamespace(apply=print, snapshot=bytes, restore=print)
+    server = InlineStateMachine(application, "a", rng=Random(1), now=0.0)
+    server.submit(b"1", 0.0)
+
+    (failure,) = pump(server, 60.0, print, None)
+
+    assert "'a' is not a member: check `initial`" in failure.reason
