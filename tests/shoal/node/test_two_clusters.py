@@ -33,6 +33,13 @@ async def is_recovered(each):
     return (await each.put("probe", b"")).mod_revision > MARGIN
 
 
+async def has_moved(each):
+    try:
+        return await is_recovered(each)
+    except shoal.OutcomeUnknown:  # the write was in flight during the move
+        return False
+
+
 async def restore(server, path, name):
     assert await store(server, "backup", str(path / "backup")) == 0
     assert main(["store", "restore", str(path / "backup"), str(path / name), "--name", name]) == 0
@@ -275,7 +282,7 @@ def test_a_client_soon_leaves_an_old_majority_that_still_serves(
                 await asyncio.sleep(1)
             await start(node("other", tmp_path, bind=at, join=[where(leader)] * shares_pool))
 
-            await until(lambda: is_recovered(app), 0.2)
+            await until(lambda: has_moved(app), 0.2)
 
     play(story)
 
