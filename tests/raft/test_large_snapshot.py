@@ -6,6 +6,7 @@ from tests.benchmarks.raft_scale import catch_up
 
 
 @pytest.mark.slow
+@pytest.mark.real_time
 def test_no_process_grows_to_the_size_of_the_database(tmp_path):
     leader, follower = catch_up(tmp_path, 96, timeout=120.0)
 
