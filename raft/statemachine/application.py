@@ -144,6 +144,13 @@ def _check_needs_no_time(application: Any, arguments: int) -> None:
         is_passed = now.kind is not now.KEYWORD_ONLY and "now" in list(parameters)[:arguments]
         if now.default is now.empty and not is_passed:
             raise TypeError(f"`{name}.apply` needs `now`, so set `time_from_version`")
+        if is_passed and "now" in list(parameters)[2:]:
+            warn(
+                f"`{name}.apply` receives the version as `now`: add a parameter `version` before"
+                " it, and set `time_from_version`",
+                RuntimeWarning,
+                stacklevel=1,
+            )
     # Not an error, because an application may call these methods itself.
     has_deadlines = hasattr(application, "next_deadline") and hasattr(application, "expire")
     if has_deadlines and not hasattr(application, "time_from_version"):

@@ -366,6 +366,14 @@ def test_an_application_that_needs_the_time_must_ask_for_it():
     assert make(lambda now, command: None).time == 0
 
 
+@pytest.mark.parametrize("apply", [lambda i, c, now: None, lambda i, c, now=0.0: None])
+def test_now_in_place_of_the_version_gives_a_warning(apply):
+    others = {"snapshot": bytes, "restore": len, "supported_versions": (1, 2)}
+    with pytest.warns(RuntimeWarning, match="receives the version as `now`"):
+        Applier(SimpleNamespace(apply=apply, **others))
+    Applier(SimpleNamespace(apply=lambda index, command, version, now=0.0: None, **others))
+
+
 def test_deadlines_without_a_declaration_give_a_warning():
     methods = dict.fromkeys(("apply", "snapshot", "restore", "next_deadline", "expire"), print)
     with pytest.warns(RuntimeWarning, match="never calls `SimpleNamespace.expire`"):
