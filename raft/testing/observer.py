@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, TypeVar
+from warnings import warn
 
 from raft.statemachine.applier import Applier
 from raft.statemachine.outputs import Apply, Query, Restore, Task
@@ -74,8 +75,12 @@ class Observer:
             self.fail(answers.differ(self.name, index, result))
             self.compare()
 
-    def ran(self, task: Task, result: object, before: int) -> None:  # noqa: ARG002
+    def ran(self, task: Task, result: object, before: int) -> None:
         """Check the state after a task, which began at the applied index `before`."""
+        # Other exceptions, such as `KeyError`, are a usual way to refuse a query.
+        is_mistake = isinstance(result, AttributeError | NameError | TypeError)
+        if is_mistake and isinstance(task, Query) and self._answers():
+            warn(f"the application's query raised {result!r}", stacklevel=1)
         if isinstance(task, Restore) and self.applier.index > before:
             self._restore = f"restored a snapshot at index {self.applier.index}"
         if isinstance(task, Apply | Restore):

@@ -7,7 +7,6 @@ from gc import collect
 from inspect import signature
 from random import Random
 from typing import Any
-from warnings import warn
 
 from raft.statemachine.inline import InlineStateMachine
 from raft.statemachine.outputs import Apply, Output, Query, Task
@@ -118,9 +117,6 @@ class Prober(Observer):
     def ran(self, task: Task, result: object, before: int) -> None:
         super().ran(task, result, before)
         if isinstance(task, Query) and (answers := self._answers()):
-            # Other exceptions, such as `KeyError`, are a usual way to refuse a query.
-            if isinstance(result, AttributeError | NameError | TypeError):
-                warn(f"the application's query raised {result!r}", stacklevel=1)
             answers.queries.pop(task.query, None)
             answers.queries[task.query] = None
             self._compare_query(task.query, result)

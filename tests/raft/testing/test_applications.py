@@ -321,7 +321,9 @@ def test_group_chaos_compares_its_own_ledgers():
         chaos._check("g0")
 
 
-def test_a_mistake_in_query_gives_a_warning_but_a_refusal_does_not():
-    run([ONE, READ], type("Refusing", (Total,), {"query": lambda self, query: {}[query]}))
+@pytest.mark.parametrize("wrap", [lambda kind: kind, lambda kind: partial(inline, kind)])
+def test_a_mistake_in_query_gives_a_warning_but_a_refusal_does_not(wrap):
+    run([ONE, READ], wrap(type("Refusing", (Total,), {"query": lambda self, query: {}[query]})))
+    misspelt = type("Misspelt", (Total,), {"query": lambda self, query: self.valu})
     with pytest.warns(UserWarning, match="query raised AttributeError.*valu"):
-        run([ONE, READ], type("Misspelt", (Total,), {"query": lambda self, query: self.valu}))
+        run([ONE, READ], wrap(misspelt))
