@@ -91,6 +91,8 @@ def check_message(message: object) -> None:
         hint = ""
         if isinstance(message, bytes):
             hint = ": decode the bytes with `raft.codec.decode`"
+        elif isinstance(message, (str, bytearray, memoryview)):
+            hint = ": an encoded message must be `bytes`"
         elif hasattr(message, "message"):
             hint = ": pass its `message` attribute"
         raise TypeError(

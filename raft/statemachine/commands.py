@@ -151,7 +151,10 @@ class Commands:
         while self.due <= now:
             reason = "the command timed out"
             if raft.id not in raft.configuration.members:
-                reason += f", and {raft.id!r} is not a member: check `initial` and the storage"
+                reason += (
+                    f", and {raft.id!r} is not a member: a server joins through `initial`,"
+                    " discovery or `add_server`, and restarts from its storage"
+                )
             self._fail(next(iter(self.pending.values())), reason)
         if not self.pending:
             self._end_registration()

@@ -131,6 +131,10 @@ MISTAKES: dict[str, tuple[Callable[[], object], str]] = {
         lambda: fresh().receive(wrong(SendMessage(TimeoutNow("n1", "n2", 1))), 0.0),
         "not SendMessage: pass its `message`",
     ),
+    "a buffer for a message": (
+        lambda: fresh().receive(wrong(bytearray(b"x")), 0.0),
+        "not bytearray: an encoded message must be `bytes`",
+    ),
     "an output to encode": (
         lambda: encode(wrong(SendMessage(TimeoutNow("n1", "n2", 1)))),
         "must be an instance of a class in raft.messages, not SendMessage",

@@ -561,4 +561,4 @@ def test_a_timeout_says_that_the_server_is_not_a_member():
 
     (failure,) = pump(server, 60.0, print, None)
 
-    assert "'a' is not a member: check `initial`" in failure.reason
+    assert "'a' is not a member: a server joins through `initial`, discovery or" in failure.reason
