@@ -20,13 +20,13 @@ def template(line: Line) -> int:
         raise CommandError(
             "No template was specified: pass SOURCE[:TARGET[:COMMAND]]", shows_usage=True
         )
-    if line.has("dry"):
-        jobs = [type(job)(job.source, None) for job in jobs]
     taken = {job.source.resolve() for job in jobs}
     for target in (job.target.resolve() for job in jobs if job.target):
         if target in taken:
             raise CommandError(f"Error! The target {target} is also a template or another target")
         taken.add(target)
+    if line.has("dry"):
+        jobs = [type(job)(job.source, None) for job in jobs]
 
     def report(missing: str) -> None:
         print(f"template: waiting for {missing}", file=sys.stderr)

@@ -284,7 +284,7 @@ def test_a_mistake_changes_no_file_and_runs_no_command(consul, tmp_path, monkeyp
     for name, text in files.items():
         Path(name).write_text(text)
 
-    for jobs in ("bad:out:>ran", "good:good", "good:out good:./out"):
+    for jobs in ("bad:out:>ran", "good:good", "-dry good:good", "good:out good:./out"):
         assert run(["template", "-http-addr", consul.url, "-once", *jobs.split()]) == 1
 
     assert "a node has no field 'Address'; use name, address" in capsys.readouterr().err
