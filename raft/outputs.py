@@ -345,6 +345,7 @@ class ReadFailure(Enum):
     REFUSED = "the asked leader could not tell"
     """Unused, because `Raft` retries a read that the leader rejects. Kept for compatibility."""
     EXPIRED = "no quorum answered in time"
+    """No quorum confirmed the read in time, or this server did not reach the read index."""
 
 
 @frozen

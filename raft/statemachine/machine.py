@@ -567,8 +567,9 @@ class ReplicatedStateMachine:
 
         The query sees the effect of every command that completed before this call.
 
-        The request fails if no leader confirms the read within `Config.read_timeout`, if the
-        application's `query` raises an exception, or if this server is a witness.
+        Within `Config.read_timeout`, a leader must confirm the read and this server must catch up
+        with it. The request also fails if the application's `query` raises an exception, or if this
+        server is a witness.
 
         Args:
             query: The argument of the application's `query`.
@@ -859,8 +860,8 @@ class ReplicatedStateMachine:
         match event:
             case ReadReady(read):
                 self._queries.on_read(read, self._exclusion or self._monitor.problem)
-            case ReadFailed(read, reason):
-                self._queries.on_read(read, reason.value)
+            case ReadFailed():
+                self._queries.on_read_failed(event)
             case SnapshotInstalled(snapshot) if snapshot.index > self._log_tasks.dispatched:
                 self._log_tasks.restore(snapshot)
             case ProposalsLost(ids) | ProposalsExpired(ids):

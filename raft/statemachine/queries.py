@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raft.errors import ReadRefused
+from raft.outputs import ReadFailed
 from raft.raft import Raft
 from raft.statemachine.outputs import Output, Query, RequestCompleted, RequestFailed
 from raft.statemachine.tasks import out_of_order
@@ -38,6 +39,12 @@ class Queries:
         else:
             self._running[query.request] = query
             self._emit(query)
+
+    def on_read_failed(self, event: ReadFailed) -> None:
+        reason: str = event.reason.value
+        if event.leader not in (None, self._raft.id):
+            reason += ", or this server has not caught up with the leader"
+        self.on_read(event.read, reason)
 
     def finished(self, query: Query, result: object, failure: str) -> None:
         if self._running.pop(query.request, None) is None:

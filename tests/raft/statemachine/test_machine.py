@@ -19,6 +19,7 @@ from raft import (
     Snapshot,
     SnapshotInstalled,
 )
+from raft.messages import Heartbeat
 from raft.sessions import (
     OUTSTANDING_MAX,
     Close,
@@ -562,3 +563,14 @@ def test_a_timeout_says_that_the_server_is_not_a_member():
     (failure,) = pump(server, 60.0, print, None)
 
     assert "'a' is not a member: a server joins through `initial`, discovery or" in failure.reason
+
+
+def test_a_query_that_times_out_at_a_follower_says_that_it_may_be_behind():
+    config, initial = Config(read_timeout=0.5), voters("a", "b")
+    server = InlineStateMachine(Ledger(), "a", config, rng=Random(1), now=0.0, initial=initial)
+    server.receive(Heartbeat("a", "b", 2, 0), 0.0)
+    server.query(b"", 0.0)
+
+    *_, failure = pump(server, 0.6, print, None)
+
+    assert failure.reason.endswith("or this server has not caught up with the leader")
