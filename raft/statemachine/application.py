@@ -120,8 +120,6 @@ def check_time_from_version(application: Any, versions: tuple[int, int] | None) 
     parameters = ("index", "command", "version") if versions else ("index", "command")
     if version is None:
         _check_needs_no_time(application, len(parameters))
-        if versions:
-            _check_takes_version(application)
         return NEVER
     highest = 1 if versions is None else versions[1]
     if type(version) is not int or not 1 <= version <= highest:
@@ -162,18 +160,6 @@ def _check_needs_no_time(application: Any, arguments: int) -> None:
             RuntimeWarning,
             stacklevel=1,
         )
-
-
-def _check_takes_version(application: Any) -> None:
-    try:
-        with suppress(ValueError):  # a built-in method may have no signature
-            # A decorator may supply arguments of the function that it wraps.
-            signature(application.apply, follow_wrapped=False).bind("index", "command", "version")
-    except TypeError:
-        raise TypeError(
-            f"{type(application).__name__} sets `supported_versions`, so it must have a method"
-            " `apply(index, command, version)`"
-        ) from None
 
 
 def _check_call(application: object, name: str, *arguments: str, **options: float) -> None:

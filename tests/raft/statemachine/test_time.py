@@ -1,6 +1,5 @@
 """The cluster's time, and deadlines that fire through the log."""
 
-from functools import wraps
 from math import inf, nan
 from random import Random
 from types import SimpleNamespace
@@ -373,14 +372,6 @@ def test_now_in_place_of_the_version_gives_a_warning(apply):
     with pytest.warns(RuntimeWarning, match="receives the version as `now`"):
         Applier(SimpleNamespace(apply=apply, **others))
     Applier(SimpleNamespace(apply=lambda index, command, version, now=0.0: None, **others))
-
-
-def test_apply_must_take_a_declared_version():
-    others = {"snapshot": bytes, "restore": len, "supported_versions": (1, 2)}
-    with pytest.raises(TypeError, match=r"`apply\(index, command, version\)`"):
-        Applier(SimpleNamespace(apply=lambda index, command: None, **others))
-    decorated = wraps(lambda index, command: None)(lambda index, command, version: None)
-    Applier(SimpleNamespace(apply=decorated, **others))
 
 
 def test_deadlines_without_a_declaration_give_a_warning():
