@@ -9,8 +9,9 @@ from __future__ import annotations
 
 import asyncio
 import sys
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from concurrent import futures
+from contextlib import contextmanager
 from contextvars import Context, copy_context
 from typing import Any, Final, Self, TypeVar
 
@@ -142,8 +143,30 @@ def _all_tasks(loop: object = None) -> set[asyncio.Task[Any]]:  # noqa: ARG001 -
     return {task for task in (_process().tasks if tasks is None else tasks) if not task.done()}
 
 
+def _swap_pool(pool: object) -> object:
+    """Install `pool`, or a new one, as AnyIO's thread pool, and return the previous one.
+
+    The pool is a global since AnyIO 4.17.
+    """
+    backend: Any = sys.modules.get("anyio._backends._asyncio")
+    previous = getattr(backend, "_threadpool", None)
+    if previous is not None:
+        backend._threadpool = type(previous)() if pool is None else pool  # noqa: SLF001
+    return previous
+
+
+@contextmanager
+def separate_pool() -> Iterator[None]:
+    """Keep AnyIO's real worker threads apart from those of a simulation."""
+    real = _swap_pool(None)
+    try:
+        yield
+    finally:
+        _swap_pool(real)
+
+
 class LoopLocals:
-    """Gives each simulated process its own copy of the state that AnyIO keeps per event loop.
+    """Gives each simulated process its own AnyIO thread pool and per-event-loop variables.
 
     All simulated processes share one event loop. Without separate copies, AnyIO would run one
     host's work in the worker threads of another host.
@@ -151,13 +174,13 @@ class LoopLocals:
 
     def __init__(self) -> None:
         self._saved: dict[Process, object] = {}
+        self._pools: dict[Process, object] = {}
         self._running: Process | None = None
 
     def enter(self, process: Process) -> None:
-        """Install the simulated process's own copy of AnyIO's per-event-loop variables.
-
-        The variables of the previously running process are saved.
-        """
+        """Save the state of the previously running process, and install that of `process`."""
+        if self._running is not None and self._running is not process:
+            self._pools[self._running] = _swap_pool(self._pools.get(process))
         known = getattr(sys.modules.get("anyio.lowlevel"), "_run_vars", None)
         if known is not None:
             if self._running is not None:

@@ -20,6 +20,7 @@ from shoal.engine.backend import CHOSEN
 from shoal.platforms import format_command
 from shoal.testing.cluster import Cluster
 from shoal.testing.errors import CannotSimulate
+from shoal.testing.patches.event_loops import separate_pool
 from shoal.testing.patches.imports import watch_all
 from shoal.testing.patches.stdlib import simulated
 from shoal.testing.runner.frameworks import Test, formed, is_failure
@@ -210,6 +211,7 @@ def play(
 
     with ExitStack() as stack:
         stack.enter_context(world.mounted())
+        stack.enter_context(separate_pool())
         host = world.hosts[TEST]
         process = host.begin()
         process.is_test, process.cwd = True, str(Path.cwd())

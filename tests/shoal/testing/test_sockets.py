@@ -283,6 +283,21 @@ def test_each_host_has_its_own_worker_threads_for_fastapi():
     simulate(program, hosts=2, seconds=1, then=ask)
 
 
+def test_a_simulation_does_not_use_the_real_worker_threads_of_anyio():
+    import anyio.to_thread  # noqa: PLC0415
+
+    def worker():
+        return anyio.to_thread.run_sync(threading.current_thread)
+
+    async def check(_):
+        assert await worker() is not real
+
+    real = asyncio.run(worker())
+    simulate(lambda: time.sleep(5), seconds=1, then=check)
+    asyncio.run(worker()).join()  # Other tests count threads.
+    real.join()
+
+
 def test_tls_works_with_asyncio(tmp_path):
     from cryptography import x509  # noqa: PLC0415
     from cryptography.hazmat.primitives import serialization as formats  # noqa: PLC0415
