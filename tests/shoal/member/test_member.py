@@ -472,8 +472,8 @@ def test_a_start_may_be_cancelled_at_any_moment() -> None:
         for turns in range(100):
             one = member("a", bind=f"127.0.0.1:{port}")
             starting = asyncio.create_task(one.start())
-            for _ in range(turns):
-                await asyncio.sleep(0)
+            for turn in range(turns):
+                await asyncio.sleep(0 if turn < 30 else 0.05)  # The start waits for a thread.
             if starting.done():
                 await one.close()
                 break
