@@ -93,7 +93,8 @@ class GroupChaos:
         seed: The same seed reproduces the same run.
         groups: The number of groups.
         application: Returns a new application, whose replicas are compared as in `Cluster`. With
-            the default, reads and writes are also checked for linearizability.
+            the default, reads and writes are also checked for linearizability. If the application
+            has a `query` method, it receives `b""`.
         command: Returns the command with the given serial number.
 
     Attributes:
@@ -177,7 +178,9 @@ class GroupChaos:
         self._operate(group, "submit", self._command(len(self._operations)))
 
     def _read(self, group: str) -> None:
-        self._operate(group, "query", b"")
+        replicas = self.cluster.replicas(group).values()
+        if all(hasattr(each.applier.application, "query") for each in replicas):
+            self._operate(group, "query", b"")
 
     def _snapshot(self, group: str) -> None:
         self._request(group, "take_snapshot")
@@ -500,6 +503,7 @@ class GroupChaos:
         self._write(group)
         if not cluster.wait(self._operations[-1][0]).succeeded:
             raise InvariantBroken("liveness", f"{group} accepts no write")
+        self._read(group)
         cluster.run(3.0)
         if self._is_ledger:
             ledgers = [

@@ -327,3 +327,20 @@ def test_a_mistake_in_query_gives_a_warning_but_a_refusal_does_not(wrap):
     misspelt = type("Misspelt", (Total,), {"query": lambda self, query: self.valu})
     with pytest.warns(UserWarning, match="query raised AttributeError.*valu"):
         run([ONE, READ], wrap(misspelt))
+
+
+def test_the_shortest_group_run_notices_a_mistake_in_query():
+    misspelt = type("Misspelt", (Total,), {"query": lambda self, query: self.valu})
+    with pytest.warns(UserWarning, match="query raised AttributeError.*valu"):
+        GroupChaos(1, application=misspelt).play(0)
+
+
+def test_a_group_run_does_not_query_an_application_without_query():
+    class WriteOnly:
+        apply = restore = staticmethod(lambda *_: None)
+        snapshot = state_digest = bytes
+
+    chaos = GroupChaos(1, groups=1, application=WriteOnly)
+    chaos.play(30)
+
+    assert {call.method for call in chaos.cluster.calls} & {"submit", "query"} == {"submit"}
