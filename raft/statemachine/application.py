@@ -137,26 +137,29 @@ def check_time_from_version(application: Any, versions: tuple[int, int] | None) 
 
 
 def _check_needs_no_time(application: Any, arguments: int) -> None:
-    name = type(application).__name__
+    name, omission = type(application).__name__, ""
     with suppress(ValueError, KeyError):  # no signature, or no such parameter
         parameters = signature(application.apply, follow_wrapped=False).parameters
         now = parameters["now"]
         is_passed = now.kind is not now.KEYWORD_ONLY and "now" in list(parameters)[:arguments]
         if now.default is now.empty and not is_passed:
             raise TypeError(f"`{name}.apply` needs `now`, so set `time_from_version`")
-        if is_passed and "now" in list(parameters)[2:]:
+        if not is_passed:
+            omission = f"passes `now` to `{name}.apply`"
+        elif "now" in list(parameters)[2:]:
             warn(
                 f"`{name}.apply` receives the version as `now`: add a parameter `version` before"
                 " it, and set `time_from_version`",
                 RuntimeWarning,
                 stacklevel=1,
             )
+    if hasattr(application, "next_deadline") and hasattr(application, "expire"):
+        omission = f"calls `{name}.expire`"
     # Not an error, because an application may call these methods itself.
-    has_deadlines = hasattr(application, "next_deadline") and hasattr(application, "expire")
-    if has_deadlines and not hasattr(application, "time_from_version"):
+    if omission and not hasattr(application, "time_from_version"):
         warn(
-            f"the server never calls `{name}.expire`: set `time_from_version` to a version, or to"
-            " None if that is intended",
+            f"the server never {omission}: set `time_from_version` to a version, or to None if"
+            " that is intended",
             RuntimeWarning,
             stacklevel=1,
         )

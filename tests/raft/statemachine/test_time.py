@@ -358,7 +358,6 @@ def test_an_application_that_needs_the_time_must_ask_for_it():
     def make(apply):
         return Applier(SimpleNamespace(apply=apply, snapshot=bytes, restore=len))
 
-    assert make(lambda index, command, *, now=0: None).time == 0
     with pytest.raises(TypeError, match="set `time_from_version`"):
         make(lambda index, command, *, now: None)
     with pytest.raises(TypeError, match="set `time_from_version`"):
@@ -371,7 +370,21 @@ def test_now_in_place_of_the_version_gives_a_warning(apply):
     others = {"snapshot": bytes, "restore": len, "supported_versions": (1, 2)}
     with pytest.warns(RuntimeWarning, match="receives the version as `now`"):
         Applier(SimpleNamespace(apply=apply, **others))
-    Applier(SimpleNamespace(apply=lambda index, command, version, now=0.0: None, **others))
+
+
+@pytest.mark.parametrize(
+    ("apply", "versions"),
+    [
+        (lambda index, command, now=0.0: None, {}),
+        (lambda index, command, *, now=None: None, {}),
+        (lambda index, command, version, now=0.0: None, {"supported_versions": (1, 2)}),
+    ],
+)
+def test_now_that_always_has_its_default_gives_a_warning(apply, versions):
+    members = {"apply": apply, "snapshot": bytes, "restore": len, **versions}
+    with pytest.warns(RuntimeWarning, match="never passes `now` to `SimpleNamespace.apply`"):
+        Applier(SimpleNamespace(**members))
+    assert Applier(SimpleNamespace(**members, time_from_version=None)).time == 0
 
 
 def test_deadlines_without_a_declaration_give_a_warning():
