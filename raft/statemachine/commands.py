@@ -27,6 +27,7 @@ from raft.sessions.requests import Register, encode_request
 from raft.statemachine.clock import unstamped
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
+from raft.statemachine.reasons import HOW_TO_JOIN, explain_timeout
 from raft.statemachine.state import milliseconds, request_entry
 
 
@@ -149,12 +150,7 @@ class Commands:
     def handle_timeout(self, raft: Raft, now: float) -> None:
         """Fail the commands whose deadline has passed."""
         while self.due <= now:
-            reason = "the command timed out"
-            if raft.id not in raft.configuration.members:
-                reason += (
-                    f", and {raft.id!r} is not a member: a server joins through `initial`,"
-                    " discovery or `add_server`, and restarts from its storage"
-                )
+            reason = explain_timeout(raft, "the command timed out", HOW_TO_JOIN)
             self._fail(next(iter(self.pending.values())), reason)
         if not self.pending:
             self._end_registration()

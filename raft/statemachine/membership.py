@@ -45,6 +45,7 @@ from raft.promotion import CatchUp, Readiness
 from raft.raft import Raft
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
+from raft.statemachine.reasons import HOW_TO_JOIN, explain_timeout
 from raft.statemachine.settings import STALL_TIMEOUT
 from raft.statemachine.state import MEMBERSHIP
 from raft.status import Status
@@ -435,4 +436,6 @@ class Membership:
                 # The failure is indeterminate, because a resent entry may still reach a leader
                 # whose configuration allows the step.
                 return RequestFailed(number, refusal, True, context)
-        return None if now < request.deadline else timed_out
+        if now < request.deadline:
+            return None
+        return evolve(timed_out, reason=explain_timeout(self._raft, request.reason, HOW_TO_JOIN))

@@ -11,6 +11,7 @@ from raft.errors import ReadRefused
 from raft.outputs import ReadFailed
 from raft.raft import Raft
 from raft.statemachine.outputs import Output, Query, RequestCompleted, RequestFailed
+from raft.statemachine.reasons import explain_timeout
 from raft.statemachine.tasks import out_of_order
 
 
@@ -44,7 +45,8 @@ class Queries:
         reason: str = event.reason.value
         if event.leader not in (None, self._raft.id):
             reason += ", or this server has not caught up with the leader"
-        self.on_read(event.read, reason)
+        # No advice: a service may pass this reason to its clients, who do not use Raft's API.
+        self.on_read(event.read, explain_timeout(self._raft, reason))
 
     def finished(self, query: Query, result: object, failure: str) -> None:
         if self._running.pop(query.request, None) is None:

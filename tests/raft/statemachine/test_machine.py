@@ -555,14 +555,18 @@ def test_large_commands_on_a_slow_link_are_forwarded_once():
     assert service.machine("n1").last_index - before <= 14
 
 
-def test_a_timeout_says_that_the_server_is_not_a_member():
+@pytest.mark.parametrize(
+    ("method", "argument"), [("submit", b"1"), ("query", b""), ("add_server", "b")]
+)
+def test_a_timeout_says_that_the_server_is_not_a_member(method, argument):
     application = SimpleNamespace(apply=print, snapshot=bytes, restore=print)
     server = InlineStateMachine(application, "a", rng=Random(1), now=0.0)
-    server.submit(b"1", 0.0)
+    getattr(server, method)(argument, 0.0)
 
-    (failure,) = pump(server, 60.0, print, None)
+    (failure,) = pump(server, 3600.0, print, None)
 
-    assert "'a' is not a member: a server joins through `initial`, discovery or" in failure.reason
+    assert "'a' is not a member of the Raft cluster" in failure.reason
+    assert ("a server joins through `initial`" in failure.reason) == (method != "query")
 
 
 def test_a_query_that_times_out_at_a_follower_says_that_it_may_be_behind():
@@ -574,3 +578,17 @@ def test_a_query_that_times_out_at_a_follower_says_that_it_may_be_behind():
     *_, failure = pump(server, 0.6, print, None)
 
     assert failure.reason.endswith("or this server has not caught up with the leader")
+
+
+@pytest.mark.parametrize("is_founder", [True, False])
+def test_a_server_that_has_yet_to_apply_its_configuration_is_not_called_a_non_member(is_founder):
+    options = {"initial": voters("a", "b")} if is_founder else {}
+    config = Config(read_timeout=0.5)
+    server = InlineStateMachine(Ledger(), "a", config, rng=Random(1), now=0.0, **options)
+    if not is_founder:
+        server.receive(Heartbeat("a", "b", 2, 0), 0.0)
+    server.query(b"", 0.0)
+
+    (failure,) = pump(server, 0.6, print, None)
+
+    assert "not a member" not in failure.reason
