@@ -93,9 +93,10 @@ class GroupChaos:
         seed: The same seed reproduces the same run.
         groups: The number of groups.
         application: Returns a new application, whose replicas are compared as in `Cluster`. With
-            the default, reads and writes are also checked for linearizability. If the application
-            has a `query` method, it receives `b""`.
+            the default, reads and writes are also checked for linearizability.
         command: Returns the command with the given serial number.
+        query: Returns the query with the given serial number. By default, queries are `b""`, and
+            an application without a `query` method receives none.
 
     Attributes:
         cluster: The simulated hosts.
@@ -108,6 +109,7 @@ class GroupChaos:
         groups: int = 2,
         application: Callable[[], Any] = Ledger,
         command: Callable[[int], bytes] = lambda number: b"%d" % number,
+        query: Callable[[int], bytes] | None = None,
     ) -> None:
         self.cluster = GroupCluster(
             seed,
@@ -119,7 +121,7 @@ class GroupChaos:
             log_bytes_max=2000 if seed % 3 == 0 else None,
         )
         self._seed, self._rng = seed, self.cluster.rng
-        self._is_ledger, self._command = application is Ledger, command
+        self._is_ledger, self._command, self._query = application is Ledger, command, query
         self._bootstraps: dict[str, _Bootstrap] = {}
         # Each call with its generation, command, and the longest ledger seen before the call.
         self._operations: list[tuple[Call, int, bytes, int]] = []
@@ -179,8 +181,12 @@ class GroupChaos:
 
     def _read(self, group: str) -> None:
         replicas = self.cluster.replicas(group).values()
-        if all(hasattr(each.applier.application, "query") for each in replicas):
+        if self._query is not None:
+            self._operate(group, "query", self._query(len(self._operations)))
+        elif all(hasattr(each.applier.application, "query") for each in replicas):
             self._operate(group, "query", b"")
+        else:
+            self._write(group)  # `_repair` needs a request that wakes the group.
 
     def _snapshot(self, group: str) -> None:
         self._request(group, "take_snapshot")

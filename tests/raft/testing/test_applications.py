@@ -344,3 +344,12 @@ def test_a_group_run_does_not_query_an_application_without_query():
     chaos.play(30)
 
     assert {call.method for call in chaos.cluster.calls} & {"submit", "query"} == {"submit"}
+
+
+def test_a_group_run_sends_the_given_queries():
+    seen = []
+    recording = type("Recording", (Total,), {"query": lambda self, query: seen.append(query)})
+
+    GroupChaos(1, application=recording, query=lambda number: b"get %d" % number).play(0)
+
+    assert seen == [b"get 1", b"get 3"]
