@@ -158,8 +158,8 @@ def _check_needs_no_time(application: Any, arguments: int) -> None:
     # Not an error, because an application may call these methods itself.
     if omission and not hasattr(application, "time_from_version"):
         warn(
-            f"the server never {omission}: set `time_from_version` to a version, or to None if"
-            " that is intended",
+            f"the server never {omission}: set `time_from_version` to a version that the cluster"
+            " has not run (1 in a new cluster), or to None if the application needs no time",
             RuntimeWarning,
             stacklevel=1,
         )

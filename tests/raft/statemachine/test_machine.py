@@ -565,7 +565,7 @@ def test_a_timeout_says_that_the_server_is_not_a_member(method, argument):
 
     (failure,) = pump(server, 3600.0, print, None)
 
-    assert "'a' is not a member of the Raft cluster" in failure.reason
+    assert "'a' has not joined a Raft cluster" in failure.reason
     assert ("a server joins through `initial`" in failure.reason) == (method != "query")
 
 
@@ -591,4 +591,4 @@ def test_a_server_that_has_yet_to_apply_its_configuration_is_not_called_a_non_me
 
     (failure,) = pump(server, 0.6, print, None)
 
-    assert "not a member" not in failure.reason
+    assert "has not joined" not in failure.reason

@@ -300,7 +300,7 @@ def test_a_follower_reports_that_it_is_not_the_leader() -> None:
     answers = [each for each in iter(machine.poll, None) if isinstance(each, Answered)]
     assert answers == [
         Answered(executed, Retry("this server does not lead")),
-        Answered(asked, Retry("no leader is known, and 'n1' is not a member of the Raft cluster")),
+        Answered(asked, Retry("no leader is known, and 'n1' has not joined a Raft cluster")),
     ]
 
 
