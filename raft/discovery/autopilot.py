@@ -11,12 +11,14 @@ loses its disk keeps its name, but gets a new server ID.
   the promotion waits for up to `SILENT_VOTER_TIMEOUT` seconds. If that voter is declared dead in
   the meantime, the learner replaces the voter, and the number of voters does not grow.
 - A server whose disk has lost entries, for example because an old copy was restored, is demoted to
-  a learner as soon as a majority of the other voters is reachable. The server is promoted again
-  once it has the whole log.
-- A server that an operator has removed leaves the configuration as soon as a majority of the
-  remaining voters is reachable, and is not added again.
+  a learner. The server is promoted again once it has the whole log.
+- A server that an operator has removed leaves the configuration, and is not added again.
 - A server that has left is removed, and so is a dead learner. The old server ID of a member that
   has lost its disk is removed once the member's new server ID is a voter.
+
+A change of the voters needs a live majority of both the old voters and the new ones. A live voter
+has responded within an election timeout, and has acknowledged an entry that was appended after the
+change became due. Without that entry, a voter that has only just failed would count as live.
 
 A member that has lost its disk is a new server that has never voted. Until a majority of the old
 voters has committed its replacement, the old ID is a voter that is down. The new server does not
@@ -34,20 +36,20 @@ old server is known to be dead.
 
 If a `Roster` is given, the operator decides which servers vote. A learner is promoted only if the
 roster lists it as a voter. A dead voter stays until the roster changes or the same member returns
-with a new disk. If the roster stops listing a server as a voter, that server is demoted or removed
-as soon as a majority of the remaining voters is reachable.
+with a new disk. If the roster stops listing a server as a voter, that server is demoted or removed.
 
 Source: Raft dissertation 4.2; Consul's autopilot.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from typing import Final, Protocol
 
 from raft.discovery.peers import Liveness, Peer, Stage, server_name
-from raft.discovery.roster import Assignment, Roster, keeps_quorum
+from raft.discovery.quorum import is_safe, responsive
+from raft.discovery.roster import Assignment, Roster
 from raft.errors import CampaignRefused, ChangePending, ProposalDropped
 from raft.membership.changes import (
     AddLearner,
@@ -113,6 +115,8 @@ class Autopilot:
         self._confirmed = 1  # the index of a configuration; the initial one needs no confirmation
         self._rounds: dict[str, CatchUp] = {}
         self._learner_since: dict[str, float] = {}
+        # The change that is due, if any, and the index that the voters must first acknowledge.
+        self._barrier: dict[Change, int] = {}
 
     @property
     def _election_timeout(self) -> float:
@@ -128,6 +132,10 @@ class Autopilot:
         if self.knew_leader or raft.role is not Role.FOLLOWER:
             return
         voters = raft.configuration.voters
+        # Without both settings, a restarted server would depose a healthy leader. Term 1 has none.
+        is_harmless = raft.config.pre_vote and raft.config.check_quorum
+        if not (is_harmless or raft.term == 1 or len(voters) == 1):
+            return
         listed = (servers[id_] for id_ in voters if id_ in servers)
         alive = [peer.id for peer in listed if peer.is_alive and peer.cluster == cluster]
         if 2 * len(alive) > len(voters) and min(alive) == raft.id:
@@ -137,6 +145,7 @@ class Autopilot:
     def reconcile(self, cluster: str, servers: Mapping[str, Peer], now: float) -> None:
         """Propose the next change, if any. The next call retries a rejected proposal."""
         raft = self._server.raft
+        barrier, self._barrier = self._barrier, {}
         if raft.role is not Role.LEADER:
             return
         changed_at = raft.configuration_index
@@ -146,9 +155,16 @@ class Autopilot:
         status = raft.status()
         if not is_confirmed and self._confirm(now):
             self._confirmed = changed_at
-        if (change := self.next_change(cluster, status, servers, now)) is not None:
+        if (change := self.next_change(cluster, status, servers, now)) is None:
+            return
+        index = barrier.get(change, status.last_index + 1)
+        if is_safe(change, status, self._election_timeout, acknowledged=index):
             with suppress(ChangePending, ChangeRefused, ProposalDropped):
                 self._server.change(change, now)
+        else:
+            self._barrier = {change: index}
+            if raft.last_index < index:
+                self._confirm(now)
 
     def _is_settled(self, configuration: Configuration, servers: Mapping[str, Peer]) -> bool:
         """Return True only if `next_change` would return None, without the cost of a `Status`."""
@@ -167,58 +183,46 @@ class Autopilot:
     def next_change(
         self, cluster: str, status: Status, servers: Mapping[str, Peer], now: float
     ) -> Change | None:
-        """Return the change that the leader with this status should propose now, or None."""
-        configuration = status.configuration
-        if configuration.is_joint:
+        """Return the most urgent change that is safe for the leader with this status, or None."""
+        if status.configuration.is_joint:
             self._rounds.clear()
             self._learner_since.clear()
             return None
-        voters, learners = set(configuration.voters), set(configuration.learners)
-        dead = self._dead(status, servers)
-        gone = self._gone(cluster, servers, voters, learners, dead - {status.id})
-        if gone is not None:
-            return Change([RemoveMember(gone)])
-        ordered = self._ordered_change(status, servers)
-        if ordered is not None:
-            return ordered
-        regressed = self._regressed(status, servers)
-        if regressed is not None:
-            return Change([DemoteVoter(regressed)])
+        for change in self._changes(cluster, status, servers, now):
+            if is_safe(change, status, self._election_timeout):
+                return change
+        return None
+
+    def _changes(
+        self, cluster: str, status: Status, servers: Mapping[str, Peer], now: float
+    ) -> Iterator[Change]:
+        """Yield the changes that are due, safe or not, the most urgent first."""
+        configuration = status.configuration
+        dead, alive = self._dead(status, servers), responsive(status, self._election_timeout)
+        # Unresponsive servers go first, which costs no live voter, and the leader goes last.
+        members = sorted(configuration.members, key=lambda id_: (id_ in alive, id_ == status.id))
+        for id_ in members:
+            if self._is_gone(id_, cluster, configuration, servers, is_dead=id_ in dead):
+                yield Change([RemoveMember(id_)])
+        for id_ in members:
+            assignment = self._assignment(id_, servers)
+            if assignment is Assignment.REMOVED:
+                yield Change([RemoveMember(id_)])
+            elif assignment is Assignment.OBSERVER and id_ in configuration.voters:
+                yield Change([DemoteVoter(id_)])
+        for id_ in sorted((alive - {status.id}) & servers.keys()):
+            if id_ in configuration.voters and servers[id_].stage is Stage.REGRESSED:
+                yield Change([DemoteVoter(id_)])
         for id_, peer in servers.items():
-            is_new = id_ not in voters | learners and _may_join(peer, cluster)
+            is_new = id_ not in members and _may_join(peer, cluster)
             if is_new and self._assignment(id_, servers) is not Assignment.REMOVED:
-                return Change([AddLearner(id_)])
-        return self._promotion(status, servers, dead, now)
+                yield Change([AddLearner(id_)])
+        yield from self._promotions(status, servers, dead, now)
 
     def _assignment(self, id_: str, servers: Mapping[str, Peer]) -> Assignment:
         if self._roster is None:
             return Assignment.REMOVED if self._is_removed(id_) else Assignment.VOTER
         return self._roster(id_, servers[id_].name if id_ in servers else server_name(id_))
-
-    def _ordered_change(self, status: Status, servers: Mapping[str, Peer]) -> Change | None:
-        """Return the next safe demotion or removal that the operator has requested, or None."""
-        voters, learners = status.configuration.voters, status.configuration.learners
-        # A new leader has not yet detected unresponsive servers, so count only the servers that
-        # have acknowledged its entries.
-        reachable = self._reachable(status) - {peer.id for peer in status.peers if not peer.match}
-        # Change unreachable servers first, because removing them leaves the number of reachable
-        # voters unchanged. Change the leader last.
-        for id_ in sorted((*voters, *learners), key=lambda x: (x in reachable, x == status.id, x)):
-            assignment = self._assignment(id_, servers)
-            if assignment is Assignment.VOTER:
-                continue
-            if id_ in voters and not keeps_quorum(voters, reachable, without=id_):
-                continue
-            if assignment is Assignment.REMOVED:
-                return Change([RemoveMember(id_)])
-            if id_ in voters:
-                return Change([DemoteVoter(id_)])
-        return None
-
-    def _reachable(self, status: Status) -> set[str]:
-        """Return the leader and the servers that have responded within an election timeout."""
-        recent = (peer.id for peer in status.peers if peer.silent_for < self._election_timeout)
-        return {status.id, *recent}
 
     def _dead(self, status: Status, servers: Mapping[str, Peer]) -> set[str]:
         here = {peer.name for peer in servers.values() if peer.is_alive}
@@ -233,50 +237,30 @@ class Autopilot:
                 dead.add(peer.id)
         return dead
 
-    def _gone(
+    def _is_gone(
         self,
+        id_: str,
         cluster: str,
+        configuration: Configuration,
         servers: Mapping[str, Peer],
-        voters: set[str],
-        learners: set[str],
-        dead: set[str],
-    ) -> str | None:
-        """Return the ID of a server to remove without a replacement, or None."""
+        *,
+        is_dead: bool,
+    ) -> bool:
+        """Return whether a member should be removed without a replacement."""
+        voters, peer = configuration.voters, servers.get(id_)
+        if peer is not None and peer.liveness is Liveness.LEFT:
+            return True
+        if id_ not in voters:
+            is_foreign = peer is not None and peer.stage is Stage.MEMBER and peer.cluster != cluster
+            return is_dead or is_foreign
         is_one_too_many = self._roster is None and len(voters) > 2 and len(voters) % 2 == 0
-        voting = {servers[id_].name for id_ in voters if id_ in servers}
-        for id_ in sorted(voters | learners):
-            if id_ in voters and len(voters) == 1:
-                continue
-            has_left = id_ in servers and servers[id_].liveness is Liveness.LEFT
-            is_replaced = id_ not in servers and server_name(id_) in voting
-            is_useless = id_ in learners or is_one_too_many or is_replaced
-            if id_ in learners and id_ in servers:
-                peer = servers[id_]
-                has_left |= peer.stage is Stage.MEMBER and peer.cluster != cluster
-            if has_left or (id_ in dead and is_useless):
-                return id_
-        return None
+        voting = (servers[voter].name for voter in voters if voter in servers)
+        return is_dead and (is_one_too_many or (peer is None and server_name(id_) in voting))
 
-    def _regressed(self, status: Status, servers: Mapping[str, Peer]) -> str | None:
-        """Return the ID of a voter that has lost log entries and can be demoted safely, or None.
-
-        The demotion is safe if a majority of the remaining voters is reachable.
-        """
-        voters = set(status.configuration.voters)
-        reachable = self._reachable(status)
-        for id_ in sorted((reachable - {status.id}) & voters & servers.keys()):
-            is_enough = keeps_quorum(voters, reachable, without=id_)
-            if servers[id_].stage is Stage.REGRESSED and is_enough:
-                return id_
-        return None
-
-    def _promotion(
+    def _promotions(
         self, status: Status, servers: Mapping[str, Peer], dead: set[str], now: float
-    ) -> Change | None:
-        """Return a configuration change that promotes a caught-up learner to a voter, or None.
-
-        The same change may also remove one dead voter, which the learner replaces.
-        """
+    ) -> Iterator[Change]:
+        """Yield a promotion for each caught-up learner, with the removal of a voter it replaces."""
         configuration = status.configuration
         learners = [
             id_
@@ -305,8 +289,7 @@ class Autopilot:
                 dead.intersection(configuration.voters if self._roster is None else former),
                 key=lambda voter: (voter not in former, voter),
             )
-            return Change([PromoteLearner(id_), *map(RemoveMember, replaced[:1])])
-        return None
+            yield Change([PromoteLearner(id_), *map(RemoveMember, replaced[:1])])
 
 
 def _may_join(peer: Peer, cluster: str) -> bool:

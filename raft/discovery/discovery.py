@@ -13,7 +13,7 @@ from raft.discovery.autopilot import FORGOTTEN_AFTER, Autopilot
 from raft.discovery.bootstrap import BootstrapState, is_chosen, join_instead, next_bootstrap_state
 from raft.discovery.identity import Identity, check_storage, load_identity
 from raft.discovery.peers import Liveness, Peer, parse_announcement, server_name
-from raft.discovery.problems import explain_wait, find_problems
+from raft.discovery.problems import Watchdog, find_problems
 from raft.errors import AlreadyBootstrapped, ProposalDropped
 from raft.membership.changes import MEMBERS_MAX
 from raft.membership.configuration import Configuration
@@ -22,8 +22,6 @@ from raft.statemachine.state import MEMBERSHIP
 
 #: A learner is promoted only if it is seen to catch up within one election timeout.
 _CHECKS_PER_ELECTION_TIMEOUT: Final = 5
-#: Election timeouts after which a server reports that it has no cluster.
-_REPORT_AFTER: Final = 30
 
 
 @frozen
@@ -75,9 +73,21 @@ class Discovery:
             server, confirm=self._confirm, may_vote=lambda id_, **_: server.may_promote(id_)
         )
         self._is_led = False
-        self._due = self._started_at = server.now
+        self._watchdog = Watchdog(server)
+        self._due = server.now
         self._announcements: dict[str | bytes, Liveness] = {}
-        self._reported: set[Announce | DiscoveryProblem] = set()
+        self._reported: list[Announce | DiscoveryProblem] = []
+
+    @property
+    def problems(self) -> tuple[str, ...]:
+        """The reason of each `DiscoveryProblem` that still held at the last `update`."""
+        return tuple(each.reason for each in self._reported if isinstance(each, DiscoveryProblem))
+
+    @property
+    def may_block(self) -> bool:
+        """Whether `update` may write to the storage. False once the server has joined a cluster."""
+        state, has_log = self._identity
+        return not (has_log and state.cluster and state.cluster == self._server.raft.cluster_id)
 
     def next_timeout(self) -> float:
         """Return the time at which `update` is due, even if no announcement changes."""
@@ -98,7 +108,8 @@ class Discovery:
             alive: The latest announcement of each live server, as text or UTF-8. It may be out of
                 date. None and empty values are ignored, and malformed ones are reported.
             now: The current time.
-            left: The last announcements of servers that have left, which the leader removes.
+            left: The last announcements of servers that have left for good. The leader removes
+                each one as soon as a majority of the remaining voters responds.
         """
         now = check_time(now)
         announcements = _tagged(left, Liveness.LEFT) | _tagged(alive, Liveness.ALIVE)
@@ -120,14 +131,13 @@ class Discovery:
                 )
             self._autopilot.campaign_early(raft.cluster_id, peers, now)
             self._autopilot.reconcile(raft.cluster_id, peers, now)
-        elif now >= self._started_at + _REPORT_AFTER * raft.config.election_timeout:
-            problems.append(explain_wait(self._identity.state, peers))
+        problems += self._watchdog.check(self._identity.state, peers, now)
         problems += find_problems(raft, self._identity.state, peers)
         self._announcements = announcements
         self._due = now + raft.config.election_timeout / _CHECKS_PER_ELECTION_TIMEOUT
         outputs: list[Announce | DiscoveryProblem] = [Announce(peers[raft.id].announcement)]
         outputs += map(DiscoveryProblem, problems)
-        reported, self._reported = self._reported, set(outputs)
+        reported, self._reported = set(self._reported), outputs
         return [output for output in outputs if output not in reported]
 
     def _parse(

@@ -3,10 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
+from typing import Final
 
 from raft.discovery.bootstrap import BootstrapState, is_bootstrapped, missing_servers
-from raft.discovery.peers import Peer, Stage, server_name
+from raft.discovery.peers import Liveness, Peer, Stage, server_name
+from raft.discovery.quorum import has_quorum, responsive
 from raft.raft import Raft
+from raft.statemachine.machine import ReplicatedStateMachine
+from raft.status import Status
+
+# Election timeouts for which a condition must last before it is reported.
+_LOST_MAJORITY_AFTER: Final = 3
+_NO_LEADER_AFTER: Final = 10
+_REPORT_AFTER: Final = 30
+
+_RESTORE: Final = "stop all servers, and start a new cluster from a backup"
 
 
 def find_problems(raft: Raft, state: BootstrapState, peers: Mapping[str, Peer]) -> Iterator[str]:
@@ -19,7 +30,10 @@ def find_problems(raft: Raft, state: BootstrapState, peers: Mapping[str, Peer]) 
                 " use the same value on both"
             )
         if own.stage is peer.stage is Stage.MEMBER and peer.cluster != own.cluster:
-            yield f"{peer.name!r} belongs to another cluster: clusters cannot be merged"
+            yield (
+                f"{peer.name!r} belongs to another cluster: clusters cannot be merged, so stop the"
+                " servers of one, and restart them with an empty storage and without `initial`"
+            )
     if 0 < 2 * own.expect <= len({peer.name for peer in alive if peer.expect == own.expect}):
         yield (
             f"{2 * own.expect} or more servers have expect={own.expect}, enough to form two"
@@ -30,27 +44,123 @@ def find_problems(raft: Raft, state: BootstrapState, peers: Mapping[str, Peer]) 
             f"this server promised to form a cluster with the absent servers {_listed(missing)}:"
             " if they never return, restart it with an empty storage"
         )
-    voters, names = raft.configuration.voters, {peer.name for peer in alive}
-    emptied = [id_ for id_ in voters if id_ not in peers and server_name(id_) in names]
-    if raft.leader is None and 0 < len(voters) <= 2 * len(emptied):
-        yield (
-            f"the voters {_listed(emptied)} have lost their storage, so no majority remains:"
-            " if no leader appears, start a new cluster from a backup"
+
+
+class Watchdog:
+    """Finds the conditions that are normal for a moment, but a problem if they last."""
+
+    def __init__(self, server: ReplicatedStateMachine) -> None:
+        self._server = server
+        self._led_at = server.now  # when this server last knew of a leader with a quorum
+        self._blocked_since: dict[str, float] = {}
+
+    def check(self, state: BootstrapState, peers: Mapping[str, Peer], now: float) -> list[str]:
+        raft = self._server.raft
+        timeout = raft.config.election_timeout
+        self._led_at = max(self._led_at, now if raft.is_quiescent else raft.leader_heard_at)
+        if raft.leader == raft.id:
+            status = raft.status()
+            if has_quorum(status.configuration, responsive(status, timeout)):
+                self._led_at = now
+                return self._check_members(status, peers, now)
+        self._blocked_since.clear()
+        if raft.id in raft.configuration.members:
+            reason = _explain_no_leader(raft, peers, (now - self._led_at) / timeout)
+        else:
+            is_due = now >= self._led_at + _REPORT_AFTER * timeout
+            reason = explain_wait(state, peers) if is_due else ""
+        return [reason] if reason and peers[raft.id].is_alive else []
+
+    def _check_members(self, status: Status, peers: Mapping[str, Peer], now: float) -> list[str]:
+        limit = _REPORT_AFTER * self._server.raft.config.election_timeout
+        blocked, problems = {}, []
+        for member in status.peers:
+            is_idle = status.quiescent and member.id in peers
+            if not member.is_learner and member.silent_for >= limit and not is_idle:
+                problems.append(
+                    f"the voter {member.id!r} is down, so the cluster tolerates fewer failures:"
+                    " restart it, start a replacement with expect=0, or call `remove_server`"
+                )
+        for id_ in status.configuration.members:
+            if id_ in peers and (reason := self._explain_member(status, peers[id_])):
+                blocked[reason] = self._blocked_since.get(reason, now)
+        self._blocked_since = blocked
+        return problems + [reason for reason, since in blocked.items() if now >= since + limit]
+
+    def _explain_member(self, status: Status, peer: Peer) -> str:
+        """Return why the autopilot would not make the change that a member needs, or ""."""
+        if peer.id in status.configuration.learners:
+            if self._server.may_promote(peer.id):
+                return ""
+            return (
+                f"the learner {peer.id!r} is not known to support the active version, so it cannot"
+                " vote: upgrade it"
+            )
+        if peer.liveness is not Liveness.LEFT:
+            return ""
+        return (
+            f"{peer.id!r} has left, but the other voters have no quorum without it: keep it"
+            " running, and restart a stopped voter or start a server with expect=0"
         )
 
 
+def _explain_no_leader(raft: Raft, peers: Mapping[str, Peer], timeouts: float) -> str:
+    """Return why a member has had no leader for this many election timeouts; "" if it is early."""
+    if timeouts < _LOST_MAJORITY_AFTER:
+        return ""
+    configuration = raft.configuration
+    voters = set(configuration.all_voters)
+    alive = {id_ for id_, peer in peers.items() if peer.is_alive}
+    names = {server_name(id_) for id_ in alive}
+    lost = {id_ for id_ in voters - alive if server_name(id_) in names}
+    lost |= {id_ for id_ in voters & alive if peers[id_].stage is Stage.REGRESSED}
+    if not has_quorum(configuration, voters - lost):
+        return (
+            f"the voters {_listed(sorted(lost))} have lost their storage, so no majority remains:"
+            f" {_RESTORE}"
+        )
+    if timeouts < _NO_LEADER_AFTER:
+        return ""
+    if not has_quorum(configuration, alive - lost):
+        down = sorted(voters - alive - lost)
+        return (
+            f"the cluster has no quorum without the voters {_listed(down)}: restart or reconnect"
+            f" them; if their storage is lost, {_RESTORE}"
+        )
+    return (
+        f"the cluster has no leader, although the voters {_listed(sorted(voters & alive - lost))}"
+        " are listed as alive: check that they are running, and check the transport"
+    )
+
+
 def explain_wait(state: BootstrapState, peers: Mapping[str, Peer]) -> str:
-    """Return why a server has no cluster."""
+    """Return why a server is not a member of a cluster."""
     own = peers[state.id]
-    advice = "check the transport, or delete the announcements of servers that no longer exist"
-    if members := [id_ for id_, peer in peers.items() if is_bootstrapped({id_: peer})]:
-        return f"the cluster of {_listed(members)} has not added this server: {advice}"
+    others = (peer for peer in peers.values() if peer is not own)
+    members = [peer for peer in others if is_bootstrapped({peer.id: peer})]
+    if alive := [peer.id for peer in members if peer.is_alive]:
+        return (
+            f"the cluster of {_listed(alive)} has not added this server, which needs a leader with"
+            " a quorum: correct the problems that those servers report, or delete their"
+            " announcements if they no longer exist"
+        )
+    if members:
+        return (
+            f"the servers {_listed(peer.id for peer in members)} have left, and no other member of"
+            " their cluster is alive: restart its voters, or delete these announcements to form a"
+            " new cluster"
+        )
+    if own.stage is Stage.MEMBER:
+        return "no member of this server's cluster is alive: restart its voters"
     if not own.expect:
         return "this server has expect=0, and has discovered no cluster to join"
     found = [id_ for id_, peer in peers.items() if peer.is_alive and peer.expect == own.expect]
     if len(found) < own.expect:
         return f"this server has discovered only {len(found)} of {own.expect} servers"
-    return f"the servers {_listed(found)} have not all agreed to form a cluster: {advice}"
+    return (
+        f"the servers {_listed(found)} have not all agreed to form a cluster: check the transport,"
+        " or delete the announcements of servers that no longer exist"
+    )
 
 
 def _listed(ids: Iterable[str]) -> str:
