@@ -76,9 +76,13 @@ EXTRAS = {
 # - a façade's streams of watches, which end when nobody has them any more;
 # - records that the tables of a process share, as long as one of them has them;
 # - the parameters of an application's method;
+# - for type checkers only, a type variable with a default;
 # - in the simulator, copies of query results, and the release of a crashed application's files.
 SINGLE_NAMES = {
-    "raft": frozenset({("inspect", "signature"), ("copy", "deepcopy"), ("gc", "collect")}),
+    "raft": frozenset(
+        {("inspect", "signature"), ("copy", "deepcopy"), ("gc", "collect")}
+        | {("typing_extensions", "TypeVar")}
+    ),
     "memberlist": frozenset(
         {("os", "urandom"), ("sys", "modules"), ("weakref", "WeakValueDictionary")}
     ),

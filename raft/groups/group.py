@@ -24,7 +24,7 @@ from raft.messages import AppendEntries, InstallSnapshot, Message
 from raft.outputs import ConfigurationChanged, Persist, Role
 from raft.raft import Raft
 from raft.statemachine.inbox import is_rejection
-from raft.statemachine.outputs import RequestFailed
+from raft.statemachine.outputs import FailureCode, RequestFailed
 from raft.stored import HardState
 
 #: The first and the longest interval between probes, in election timeouts.
@@ -368,7 +368,8 @@ class Group(Generic[M]):
         """Fail a request, unless it was repeated for a newer configuration."""
         if refusal.index == self.raft.configuration_index:
             for move in self._unacknowledged(refusal.nonce):
-                self._finish(move, move.failed(refusal.reason, indeterminate=False))
+                code = FailureCode.CHANGE_REFUSED
+                self._finish(move, move.failed(code, refusal.reason, indeterminate=False))
 
     # --- requests to the leader
 

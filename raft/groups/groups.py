@@ -26,7 +26,7 @@ from raft.membership.changes import check_id
 from raft.membership.configuration import Configuration
 from raft.messages import InstallSnapshot, Message
 from raft.outputs import ConfigurationChanged, MessageRejected, Persist, SendMessage
-from raft.statemachine.outputs import RequestCompleted, RequestFailed
+from raft.statemachine.outputs import FailureCode, RequestCompleted, RequestFailed
 from raft.statemachine.settings import STALL_TIMEOUT
 from raft.stored import Stored
 from raft.wal.groups import GroupStorage
@@ -298,7 +298,8 @@ class Groups(Generic[M]):
         if (group := self._groups.get(name)) is None:
             move = Move(self._number - 1, context, deadline, old, new, b"")
             if name in self._replicas.stopped:
-                outcome = move.failed("this host's replica is not running", indeterminate=False)
+                reason = "this host's replica is not running"
+                outcome = move.failed(FailureCode.STOPPED, reason, indeterminate=False)
             else:
                 tombstone = self._replicas.tombstones.last(name)
                 outcome = move.on_removed(tombstone.replica, tombstone.view)

@@ -65,6 +65,7 @@ from raft.groups.tombstones import Tombstones
 from raft.membership.configuration import Configuration
 from raft.outputs import Persist, ReplicaCreated, ReplicaRemoved, SendMessage
 from raft.raft import Raft
+from raft.statemachine.outputs import FailureCode, RequestFailed
 from raft.stored import HardState, Stored
 from raft.wal.groups import DISK, GroupStorage, all_records, group_of, suspended_name, unverified
 
@@ -196,10 +197,11 @@ class Replicas(Generic[M]):
             try:
                 self.create(*item, now)
             except Exception as error:  # noqa: BLE001  # The call that would raise it has returned.
-                self._fail_request(name, item[1], str(error))
+                self._fail_request(name, item[1], FailureCode.CHANGE_REFUSED, str(error))
 
-    def _fail_request(self, name: str, request: Request, reason: str) -> None:
-        self._batches.outputs.append(GroupOutput(name, request.failed(reason, indeterminate=False)))
+    def _fail_request(self, name: str, request: Request, code: FailureCode, reason: str) -> None:
+        outcome = request.failed(code, reason, indeterminate=False)
+        self._batches.outputs.append(GroupOutput(name, outcome))
 
     def _report_current(self, name: str) -> None:
         """A successor is reported after the removal of its predecessors."""
@@ -294,7 +296,8 @@ class Replicas(Generic[M]):
         if generation == 0:
             raise ValueError(f"the group {name!r} was started with `add`: drop it first")
         if generation > bootstrap.generation:
-            self._fail_request(name, request, "this generation was dropped, or is being replaced")
+            reason = "this generation was dropped, or is being replaced"
+            self._fail_request(name, request, FailureCode.GROUP_DROPPED, reason)
         elif generation < bootstrap.generation and self.tombstones.covering(name, server, ""):
             self._refuse(bootstrap, bootstrap.cluster_id(), request)
         elif name in self._batches.changing:
@@ -305,7 +308,7 @@ class Replicas(Generic[M]):
         elif current is None or generation < bootstrap.generation:
             self._bootstrap(bootstrap, request, None, now)
         elif isinstance(current, Stopped):
-            self._fail_request(name, request, _failure(current.error))
+            self._fail_request(name, request, FailureCode.STOPPED, _failure(current.error))
         elif current.raft.last_index or current.id != server:
             bootstrap.check_same(bootstrap.cluster_id(), current.cluster_id)
             self.touch(current)
@@ -337,7 +340,8 @@ class Replicas(Generic[M]):
             fences = [self.fences.get(name, cluster_id)]
             for fence in (*fences, *self.fences.rivals(name, cluster_id, predecessors)):
                 if fence is not None and fence.generation >= bootstrap.generation:
-                    self._fail_request(name, request, str(Fenced.by(fence)))
+                    reason = str(Fenced.by(fence))
+                    self._fail_request(name, request, FailureCode.GROUP_DROPPED, reason)
                     return
             machine = self._make(name, server, stored, now)
             self._check_made(machine, server, stored)
@@ -354,7 +358,8 @@ class Replicas(Generic[M]):
             backup_hosts=bootstrap.source()[1],
         )
         if invited is not None:
-            self._stop(invited, "the replica was restarted with the group's initial state", now)
+            reason = "the replica was restarted with the group's initial state"
+            self._stop(invited, FailureCode.STOPPED, reason, now)
         is_replacing = self._suspend(name, now)
         group = self._run(name, machine, record, now)
         self._store_first(group, stored, is_replacing=is_replacing)
@@ -438,14 +443,14 @@ class Replicas(Generic[M]):
         name, reason = group.name, _failure(error)
         is_first = group.is_new or (name in self._suspended and group.raft.term == 1)
         is_void = group.phase is RESTORING and is_first and not isinstance(error, Fenced)
-        self._stop(group, reason, now)
+        self._stop(group, FailureCode.STOPPED, reason, now)
         self._batches.outputs.append(ReplicaFailed(name, group.id, error))
         if is_void:
             self._vacate(name, group.id)
         else:
             self.stopped[name] = Stopped(name, group.id, group.record, group.view, FAILED, error)
         for request in group.requests:
-            outcome = request.failed(reason, indeterminate=not is_void)
+            outcome = request.failed(FailureCode.STOPPED, reason, indeterminate=not is_void)
             self.when_saved(name, GroupOutput(name, outcome))
 
     # --- generations
@@ -455,11 +460,11 @@ class Replicas(Generic[M]):
         if (old := self.current(name)) is None:
             return False
         reason = "a later generation is replacing the group"
-        self._stop(old, reason, now)
+        self._stop(old, FailureCode.GROUP_DROPPED, reason, now)
         if isinstance(old, Group):
             old.store_commit()
             for request in old.requests:
-                old.emit(request.failed(reason, indeterminate=True))
+                old.emit(request.failed(FailureCode.GROUP_DROPPED, reason, indeterminate=True))
         replica = Stopped(name, old.id, old.record, old.view, SUSPENDED)
         self._suspended.setdefault(name, []).append(replica)
         self._batches.copy(name, _stored_name(replica), old.record)
@@ -511,7 +516,9 @@ class Replicas(Generic[M]):
 
     # --- removing replicas
 
-    def _stop(self, replica: Group[M] | Stopped, reason: str, now: float) -> None:
+    def _stop(
+        self, replica: Group[M] | Stopped, code: FailureCode, reason: str, now: float
+    ) -> None:
         if isinstance(replica, Stopped):
             del self.stopped[replica.name]
             return
@@ -523,7 +530,8 @@ class Replicas(Generic[M]):
         if (abandon := getattr(replica.machine, "abandon", None)) is not None:
             for outcome in abandon(reason, now):
                 if type(outcome.context) is not LogBudget:
-                    replica.emit(outcome)
+                    is_abandoned = type(outcome) is RequestFailed and outcome.reason == reason
+                    replica.emit(evolve(outcome, code=code) if is_abandoned else outcome)
 
     def remove(self, replica: Group[M] | Stopped, view: View, now: float) -> None:
         """Replace a replica with a tombstone. If `view` is of a dropped group, tell the others."""
@@ -541,7 +549,7 @@ class Replicas(Generic[M]):
             self.when_saved(name, ReplicaRemoved(name, replica.id))
             self._report_current(name)
             return
-        self._stop(replica, "this host's replica was removed", now)
+        self._stop(replica, FailureCode.REMOVED, "this host's replica was removed", now)
         if isinstance(replica, Group):
             for request in replica.requests:
                 replica.emit(request.on_removed(replica.id, view))
@@ -563,7 +571,8 @@ class Replicas(Generic[M]):
             self.tombstones.add_dropped(name, old.replica, old.view, (), now)
             self.save(name)
         elif request.context is not None:
-            self._fail_request(name, request, f"this host does not know generation {generation}")
+            reason = f"this host does not know generation {generation}"
+            self._fail_request(name, request, FailureCode.CHANGE_REFUSED, reason)
 
     def on_excluded(self, replica: Group[M] | Stopped, view: View, now: float) -> None:
         """Handle the proof that a replica is no longer a member."""

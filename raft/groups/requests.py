@@ -12,7 +12,7 @@ from raft.groups.transfers import MoveQueue
 from raft.membership.configuration import Configuration
 from raft.raft import Raft
 from raft.server.snapshot_sending import BACKOFF_MAX
-from raft.statemachine.outputs import RequestCompleted, RequestFailed
+from raft.statemachine.outputs import FailureCode, RequestCompleted, RequestFailed
 from raft.statemachine.settings import STALL_TIMEOUT
 
 Outcome: TypeAlias = RequestCompleted | RequestFailed
@@ -48,9 +48,9 @@ class Request:
         """Return the successful outcome."""
         return RequestCompleted(self.number, None, self.context)
 
-    def failed(self, reason: str, *, indeterminate: bool) -> Outcome:
+    def failed(self, code: FailureCode, reason: str, *, indeterminate: bool) -> Outcome:
         """Return a failure."""
-        return RequestFailed(self.number, reason, indeterminate, self.context)
+        return RequestFailed(self.number, reason, indeterminate, self.context, code=code)
 
     def outcome(self, raft: Raft, now: float) -> Outcome | None:
         """Return the outcome, or None while the request is pending."""
@@ -58,16 +58,20 @@ class Request:
         if (raft.term_at(raft.applied_index) or 0) > 1:
             return self.completed()
         if now >= self.deadline:
-            return self.failed("the group has not elected a leader", indeterminate=True)
+            reason = "the group has not elected a leader"
+            return self.failed(FailureCode.TIMEOUT, reason, indeterminate=True)
         return None
 
     def on_removed(self, server: str, view: View) -> Outcome:
         """Return the outcome when this host's replica `server` is removed."""
         if view.index == DROPPED or view.generation != rank(server)[0]:
-            return self.failed("this generation of the group was dropped", indeterminate=False)
+            reason = "this generation of the group was dropped"
+            return self.failed(FailureCode.GROUP_DROPPED, reason, indeterminate=False)
         if view.excludes(server, view.configuration.cluster_id) and self._is_shown_by(server, view):
             return self.completed()
-        return self.failed("this host's replica was removed", indeterminate=True)
+        return self.failed(
+            FailureCode.REMOVED, "this host's replica was removed", indeterminate=True
+        )
 
     def _is_shown_by(self, server: str, view: View) -> bool:  # noqa: ARG002
         return True  # Only a running group removes a member.
@@ -122,12 +126,15 @@ class Move(Request):
                 reason = (
                     f"rolled back: {self.new_host} did not become ready, or too few voters are live"
                 )
-                return self.failed(reason, indeterminate=bool(old) and old not in members)
+                is_open = bool(old) and old not in members
+                return self.failed(FailureCode.CHANGE_REFUSED, reason, indeterminate=is_open)
             if not new and old not in marked(configuration, LEAVING):
-                return self.failed("no live majority would remain", indeterminate=False)
+                reason = "no live majority would remain"
+                return self.failed(FailureCode.CHANGE_REFUSED, reason, indeterminate=False)
         # The leader rolls back at the deadline; wait to see that happen.
         if now >= self.deadline + SILENCE_MAX * raft.config.election_timeout:
-            return self.failed("the membership change timed out", indeterminate=True)
+            reason = "the membership change timed out"
+            return self.failed(FailureCode.TIMEOUT, reason, indeterminate=True)
         return None
 
     def _is_shown_by(self, server: str, view: View) -> bool:

@@ -17,6 +17,7 @@ from raft.groups.identity import DROPPED, Tombstone, View, host_of, with_tombsto
 from raft.groups.notices import NAMES_MAX, Gone, Members
 from raft.groups.outputs import GroupOutput
 from raft.groups.requests import Request
+from raft.statemachine.outputs import FailureCode
 
 
 class Tombstones:
@@ -124,7 +125,7 @@ class Tombstones:
                     if self.announcements.is_pending(name, cluster_id, each)
                 ]
                 reason = f"the drop continues, but these hosts have not confirmed it: {silent}"
-                failure = request.failed(reason, indeterminate=True)
+                failure = request.failed(FailureCode.TIMEOUT, reason, indeterminate=True)
                 self._batches.outputs.append(GroupOutput(name, failure))
             else:
                 pending.append((server, cluster_id, request))

@@ -34,6 +34,7 @@ from raft.statemachine.control import Control
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,
+    FailureCode,
     Output,
     Query,
     RequestCompleted,
@@ -49,6 +50,7 @@ if TYPE_CHECKING:
     from raft.statemachine.applier import Applier
     from raft.statemachine.driver import pump
     from raft.statemachine.inline import InlineStateMachine
+    from raft.statemachine.memory import MemoryStorage
 
 __all__ = [
     "AnyApplication",
@@ -58,8 +60,10 @@ __all__ = [
     "ChunkedApplication",
     "Control",
     "DigestMismatch",
+    "FailureCode",
     "Halted",
     "InlineStateMachine",
+    "MemoryStorage",
     "Output",
     "Query",
     "ReplicatedStateMachine",
@@ -78,9 +82,9 @@ def _load(name: str) -> object:
     """Load on first use what a program with its own replica and driver does not need."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from raft.statemachine import application, driver, inline  # noqa: PLC0415
+    from raft.statemachine import application, driver, inline, memory  # noqa: PLC0415
 
-    return (vars(application) | vars(driver) | vars(inline))[name]
+    return (vars(application) | vars(driver) | vars(inline) | vars(memory))[name]
 
 
 def __dir__() -> list[str]:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from inspect import signature
-from typing import Any, Protocol, TypeAlias
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 from warnings import warn
 
 from raft.statemachine.state import NEVER
@@ -103,6 +103,15 @@ class _Chunked(_Applying, Protocol):
 
 AnyApplication: TypeAlias = Application | ChunkedApplication | _Whole | _Chunked
 """An `Application` or a `ChunkedApplication`, with or without `version` and `now` parameters."""
+
+if TYPE_CHECKING:  # With the default, a bare `InlineStateMachine` is a complete annotation.
+    from typing_extensions import TypeVar
+
+    A_co = TypeVar("A_co", bound=AnyApplication, covariant=True, default=Any)
+else:
+    from typing import TypeVar
+
+    A_co = TypeVar("A_co", bound=AnyApplication, covariant=True)
 
 
 def has_methods(application: object, *names: str, required: bool = False) -> bool:

@@ -11,14 +11,14 @@ from hashlib import blake2b
 from inspect import signature
 from itertools import chain
 from math import inf, isnan
-from typing import Any, Final, cast
+from typing import Any, Final, Generic, cast
 
 from attrs import evolve
 
 from raft.entries import NO_ENTRIES, Entries
 from raft.membership.configuration import Configuration
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
-from raft.statemachine.application import AnyApplication, check_time_from_version, has_methods
+from raft.statemachine.application import A_co, check_time_from_version, has_methods
 from raft.statemachine.backups import BackupHeader, write_backup
 from raft.statemachine.checkpoints import Checkpoints
 from raft.statemachine.clock import STAMP, STAMP_SIZE
@@ -45,7 +45,7 @@ from raft.wal.streaming import SnapshotFiles
 _SIZE_SLACK: Final = 64
 
 
-class Applier(SessionState):
+class Applier(SessionState, Generic[A_co]):
     """Runs the tasks of a `ReplicatedStateMachine` by calling the application's methods.
 
     A task is an `Apply`, `Query`, `TakeSnapshot` or `Restore` output. Each command is executed at
@@ -63,6 +63,9 @@ class Applier(SessionState):
     Raises:
         TypeError: The application lacks a required method, or is a class instead of an instance.
         ValueError: `supported_versions` or `time_from_version` is invalid.
+
+    Attributes:
+        application: The application.
     """
 
     __slots__ = (
@@ -82,7 +85,7 @@ class Applier(SessionState):
 
     records_origin = True
 
-    def __init__(self, application: AnyApplication, snapshots: SnapshotFiles | None = None) -> None:
+    def __init__(self, application: A_co, snapshots: SnapshotFiles | None = None) -> None:
         if isinstance(application, type):
             raise TypeError(f"application must be an instance, not the class {application!r}")
         has_methods(application, "apply", required=True)
@@ -111,7 +114,7 @@ class Applier(SessionState):
         uses_time = self.time_from_version != NEVER
         self._has_deadlines = uses_time and has_methods(application, "next_deadline", "expire")
         self._deadline: tuple[int, float] | None = None
-        self.application = cast("Any", application)  # The optional methods are not typed.
+        self.application = application
         self._checkpoints = Checkpoints(application, self) if is_durable else None
         self._requests = self._checkpoints.requests if self._checkpoints else None
         if self.index:
@@ -169,6 +172,7 @@ class Applier(SessionState):
             TypeError: `task` is not a `Task`, or the application returned a value of the wrong
                 type.
         """
+        application: Any = self.application
         match task:
             case Apply(entries):
                 if task.stored is not None:
@@ -179,7 +183,7 @@ class Applier(SessionState):
                 return None  # the state machine fails the request
             case Query(_, query):
                 try:
-                    return self.application.query(query)
+                    return application.query(query)
                 except Exception as error:  # noqa: BLE001  # A query changes nothing.
                     return error
             case TakeSnapshot(index):
@@ -248,7 +252,7 @@ class Applier(SessionState):
         is_running = self._has_deadlines and self.control.has_time
         if not is_running or self._is_early or self.halted is not None:
             return None
-        deadline = self.application.next_deadline()
+        deadline = cast("Any", self.application).next_deadline()
         if deadline is None or (isinstance(deadline, (int, float)) and not isnan(deadline)):
             return deadline
         raise TypeError(
@@ -272,7 +276,7 @@ class Applier(SessionState):
         try:
             found = Preloaded.of(self._application_chunks(self._first_control))
             if found.state is None and self.digested:
-                digest = blake2b(self.application.state_digest(), digest_size=16).digest()
+                digest = self._hashed_digest()
                 found = evolve(found, digests=(*found.digests, digest))
         except Exception:  # noqa: BLE001  # The first real snapshot raises it again.
             return None
@@ -298,12 +302,13 @@ class Applier(SessionState):
         return evolve(super().status(), preloaded=self._preloaded, deadline=self._deadline)
 
     def _execute(self, index: int, command: bytes) -> Any:
+        application: Any = self.application
         if self.time_from_version != NEVER:
             version = (self.control.version(self.name),) if self.supported else ()
-            return self.application.apply(index, command, *version, now=self.clock.now)
+            return application.apply(index, command, *version, now=self.clock.now)
         if self.supported:
-            return self.application.apply(index, command, self.control.version(self.name))
-        return self.application.apply(index, command)
+            return application.apply(index, command, self.control.version(self.name))
+        return application.apply(index, command)
 
     def upgrade(self, name: str, version: int) -> None:
         """Call the application's `upgrade`, if it has one."""
@@ -320,7 +325,10 @@ class Applier(SessionState):
             entry = batch.payloads[position]
             if entry[:1] == CONTROL and unpack(entry[1:])[:1] == (CHECK,):
                 return None
-        digest = _check_bytes(self.application.state_digest(), "state_digest")
+        return self._hashed_digest()
+
+    def _hashed_digest(self) -> bytes:
+        digest = _check_bytes(cast("Any", self.application).state_digest(), "state_digest")
         return blake2b(digest, digest_size=16).digest()
 
     def snapshot(self) -> bytes:

@@ -26,8 +26,8 @@ from raft.sessions.outcomes import SessionRegistered
 from raft.sessions.requests import Register, encode_request
 from raft.statemachine.clock import unstamped
 from raft.statemachine.outbox import Outbox
-from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
-from raft.statemachine.reasons import HOW_TO_JOIN, explain_timeout
+from raft.statemachine.outputs import FailureCode, Output, RequestCompleted
+from raft.statemachine.reasons import HOW_TO_JOIN, Failure, explain_timeout
 from raft.statemachine.state import milliseconds, request_entry
 
 
@@ -150,15 +150,15 @@ class Commands:
     def handle_timeout(self, raft: Raft, now: float) -> None:
         """Fail the commands whose deadline has passed."""
         while self.due <= now:
-            reason = explain_timeout(raft, "the command timed out", HOW_TO_JOIN)
-            self._fail(next(iter(self.pending.values())), reason)
+            failure = explain_timeout(raft, "the command timed out", HOW_TO_JOIN)
+            self._fail(next(iter(self.pending.values())), failure)
         if not self.pending:
             self._end_registration()
 
-    def fail_all(self, reason: str) -> None:
+    def fail_all(self, failure: Failure) -> None:
         """Fail every pending command."""
         for command in list(self.pending.values()):
-            self._fail(command, reason)
+            self._fail(command, failure)
         self._end_registration()
 
     def _on_session_expired(self, command: _Command) -> None:
@@ -170,19 +170,20 @@ class Commands:
         if command.session is self._session:
             self._session = None
         if command.maybe_skipped:
-            self._fail(command, "the session expired before the result was known")
+            reason = "the session expired before the result was known"
+            self._fail(command, Failure(FailureCode.SESSION_EXPIRED, reason))
         else:
             self._withdraw(command)
             self._queued[command.number] = command
 
-    def _fail(self, command: _Command, reason: str) -> None:
+    def _fail(self, command: _Command, failure: Failure) -> None:
         was_sent = command.session is not None
         del self.pending[command.number]
         if was_sent:
             self._withdraw(command)
         else:
             del self._queued[command.number]
-        self._emit(RequestFailed(command.number, reason, was_sent, command.context))
+        self._emit(failure.of(command.number, command.context, indeterminate=was_sent))
 
     def _withdraw(self, command: _Command) -> None:
         """Stop resending a command, and detach the command from its Raft client session.

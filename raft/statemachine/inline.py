@@ -3,33 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
 from random import Random
-from typing import Any, TypedDict, Unpack, overload
+from typing import Any, Generic
 
 from raft.arguments import check_stored
 from raft.config import Config
 from raft.membership.configuration import Configuration
 from raft.outputs import SnapshotChunkRequested
-from raft.statemachine.application import AnyApplication
+from raft.raft import DEFAULT_CONFIG
+from raft.statemachine.application import A_co
 from raft.statemachine.applier import Applier
 from raft.statemachine.draining import LoadableStorage, load
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot
-from raft.statemachine.settings import Settings
+from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
 from raft.stored import NOTHING_STORED, SnapshotData, SnapshotFile, Stored
 from raft.wal.streaming import SnapshotFiles
 
 
-class _Options(TypedDict, total=False):
-    settings: Settings
-    initial: Configuration | Iterable[str]
-    snapshot_due: Callable[[int, int, int], bool] | None
-    initial_state: bytes | Iterable[bytes] | None
-    first_index: int
-    initial_version: int | None
-
-
-class InlineStateMachine(ReplicatedStateMachine):
+class InlineStateMachine(ReplicatedStateMachine, Generic[A_co]):
     """A `ReplicatedStateMachine` whose `poll` runs every task, instead of returning the task.
 
     A task is work for the application: an `Apply`, `Query`, `TakeSnapshot` or `Restore` output.
@@ -50,49 +43,29 @@ class InlineStateMachine(ReplicatedStateMachine):
         ValueError: `storage` is given together with `stored` or `snapshots`.
 
     Attributes:
-        applier: Runs the tasks; `applier.application` is the application.
+        applier: Runs the tasks, and takes backups.
     """
 
     _INLINE = frozenset({Apply, Query, TakeSnapshot, Restore, SnapshotChunkRequested})
 
-    @overload
     def __init__(
         self,
-        application: AnyApplication,
+        application: A_co,
         /,
-        id: str,
-        config: Config = ...,
+        id: str,  # noqa: A002  # as in `Raft`
+        config: Config = DEFAULT_CONFIG,
         *,
         rng: Random,
         now: float,
-        storage: LoadableStorage | None,
-        **options: Unpack[_Options],
-    ) -> None: ...
-
-    @overload
-    def __init__(
-        self,
-        application: AnyApplication,
-        /,
-        id: str,
-        config: Config = ...,
-        *,
-        rng: Random,
-        now: float,
-        stored: Stored = ...,
-        snapshots: SnapshotFiles | None = None,
-        **options: Unpack[_Options],
-    ) -> None: ...
-
-    def __init__(
-        self,
-        application: AnyApplication,
-        /,
-        *arguments: Any,
         storage: LoadableStorage | None = None,
         stored: Stored = NOTHING_STORED,
         snapshots: SnapshotFiles | None = None,
-        **options: Any,
+        settings: Settings = DEFAULT_SETTINGS,
+        initial: Configuration | Iterable[str] = (),
+        snapshot_due: Callable[[int, int, int], bool] | None = None,
+        initial_state: bytes | Iterable[bytes] | None = None,
+        first_index: int = 1,
+        initial_version: int | None = None,
     ) -> None:
         if storage is not None and snapshots is not None:
             raise ValueError("pass `storage` or `snapshots`, not both")
@@ -104,11 +77,29 @@ class InlineStateMachine(ReplicatedStateMachine):
                 "pass a StreamingStorage as `storage`, or pass both `stored=storage.stored` and"
                 " `snapshots=storage.snapshots`"
             )
-        self.applier = Applier(application, snapshots)
+        self.applier: Applier[A_co] = Applier(application, snapshots)
         self.applier.check(stored)
         self._files = snapshots
-        super().__init__(*arguments, stored=stored, status=self.applier.status(), **options)
+        super().__init__(
+            id,
+            config,
+            rng=rng,
+            now=now,
+            stored=stored,
+            settings=settings,
+            initial=initial,
+            snapshot_due=snapshot_due,
+            status=self.applier.status(),
+            initial_state=initial_state,
+            first_index=first_index,
+            initial_version=initial_version,
+        )
         self._own_storage = storage
+
+    @cached_property  # A subclass may assign an attribute of this name.
+    def application(self) -> A_co:
+        """The application. Its state may be stale; `query` is linearizable."""
+        return self.applier.application
 
     def _keep(self, chunks: Iterator[bytes]) -> SnapshotData | SnapshotFile:
         return super()._keep(chunks) if self._files is None else self._files.write(chunks)

@@ -53,6 +53,7 @@ from raft.statemachine.origin import Origin
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import (
     Apply,
+    FailureCode,
     Output,
     Query,
     RequestCompleted,
@@ -63,6 +64,7 @@ from raft.statemachine.outputs import (
 )
 from raft.statemachine.proposals import Proposals
 from raft.statemachine.queries import Queries
+from raft.statemachine.reasons import REMOVED, WITNESS, Failure, refused
 from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
 from raft.statemachine.snapshots import Snapshots
 from raft.statemachine.state import (
@@ -89,8 +91,6 @@ ENTRY_OVERHEAD: Final = 44
 _NO_STATUS: Final = ReplicaStatus()
 _OUTCOMES: Final = (RequestCompleted, RequestFailed)
 _WITH_ENTRIES: Final = (AppendEntries, Propose)
-_REMOVED: Final = "this server was removed from the cluster: send the request to a member"
-_WITNESS: Final = "a witness has no application state: send the request to another server"
 
 
 class ReplicatedStateMachine:
@@ -269,7 +269,7 @@ class ReplicatedStateMachine:
     @property
     def problem(self) -> str:
         """Why this server fails requests: it has halted or diverged. "" if it is ready to serve."""
-        return self._monitor.problem
+        return self._monitor.problem.reason if self._monitor.problem else ""
 
     def may_promote(self, server: str) -> bool:
         """Return whether a learner is known to support the versions that are active."""
@@ -457,7 +457,7 @@ class ReplicatedStateMachine:
         elif type(task) is TakeSnapshot:
             if task != self._snapshots.task:
                 raise out_of_order(task)
-            if self._exclusion == _WITNESS and self._monitor.is_early:
+            if self._exclusion is WITNESS and self._monitor.is_early:
                 result = b""  # It never sees an activation, but must compact its log.
             self._snapshots.finished(task.index, result, now)
             if self._snapshots.wanted > task.index:
@@ -478,9 +478,9 @@ class ReplicatedStateMachine:
         if monitor.problem:
             self._commands.fail_all(monitor.problem)
             self._proposals.fail_all(monitor.problem)
-        if status.halted is not None:
-            self._log_tasks.is_halted = True
-            self._snapshots.fail(monitor.problem)
+            if status.halted is not None:
+                self._log_tasks.is_halted = True
+                self._snapshots.fail(monitor.problem)
         monitor.step(self._log_tasks.applied, now)
 
     def set_digest_interval(self, seconds: float, now: float) -> None:
@@ -511,13 +511,15 @@ class ReplicatedStateMachine:
     def abandon(self, reason: str, now: float) -> list[RequestCompleted | RequestFailed]:
         """End every pending request before this server is discarded, and return the outcomes.
 
-        A request whose result is not known fails with `reason`. Do not use the server afterwards.
+        A request whose result is not known fails with `reason` and `FailureCode.STOPPED`. Do not
+        use the server afterwards.
         """
         self._clock(now)
-        self._fail_requests(reason)
-        self._snapshots.fail(reason)
-        self._queries.fail_running(reason)
-        self._proposals.fail_all(reason)
+        failure = Failure(FailureCode.STOPPED, reason)
+        self._fail_requests(failure)
+        self._snapshots.fail(failure)
+        self._queries.fail_running(failure)
+        self._proposals.fail_all(failure)
         outputs = [each for each in self._outputs if isinstance(each, _OUTCOMES)]
         self._outputs.clear()
         return outputs
@@ -557,7 +559,7 @@ class ReplicatedStateMachine:
             now = self._clock(now)
         self._number = number = self._number + 1
         if refusal := self._exclusion or self._monitor.problem:
-            self._outputs.append(RequestFailed(number, refusal, False, context))
+            self._outputs.append(refusal.of(number, context))
         else:
             self._commands.submit(number, command, context, self.settings.request_timeout, now)
         return number
@@ -588,8 +590,8 @@ class ReplicatedStateMachine:
         _check_bytes(query, "query")
         self._queries.check_room(self.settings.requests_max)
         self._queries.add(Query(self._number + 1, query, context), self._clock(now), lease=lease)
-        if self._exclusion == _REMOVED:
-            self._queries.fail_waiting(_REMOVED)
+        if self._exclusion is REMOVED:
+            self._queries.fail_waiting(REMOVED)
         return self._next_number()
 
     def execute(self, request: bytes, now: float, *, context: Any = None) -> int:
@@ -658,7 +660,7 @@ class ReplicatedStateMachine:
         self._clock(now)
         number, halted = self._next_number(), self._monitor.status.halted
         if halted is not None:
-            self._outputs.append(RequestFailed(number, halted.reason, False, context))
+            self._outputs.append(Failure(FailureCode.HALTED, halted.reason).of(number, context))
         else:
             self._snapshots.request(number, context, self._log_tasks.dispatched)
             self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched)
@@ -756,7 +758,7 @@ class ReplicatedStateMachine:
         change = check_change(change)
         for step in change.changes:
             if type(step) is AddVoter and (refusal := self._managed_refusal(Goal(step.id, True))):
-                raise ValueError(refusal)
+                raise ValueError(refusal.reason)
         log_id = self.raft.change(change, self._clock(now), expected_index=expected_index)
         self._follow_leader()
         return log_id
@@ -816,17 +818,17 @@ class ReplicatedStateMachine:
     def _dispatched(self) -> int:
         return self._log_tasks.dispatched
 
-    def _exclusion_in(self, configuration: Configuration) -> str:
+    def _exclusion_in(self, configuration: Configuration) -> Failure | None:
         raft = self.raft
         if raft.id in configuration.removed and not raft.config.reuse_ids:
-            return _REMOVED
-        return _WITNESS if raft.id in configuration.witnesses else ""
+            return REMOVED
+        return WITNESS if raft.id in configuration.witnesses else None
 
-    def _fail_requests(self, reason: str) -> None:
+    def _fail_requests(self, failure: Failure) -> None:
         """Fail the requests that wait for a leader."""
-        self._commands.fail_all(reason)
-        self._membership.fail_all(reason, self.now)
-        self._queries.fail_waiting(reason)
+        self._commands.fail_all(failure)
+        self._membership.fail_all(failure, self.now)
+        self._queries.fail_waiting(failure)
 
     def _check_accepting(self, pending: int) -> None:
         if not self.settings.forwarding and self.raft.leader != self.raft.id:
@@ -845,13 +847,14 @@ class ReplicatedStateMachine:
         self._check_accepting(len(self._membership.pending))
         now, number = self._clock(now), self._next_number()
         if refusal := self._exclusion or self._monitor.problem or self._managed_refusal(goal):
-            self._outputs.append(RequestFailed(number, refusal, False, context))
+            self._outputs.append(refusal.of(number, context))
         else:
             self._membership.request(number, goal, context, now)
         return number
 
-    def _managed_refusal(self, goal: Goal) -> str:
-        return goal.refusal_in_groups(self.raft.configuration) if self.is_managed else ""
+    def _managed_refusal(self, goal: Goal) -> Failure | None:
+        reason = goal.refusal_in_groups(self.raft.configuration) if self.is_managed else ""
+        return refused(reason) if reason else None
 
     # --- internals: events of Raft
 
@@ -867,10 +870,10 @@ class ReplicatedStateMachine:
             case ProposalsLost(ids) | ProposalsExpired(ids):
                 self._proposals.on_lost(ids, indeterminate=type(event) is ProposalsExpired)
             case ElectionFailed() if _shows_removal(event, self.raft.configuration):
-                self._fail_requests(_REMOVED)
+                self._fail_requests(REMOVED)
             case ConfigurationChanged(configuration):
-                was_witness = self._exclusion == _WITNESS
-                self._exclusion = _WITNESS if was_witness else self._exclusion_in(configuration)
+                was_witness = self._exclusion is WITNESS
+                self._exclusion = WITNESS if was_witness else self._exclusion_in(configuration)
                 self.raft.may_replay = self.settings.starts_empty
             case SnapshotDamaged():
                 self._snapshots.start(self._log_tasks.dispatched)
@@ -930,8 +933,8 @@ class ReplicatedStateMachine:
         if max(entries.payloads) >= MEMBERSHIP:  # The first byte is the entry's kind.
             self._membership.on_applied(entries, self._log_tasks.applied, now)
         for _, configuration in entries.marks:
-            if configuration is not None and self._exclusion_in(configuration) == _REMOVED:
-                self._fail_requests(_REMOVED)
+            if configuration is not None and self._exclusion_in(configuration) is REMOVED:
+                self._fail_requests(REMOVED)
 
 
 def _shows_removal(election: ElectionFailed, configuration: Configuration) -> bool:

@@ -44,8 +44,8 @@ from raft.membership.configuration import Configuration
 from raft.promotion import CatchUp, Readiness
 from raft.raft import Raft
 from raft.statemachine.outbox import Outbox
-from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
-from raft.statemachine.reasons import HOW_TO_JOIN, explain_timeout
+from raft.statemachine.outputs import FailureCode, Output, RequestCompleted, RequestFailed
+from raft.statemachine.reasons import HOW_TO_JOIN, Failure, explain_timeout, refused
 from raft.statemachine.settings import STALL_TIMEOUT
 from raft.statemachine.state import MEMBERSHIP
 from raft.status import Status
@@ -53,6 +53,7 @@ from raft.status import Status
 _NONCE_BYTES = 8
 #: Seconds between two progress reports.
 _REPORT_INTERVAL = STALL_TIMEOUT / 10
+_TIMED_OUT = Failure(FailureCode.TIMEOUT, "the membership change timed out")
 _NO_QUORUM = (
     "removing {} would leave no live majority of voters: remove the failed servers first, or pass"
     " force=True"
@@ -165,6 +166,7 @@ class _Request:
         is_refused: Whether the leader has refused the removal.
         own_term: The term in which this server was the leader when the request was made, or 0.
         original: The goal that timed out, if `goal` now undoes it.
+        failure: The outcome at the deadline.
     """
 
     number: int
@@ -176,7 +178,7 @@ class _Request:
     is_new: bool = False
     is_refused: bool = False
     original: Goal | None = None
-    reason: str = "the membership change timed out"
+    failure: Failure = _TIMED_OUT
 
 
 @define
@@ -291,7 +293,7 @@ class Membership:
             if mode is Mode.REFUSED and request.goal == Goal(server, False):
                 request.is_refused = True
             elif mode in REJECTIONS and request.goal.is_member:
-                request.deadline, request.reason = now, REJECTIONS[mode].format(server)
+                request.deadline, request.failure = now, refused(REJECTIONS[mode].format(server))
 
     def _restart_timeouts(self, learner: str, now: float) -> None:
         tasks: list[_Request | _Assignment] = [*self.pending.values(), *self._assignments.values()]
@@ -321,19 +323,19 @@ class Membership:
                 deadline = now + self._raft.config.forward_limit
                 goal, number, context = request.goal, request.number, request.context
                 undo = _Request(number, goal.undone(), context, deadline, original=goal)
-                undo.reason = request.reason
+                undo.failure = request.failure
                 self._submit(undo, now)
             else:
                 self._emit(outcome)
         is_busy = self.pending or self._assignments
         self.due = now + self._raft.config.heartbeat_interval if is_busy else inf
 
-    def fail_all(self, reason: str, now: float) -> None:
+    def fail_all(self, failure: Failure, now: float) -> None:
         """Fail the pending requests, except those that have already succeeded."""
         for entry, request in self.pending.items():
             self._outbox.discard(entry)
-            failure = RequestFailed(request.number, reason, True, request.context)
-            self._emit(self._outcome(request, now) or failure)
+            failed = failure.of(request.number, request.context, indeterminate=True)
+            self._emit(self._outcome(request, now) or failed)
         self.pending.clear()
 
     def _is_leader_of(self, term: int) -> bool:
@@ -411,19 +413,19 @@ class Membership:
         configuration = self._raft.configuration
         try:
             configuration.successor(Change([step]), reuse_ids=self._raft.config.reuse_ids)
-        except ChangeRefused as refused:
-            return "" if configuration.is_joint else str(refused)
+        except ChangeRefused as error:
+            return "" if configuration.is_joint else str(error)
         return ""
 
     def _outcome(self, request: _Request, now: float) -> RequestCompleted | RequestFailed | None:
         """Return the outcome of a membership change request, or None while it is pending."""
         number, context, configuration = request.number, request.context, self._raft.configuration
-        timed_out = RequestFailed(number, request.reason, True, context)
+        timed_out = request.failure.of(number, context, indeterminate=True)
         if request.is_committed:
             step = request.goal.next_step(configuration)
             if isinstance(step, PromoteLearner) and (reason := self._unsupported(step.id)):
-                request.deadline, request.reason = now, reason
-                return evolve(timed_out, reason=reason)
+                request.deadline, request.failure = now, refused(reason)
+                return request.failure.of(number, context, indeterminate=True)
             if step is None:
                 # The learner may have been promoted just before the addition was undone.
                 is_undone = request.original and request.original.next_step(configuration)
@@ -431,11 +433,13 @@ class Membership:
             if request.is_refused:
                 # A copy of a forwarded request may still reach a leader that has a live majority.
                 is_open = not self._is_leader_of(request.own_term)
-                return RequestFailed(number, _NO_QUORUM.format(step.id), is_open, context)
+                failure = refused(_NO_QUORUM.format(step.id))
+                return failure.of(number, context, indeterminate=is_open)
             if refusal := self._refusal(step):
                 # The failure is indeterminate, because a resent entry may still reach a leader
                 # whose configuration allows the step.
-                return RequestFailed(number, refusal, True, context)
+                return refused(refusal).of(number, context, indeterminate=True)
         if now < request.deadline:
             return None
-        return evolve(timed_out, reason=explain_timeout(self._raft, request.reason, HOW_TO_JOIN))
+        explained = explain_timeout(self._raft, timed_out.reason, HOW_TO_JOIN)
+        return evolve(timed_out, reason=explained.reason)

@@ -33,7 +33,8 @@ from raft.statemachine.control import (
     is_about_origin,
 )
 from raft.statemachine.outbox import Outbox
-from raft.statemachine.outputs import Output
+from raft.statemachine.outputs import FailureCode, Output
+from raft.statemachine.reasons import Failure
 from raft.statemachine.state import NEVER, ReplicaStatus, is_command
 
 #: Without new commands, checks are this many times less frequent, unless the group may quiesce.
@@ -60,7 +61,7 @@ class Monitor:
 
     Attributes:
         status: The replica's latest status.
-        problem: Why this server does not serve, or "".
+        problem: Why this server does not serve, or None.
         is_early: Whether commands must wait for a new cluster's first activation.
         interval: See `Settings.digest_interval`.
         due: When `step` must be called next.
@@ -73,7 +74,7 @@ class Monitor:
         self.interval = interval
         self._outbox = Outbox(raft)
         self.status = ReplicaStatus()
-        self.problem = ""
+        self.problem: Failure | None = None
         self.is_early = False
         self.due = inf
         # The entries in the outbox. The key is the name of a report, or None for the publication.
@@ -95,13 +96,14 @@ class Monitor:
         self._emit_mismatches(before.control, control)
         lowest = status.supported.get(name, UNDECLARED)[0]
         self.is_early = control.version(name) < lowest or status.awaits_time
-        self.problem = ""
+        self.problem = None
         if status.halted is not None:
-            self.problem = status.halted.reason
+            self.problem = Failure(FailureCode.HALTED, status.halted.reason)
             if before.halted is None:
                 self._emit(status.halted)
         elif index := control.diverged.get(name, {}).get(self._raft.id):
-            self.problem = f"this server's {name} differs from the majority's at log index {index}"
+            reason = f"this server's {name} differs from the majority's at log index {index}"
+            self.problem = Failure(FailureCode.DIVERGED, reason)
         for digested, at, digest in status.digests:
             self.report(digested, at, "", digest, now)
 
@@ -131,7 +133,8 @@ class Monitor:
         """Return the error for a proposal to a server that has a `problem` or `is_early`."""
         leader = self._raft.leader
         error = NotLeader(None if leader == self._raft.id else leader)
-        error.args = (self.problem or "no supported version has been activated yet",)
+        early = "no supported version has been activated yet"
+        error.args = (self.problem.reason if self.problem else early,)
         return error
 
     def report(self, name: str, index: int, label: str, digest: bytes, now: float) -> None:

@@ -9,6 +9,7 @@ immutable.
 
 from __future__ import annotations
 
+from enum import StrEnum
 from typing import Any, TypeAlias
 
 from attrs import define, field, frozen
@@ -112,6 +113,40 @@ class RequestCompleted:
     context: Any = None
 
 
+class FailureCode(StrEnum):
+    """Why a request failed. The values are stable, but a later release may add members.
+
+    Only `RequestFailed.indeterminate` tells whether the request may have taken effect.
+    """
+
+    TIMEOUT = "timeout"
+    """The request's deadline passed, usually because no quorum is reachable."""
+    LEADERSHIP_LOST = "leadership_lost"
+    """Another leader took over before this leader committed the request."""
+    SESSION_EXPIRED = "session_expired"
+    """This server's client session expired before the command's result was known."""
+    REMOVED = "removed"
+    """This server was removed from the cluster."""
+    WITNESS = "witness"
+    """This server is a witness, which has no application state."""
+    HALTED = "halted"
+    """This server cannot apply the log; see `Halted`."""
+    DIVERGED = "diverged"
+    """This server's state differs from the majority's; see `DigestMismatch`."""
+    STOPPED = "stopped"
+    """This server was stopped with `abandon`, or this host's replica is not running."""
+    QUERY_RAISED = "query_raised"
+    """The application's `query` raised an exception."""
+    SNAPSHOT_SKIPPED = "snapshot_skipped"
+    """The application did not take the requested snapshot."""
+    CHANGE_REFUSED = "change_refused"
+    """A membership change, or the creation or drop of a group, was refused or rolled back."""
+    GROUP_DROPPED = "group_dropped"
+    """This generation of the group was dropped, or is being replaced."""
+    UNKNOWN = "unknown"
+    """The default of `RequestFailed.code`, which no server emits."""
+
+
 @frozen
 class RequestFailed:
     """A request ended without a result.
@@ -122,12 +157,14 @@ class RequestFailed:
         indeterminate: Whether the request may have taken effect, or may still take effect. If
             false, the request has no effect and can safely be repeated.
         context: The `context` argument that the caller passed with the request.
+        code: The cause, for a program to test. `==` and `repr` ignore it.
     """
 
     request: int
     reason: str
     indeterminate: bool
     context: Any = None
+    code: FailureCode = field(default=FailureCode.UNKNOWN, eq=False, repr=False, kw_only=True)
 
 
 Task: TypeAlias = Apply | Query | TakeSnapshot | Restore

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Any
+from typing import Any, Final
 
 from raft.entries import Entries, LogIds
 from raft.statemachine.origin import Origin
-from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
+from raft.statemachine.outputs import FailureCode, Output, RequestCompleted
+from raft.statemachine.reasons import Failure
+
+_LOST: Final = Failure(FailureCode.LEADERSHIP_LOST, "another leader took over")
 
 
 class Proposals:
@@ -34,11 +37,9 @@ class Proposals:
         for index in range(ids.first, ids.last + 1):
             if (waiting := self.pending.pop((ids.term, index), None)) is not None:
                 number, context = waiting
-                self._emit(
-                    RequestFailed(number, "another leader took over", indeterminate, context)
-                )
+                self._emit(_LOST.of(number, context, indeterminate=indeterminate))
 
-    def fail_all(self, reason: str) -> None:
+    def fail_all(self, failure: Failure) -> None:
         for number, context in self.pending.values():
-            self._emit(RequestFailed(number, reason, True, context))
+            self._emit(failure.of(number, context, indeterminate=True))
         self.pending.clear()

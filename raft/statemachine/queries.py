@@ -10,8 +10,8 @@ from collections.abc import Callable
 from raft.errors import ReadRefused
 from raft.outputs import ReadFailed
 from raft.raft import Raft
-from raft.statemachine.outputs import Output, Query, RequestCompleted, RequestFailed
-from raft.statemachine.reasons import explain_timeout
+from raft.statemachine.outputs import FailureCode, Output, Query, RequestCompleted
+from raft.statemachine.reasons import Failure, explain_timeout
 from raft.statemachine.tasks import out_of_order
 
 
@@ -31,7 +31,7 @@ class Queries:
     def add(self, query: Query, now: float, *, lease: bool) -> None:
         self._waiting[self._raft.read(now, lease=lease)] = query
 
-    def on_read(self, read: int, failure: str) -> None:
+    def on_read(self, read: int, failure: Failure | None) -> None:
         """Emit the task of a query whose read has ended, or fail the query."""
         if (query := self._waiting.pop(read, None)) is None:
             return  # `fail_waiting` has ended it.
@@ -48,21 +48,24 @@ class Queries:
         # No advice: a service may pass this reason to its clients, who do not use Raft's API.
         self.on_read(event.read, explain_timeout(self._raft, reason))
 
-    def finished(self, query: Query, result: object, failure: str) -> None:
+    def finished(self, query: Query, result: object, failure: Failure | None) -> None:
         if self._running.pop(query.request, None) is None:
             raise out_of_order(query)
-        if failure or isinstance(result, Exception):
-            self._fail(query, failure or f"the application's query raised {result!r}")
+        if failure:
+            self._fail(query, failure)
+        elif isinstance(result, Exception):
+            reason = f"the application's query raised {result!r}"
+            self._fail(query, Failure(FailureCode.QUERY_RAISED, reason))
         else:
             self._emit(RequestCompleted(query.request, result, query.context))
 
-    def fail_waiting(self, reason: str) -> None:
+    def fail_waiting(self, failure: Failure) -> None:
         for read in list(self._waiting):
-            self._fail(self._waiting.pop(read), reason)
+            self._fail(self._waiting.pop(read), failure)
 
-    def fail_running(self, reason: str) -> None:
+    def fail_running(self, failure: Failure) -> None:
         for request in list(self._running):
-            self._fail(self._running.pop(request), reason)
+            self._fail(self._running.pop(request), failure)
 
-    def _fail(self, query: Query, reason: str) -> None:
-        self._emit(RequestFailed(query.request, reason, False, query.context))
+    def _fail(self, query: Query, failure: Failure) -> None:
+        self._emit(failure.of(query.request, query.context))

@@ -1,10 +1,11 @@
-"""Explains why a request has timed out."""
+"""The causes of failed requests, and their messages."""
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final, NamedTuple
 
 from raft.raft import Raft
+from raft.statemachine.outputs import FailureCode, RequestFailed
 
 HOW_TO_JOIN: Final = (
     ": a server joins through `initial`, discovery or `add_server` on a member;"
@@ -12,10 +13,30 @@ HOW_TO_JOIN: Final = (
 )
 
 
-def explain_timeout(raft: Raft, reason: str, advice: str = "") -> str:
-    """Return `reason`. If this server has not joined a cluster, append that fact and `advice`."""
+class Failure(NamedTuple):
+    code: FailureCode
+    reason: str
+
+    def of(self, request: int, context: Any, *, indeterminate: bool = False) -> RequestFailed:
+        return RequestFailed(request, self.reason, indeterminate, context, code=self.code)
+
+
+REMOVED: Final = Failure(
+    FailureCode.REMOVED, "this server was removed from the cluster: send the request to a member"
+)
+WITNESS: Final = Failure(
+    FailureCode.WITNESS, "a witness has no application state: send the request to another server"
+)
+
+
+def refused(reason: str) -> Failure:
+    return Failure(FailureCode.CHANGE_REFUSED, reason)
+
+
+def explain_timeout(raft: Raft, reason: str, advice: str = "") -> Failure:
+    """Return a timeout. If this server has not joined a cluster, say so and append `advice`."""
     # The entry that adds this server takes effect only once it has been received and applied.
     may_be_joining = raft.leader is not None or raft.applied_index < raft.commit_index
-    if may_be_joining or raft.id in raft.configuration.members:
-        return reason
-    return f"{reason}, and {raft.id!r} has not joined a Raft cluster{advice}"
+    if not may_be_joining and raft.id not in raft.configuration.members:
+        reason += f", and {raft.id!r} has not joined a Raft cluster{advice}"
+    return Failure(FailureCode.TIMEOUT, reason)

@@ -10,7 +10,8 @@ from collections.abc import Callable
 from typing import Any
 
 from raft.raft import Raft
-from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed, TakeSnapshot
+from raft.statemachine.outputs import FailureCode, Output, RequestCompleted, TakeSnapshot
+from raft.statemachine.reasons import Failure
 from raft.stored import SnapshotData, SnapshotFile
 
 
@@ -75,19 +76,20 @@ class Snapshots:
             self._raft.compact(index, data, now)
         else:
             if self.wanted <= index:
-                self.fail("the application did not take the snapshot")
+                reason = "the application did not take the snapshot"
+                self.fail(Failure(FailureCode.SNAPSHOT_SKIPPED, reason))
             # New servers must not wait for a snapshot that may never come. While the stored log is
             # replayed, however, a durable application skips snapshots because it is ahead.
             is_replayed = not 1 < index < self._stored_index
             self._raft.may_replay |= is_replayed and 0 < self.needed <= index
         self.task, self.needed = None, self.needed if index < self.needed else 0
 
-    def fail(self, reason: str) -> None:
+    def fail(self, failure: Failure) -> None:
         """Fail the pending requests."""
         self.wanted = 0
         while self.requests:
             _, number, context = self.requests.popleft()
-            self._emit(RequestFailed(number, reason, False, context))
+            self._emit(failure.of(number, context))
 
     def persisted(self, seq: int) -> None:
         """Record that every `Persist` up to `seq` is durable."""

@@ -12,6 +12,7 @@ from random import Random
 from raft import Raft
 from raft.groups import Groups
 from raft.statemachine import InlineStateMachine, ReplicatedStateMachine, RequestFailed
+from raft.statemachine import MemoryStorage
 from raft.wal import StreamingStorage, WalStorage
 
 class Plain:
@@ -34,7 +35,11 @@ def calls(log: WalStorage | StreamingStorage, groups: Groups[InlineStateMachine]
     InlineStateMachine(app, "a", rgn=rng, now=0.0)  # wrong
     InlineStateMachine(app, "a", rng=rng, now="noon")  # wrong
     InlineStateMachine(app, "a", rng=rng, now=0.0, storage=3)  # wrong
-    InlineStateMachine(app, "a", rng=rng, now=0.0, storage=log, stored=log.load())  # wrong
+    InlineStateMachine(app, "a", rng=rng, now=0.0, storage=MemoryStorage())
+    server.application.snapshot()
+    server.application.snapshto()  # wrong
+    server.applier.application.snapshto()  # wrong
+    groups["g"].application.anything
     InlineStateMachine(app, "a", rng=rng, now=0.0, inital=["a"])  # wrong
     ReplicatedStateMachine("a", rng=rng, now=0.0, storage="data")  # wrong
     server.pump(0.0, len)  # wrong
