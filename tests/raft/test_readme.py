@@ -1,9 +1,13 @@
-"""The README and the reference page name every error and rejection."""
+"""The README's examples run, and it and the reference page name every error and rejection."""
 
 from __future__ import annotations
 
+import doctest
 import re
+import sys
 from pathlib import Path
+
+import pytest
 
 import raft.codec
 import raft.errors
@@ -16,6 +20,29 @@ PAGE = "".join(
     path.read_text(encoding="utf-8")
     for path in (FOLDER / "README.md", FOLDER.parent / "docs/reference/raft.md")
 )
+
+_, *PARTS = re.split(r"(?m)^##+ (.*)\n", (FOLDER / "README.md").read_text(encoding="utf-8"))
+SECTIONS = dict(zip(PARTS[::2], PARTS[1::2], strict=True))
+#: A block without prompts, and the block with its output, if any.
+SCRIPT = re.compile(r"(?ms)^```python\n(?!>>>)(.*?)^```\n(?:\n```text\n(.*?)^```\n)?")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("title", [title for title in SECTIONS if "```python" in SECTIONS[title]])
+def test_the_examples_of_a_section_run_on_their_own(title, tmp_path, monkeypatch, capsys):
+    (tmp_path / "total.py").write_text(SCRIPT.search(PAGE)[1], encoding="utf-8")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.syspath_prepend(tmp_path)
+
+    try:
+        for script, output in SCRIPT.findall(SECTIONS[title]):
+            exec(script, {"__name__": "__main__"})
+            assert capsys.readouterr().out == output
+    finally:
+        sys.modules.pop("total", None)
+    prompts = doctest.DocTestParser().get_doctest(SECTIONS[title], {}, title, None, 0)
+
+    assert doctest.DocTestRunner(verbose=False).run(prompts).failed == 0
 
 
 def test_every_error_is_in_the_table() -> None:
