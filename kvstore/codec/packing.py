@@ -22,7 +22,16 @@ ARRAY_LENGTH_MAX: Final = 64
 #: Maximum size in bytes of a list that `unpack_short_list` first tries to decode as one element.
 _SHORT_SIZE_MAX: Final = 64
 
-pack: Final[Callable[[object], bytes]] = msgpack.Packer(use_bin_type=True).pack
+
+def packer() -> Callable[[object], bytes]:
+    """Return a function that encodes one object. It has a buffer, so threads must not share it."""
+    encode: Callable[[object], bytes] = msgpack.Packer().pack
+    return encode
+
+
+def pack(value: object) -> bytes:
+    data: bytes = msgpack.Packer().pack(value)
+    return data
 
 
 def unpack(data: bytes) -> Any:
@@ -132,7 +141,7 @@ def number_or_type(value: object) -> str:
 
 def pack_list(elements: Iterable[object]) -> bytes:
     """Encode each element with msgpack, and concatenate the results without an array header."""
-    return b"".join(map(pack, elements))
+    return b"".join(map(packer(), elements))
 
 
 def pack_short_list(elements: tuple[object, ...]) -> bytes:

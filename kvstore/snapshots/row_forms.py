@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
-from kvstore.codec.packing import pack, pack_list, unpack_list
+from kvstore.codec.packing import pack_list, packer, unpack_list
 from kvstore.codec.value_forms import POLICY_FORM, ROLE_FORM, TOKEN_FORM
 from kvstore.codec.wire import Form
 from kvstore.errors import DecodeError
@@ -49,7 +49,7 @@ def encode_rows(section: str, rows: Iterable[Any]) -> Iterator[bytes]:
         rows = map(_VALUES[section].write, rows)
     elif section == "sessions":
         rows = map(_session_out, rows)
-    return map(pack, rows)
+    return map(packer(), rows)
 
 
 def decode_rows(section: str, payload: bytes) -> list[Any]:

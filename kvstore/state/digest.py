@@ -24,7 +24,6 @@ from kvstore.entry import DIRECTORY, Record
 from kvstore.state.tree import Tree
 
 _MASK: Final = (1 << 64) - 1
-_pack: Final = msgpack.Packer(use_bin_type=True, strict_types=False).pack
 
 
 #: Sections of the export that the digest excludes, because they are derived from the entries and
@@ -38,7 +37,10 @@ def row_hash(section: str, row: object) -> int:
 
     The row must be serialisable with msgpack.
     """
-    packed = _pack((section, row))
+    return _hash(msgpack.Packer().pack((section, row)))
+
+
+def _hash(packed: bytes) -> int:
     return int.from_bytes(blake2b(packed, digest_size=8).digest(), "big")
 
 
@@ -47,7 +49,8 @@ def rows_hash(section: str, rows: Iterable[Any]) -> int:
 
     An ACL policy, role or token is hashed as the tuple of its fields.
     """
-    return sum(row_hash(section, _plain(row)) for row in rows)
+    pack = msgpack.Packer().pack
+    return sum(_hash(pack((section, _plain(row)))) for row in rows)
 
 
 def _plain(row: Any) -> object:

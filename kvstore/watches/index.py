@@ -36,9 +36,17 @@ TOGETHER_MAX: Final = 64
 #: The interval tree is rebuilt only after more than this many ranges were added or removed.
 CHANGES_MIN: Final = 16
 
-#: The value in `WatchIndex.remembered` for a directory whose watches are not cached. The value is a
-#: list so that it differs from the empty tuple, which means "no watches".
-UNKNOWN: Final[Sequence[Any]] = []
+
+class _Unknown(tuple[()]):
+    __slots__ = ()
+
+    def __reduce__(self) -> str:
+        return "UNKNOWN"  # a copy of the index refers to the same object
+
+
+#: The value in `WatchIndex.remembered` for a directory whose watches are not cached. It is empty,
+#: but distinct from `()`, which means "no watches".
+UNKNOWN: Final[Sequence[Any]] = _Unknown()
 
 
 class WatchIndex(Generic[WatchT]):
