@@ -143,6 +143,12 @@ class FailureCode(StrEnum):
     """A membership change, or the creation or drop of a group, was refused or rolled back."""
     GROUP_DROPPED = "group_dropped"
     """This generation of the group was dropped, or is being replaced."""
+    NOT_LEADER = "not_leader"
+    """Only the leader accepts the request. A driver reports `NotLeader` with this code."""
+    TOO_LARGE = "too_large"
+    """The command exceeds `Config.payload_size_max`; a driver's code for `Drop.TOO_LARGE`."""
+    BUSY = "busy"
+    """Too much work is pending; a driver's code for `ReadRefused` and other dropped proposals."""
     UNKNOWN = "unknown"
     """The default of `RequestFailed.code`, which no server emits."""
 

@@ -9,6 +9,7 @@ unreferenced files, but never a reference to a missing file.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import ExitStack
 from functools import cached_property
 from itertools import count
 from typing import Final, Protocol, cast
@@ -221,7 +222,7 @@ class StreamingStorage:
     """
 
     def __init__(self, log: LogStorage, disk: Files) -> None:
-        self._log = log
+        self._log, self._disk = log, disk
         self._has_failed = False
         self._guard = WriteGuard(self.stored)
         self.snapshots = SnapshotFiles(disk)
@@ -267,3 +268,10 @@ class StreamingStorage:
         self.snapshots.delete_obsolete(persists)
         self._has_failed = False
         return persists[-1].seq
+
+    def close(self) -> None:
+        """Close the log and the snapshots' directory, if they have a method `close`."""
+        with ExitStack() as stack:
+            for part in self._disk, self._log:
+                if (close := getattr(part, "close", None)) is not None:
+                    stack.callback(close)

@@ -129,3 +129,19 @@ def test_the_storage_rejects_an_empty_write_and_any_write_after_a_failure():
 def test_the_storage_passes_the_storage_checks(check):
     disk = SimulatedDisk(Random(1))
     check(lambda: open_storage(disk))
+
+
+def test_close_closes_the_log_and_the_directory_that_can_be_closed():
+    class Closing(SimulatedDisk):
+        is_closed = False
+
+        def close(self):
+            self.is_closed = True
+
+    disk = Closing(Random(1))
+    for storage in open_storage(SimulatedDisk(Random(1))), open_storage(disk):
+        storage.close()
+        with pytest.raises(ValueError, match="closed"):
+            storage.write([Persist(1, HardState(1), NO_ENTRIES)])
+
+    assert disk.is_closed
