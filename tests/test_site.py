@@ -53,6 +53,26 @@ def test_names_are_listed_as_programs_import_them():
     assert "#shoal.coordination.txn.put)" in reference.link_names("`txn.put(key)`", "how-to/a.md")
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("path", reference.FIRST)
+def test_a_class_begins_with_its_main_members_and_omits_only_internal_ones(path):
+    module, _, name = path.rpartition(".")
+    value = reference.exported(module)[name]
+    first, last, internal = (
+        table.get(path, "").split()
+        for table in (reference.FIRST, reference.LAST, reference.INTERNAL)
+    )
+    if name == "ReplicatedStateMachine":
+        first = [each for each in first if each not in ("application", "applier")]
+
+    shown = reference.members(path, value)
+
+    assert shown[: len(first)] == first
+    assert shown[len(shown) - len(last) :] == last
+    assert all(hasattr(value, each) for each in last)
+    assert set(reference.methods(module, value)) - set(shown) == set(internal)
+
+
 def test_a_guide_links_each_public_name_once_in_a_section():
     text = "`node.lock(name)`, `Node.lock`, [`Node`](x.md), `other`\n```\n`Node`\n```\n## `Node`\n"
     link = "(../api/node.md#shoal.Node.lock)"
@@ -99,3 +119,7 @@ def test_the_api_reference_has_every_public_name(tmp_path):
     assert "shoal.Lock" in page
     assert "Lock(store" not in page
     assert "PublicObject" not in page
+    page = (tmp_path / "site/api/raft.statemachine.html").read_text("utf-8")
+    server = re.findall(r'id="raft\.statemachine\.InlineStateMachine\.(\w+)"', page)
+    assert server[:2] == ["submit", "query"]
+    assert "note_change" not in server

@@ -9,12 +9,14 @@ links, adds the API reference and the navigation, and runs Zensical.
 
 from __future__ import annotations
 
+import fnmatch
 import os
 import posixpath
 import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Iterator
 from pathlib import Path
 
 import reference
@@ -62,20 +64,39 @@ def copy(source: Path, pages: Path) -> None:
     (pages / path).write_text(text, encoding="utf-8")
 
 
-def expand(entries: list[object], pages: Path) -> list[object]:
-    """Replace each folder in the navigation by the pages in that folder."""
+def leaves(entries: list[object]) -> Iterator[str]:
+    """Yield the paths and patterns in the navigation."""
+    for entry in entries:
+        (below,) = entry.values() if isinstance(entry, dict) else (entry,)
+        yield from leaves(below) if isinstance(below, list) else (str(below),)
+
+
+def expand(entries: list[object], unlisted: dict[str, object]) -> list[object]:
+    """Replace each pattern in the navigation by the entries that it takes from `unlisted`."""
     result: list[object] = []
     for entry in entries:
         if isinstance(entry, dict):
             ((title, below),) = entry.items()
-            result.append({title: expand(below, pages) if isinstance(below, list) else below})
-        elif entry == "api/":
-            result += [{reference.title(page): f"api/{page}.md"} for page in reference.contents()]
-        elif isinstance(entry, str) and entry.endswith("/"):
-            found = sorted(entry + page.name for page in (pages / entry).glob("*.md"))
-            result += [page for page in found if page not in entries]
+            result.append({title: expand(below, unlisted) if isinstance(below, list) else below})
+        elif isinstance(entry, str) and "*" in entry:
+            result += [unlisted.pop(path) for path in fnmatch.filter(list(unlisted), entry)]
         else:
             result.append(entry)
+    return result
+
+
+def navigation(entries: list[object], pages: Path) -> list[object]:
+    """Return the navigation, which must have a place for every page."""
+    paths = sorted(page.relative_to(pages).as_posix() for page in pages.rglob("*.md"))
+    found: dict[str, object] = {
+        f"api/{page}.md": {reference.title(page): f"api/{page}.md"} for page in reference.contents()
+    }
+    found |= {path: path for path in paths if not path.startswith(("api/", "source/"))}
+    listed = set(leaves(entries))
+    unlisted = {path: entry for path, entry in found.items() if path not in listed}
+    result = expand(entries, unlisted)
+    if unlisted:
+        sys.exit(f"docs/site/config.yml: the navigation lacks {', '.join(unlisted)}")
     return result
 
 
@@ -90,7 +111,7 @@ def prepare(directory: Path) -> Path:
         (pages / "api" / f"{page}.md").write_text(reference.render(page), encoding="utf-8")
 
     config = yaml.safe_load(Path(__file__).with_name("config.yml").read_text(encoding="utf-8"))
-    config["nav"] = expand(config["nav"], pages)
+    config["nav"] = navigation(config["nav"], pages)
     handler = config["plugins"]["mkdocstrings"]["handlers"]["python"]
     handler["paths"] = [str(ROOT)]
     handler["options"]["extensions"] = [str(Path(__file__).resolve().with_name("doctests.py"))]

@@ -5,38 +5,69 @@ docs_dir: pages
 site_dir: site
 use_directory_urls: false
 
-# An entry that ends with a slash stands for the pages of that folder that are not listed by name.
+# A pattern stands for the matching pages that are neither listed by name nor matched before.
 nav:
   - Overview: index.md
-  - Tutorials: [tutorial/toolkit.md, tutorial/]
-  - Packages:
-      - memberlist/index.md
-      - serfevents/index.md
-      - vivaldi/index.md
-      - raft/index.md
-      - kvstore/index.md
-  - How-to guides:
-      - how-to/driver.md
+  - The toolkit:
+      - tutorial/toolkit.md
+      - how-to/asyncio*
       - how-to/simulators.md
-      - how-to/sharding.md
-      - how-to/recipes.md
-      - how-to/connect.md
-      - how-to/replicated-objects.md
-      - how-to/membership.md
-      - how-to/frameworks.md
-      - how-to/testing.md
-      - how-to/test-servers.md
-      - how-to/
       - examples/index.md
-  - Operations: [operations/deploy.md, operations/]
-  - Servers: [servers/]
-  - Concepts: [concepts/architecture.md, concepts/contract.md, concepts/guarantees.md, concepts/, glossary.md]
-  - Reference: [reference/errors.md, reference/]
-  - API: [api/]
-  - Project: [project/]
+      - concepts/architecture.md
+      - concepts/contract.md
+      - concepts/guarantees.md
+  - raft:
+      - Guide: raft/index.md
+      - how-to/sharding.md
+      - Reference: reference/raft.md
+      - API: [api/raft*]
+  - kvstore:
+      - Guide: kvstore/index.md
+      - Reference: reference/kvstore.md
+      - API: [api/kvstore*]
+  - memberlist:
+      - Guide: memberlist/index.md
+      - Reference: reference/memberlist.md
+      - API: [api/memberlist*]
+  - serfevents:
+      - Guide: serfevents/index.md
+      - Reference: reference/serfevents.md
+      - API: [api/serfevents*]
+  - vivaldi:
+      - Guide: vivaldi/index.md
+      - API: [api/vivaldi*]
+  - Drivers:
+      - how-to/driver.md
+      - API: [api/shoal.drivers*, api/shoal.disk*, api/shoal.serf*, api/shoal.metrics*]
+  - Operations:
+      - operations/deploy.md
+      - operations/monitoring.md
+      - operations/security.md
+      - operations/upgrade.md
+      - operations/recover.md
+      - operations/*
+      - reference/old-releases.md
+  - The runtime:
+      - Tutorial: [tutorial/*]
+      - How-to guides:
+          - how-to/recipes.md
+          - how-to/connect.md
+          - how-to/replicated-objects.md
+          - how-to/membership.md
+          - how-to/frameworks.md
+          - how-to/testing.md
+          - how-to/test-servers.md
+          - how-to/*
+      - Servers: [servers/*, reference/*-settings.md]
+      - Reference: [reference/errors.md, reference/*]
+      - API: [api/*]
+  - Project: [concepts/*, glossary.md, project/*]
 
 theme:
   font: false
+  palette:
+    - {media: "(prefers-color-scheme: light)", scheme: default}
+    - {media: "(prefers-color-scheme: dark)", scheme: slate}
   features: [content.code.copy, navigation.footer, navigation.prune, search.highlight]
 
 markdown_extensions:

@@ -19,52 +19,108 @@ PACKAGES = ("shoal", "memberlist", "serfevents", "vivaldi", "raft", "kvstore")
 
 #: The public modules, each with the names that come first on its page.
 MODULES = {
+    "raft.statemachine": "Application InlineStateMachine RequestCompleted RequestFailed FailureCode"
+    " Settings MemoryStorage ReplicatedStateMachine Applier",
+    "raft.discovery": "Discovery server_id server_name",
+    "raft.sessions": "ClientSession",
+    "raft.testing": "Cluster Birth Chaos STORAGE_CHECKS check_crashes InvariantBroken",
+    "raft.testing.strategies": "play scenarios calls Call",
+    "raft.groups": "Groups Replica GroupOutput",
+    "raft": "Raft Config Configuration SendMessage Persist EntriesCommitted SnapshotInstalled"
+    " Stored Status Stats",
+    "raft.wal": "WalStorage StreamingStorage GroupStorage Files WalDamaged salvage",
+    "raft.codec": "encode decode",
+    "raft.promotion": "CatchUp",
+    "raft.testing.tracer": "",
+    "kvstore": "Replica encode_command decode_result Put Get Delete Range Txn Check SessionOpen"
+    " SessionRenew SessionClose Lock Unlock Entry Refusal Store Watches WatchSpec Config",
+    "kvstore.testing": "Recorder check Registers",
+    "kvstore.testing.strategies": "",
+    "kvstore.dialects.consul": "Consul",
+    "kvstore.dialects.etcd": "Etcd",
+    "kvstore.dialects.etcd.messages": "",
+    "kvstore.dialects.zookeeper": "Zookeeper",
+    "memberlist": "Memberlist Config Node MemberJoined MemberUpdated MemberFailed MemberLeft"
+    " SendMessage MemberState Keyring",
+    "memberlist.testing": "Cluster",
+    "memberlist.testing.strategies": "play scenarios calls Call",
+    "serfevents": "SerfEvents Config Member MembersChanged UserEventReceived QueryReceived"
+    " QueryAnswered QueryFinished",
+    "serfevents.testing": "Cluster",
+    "serfevents.snapshots.snapshot": "Snapshot",
+    "serfevents.snapshots.reader": "SnapshotReader",
+    "serfevents.records": "",
+    "vivaldi": "Client Config Coordinate",
+    "vivaldi.testing": "Simulation",
+    "vivaldi.measured": "",
+    "shoal.drivers.asyncio_driver": "Driver",
+    "shoal.drivers.selectors_driver": "",
+    "shoal.drivers.threads_driver": "",
+    "shoal.drivers.shared": "",
+    "shoal.disk": "LogDirectory Directory",
+    "shoal.serf.agent": "SerfAgent",
+    "shoal.metrics": "serve",
     "shoal": "",
     "shoal.sync": "Node Member connect Client timeout",
     "shoal.coordination.txn": "",
     "shoal.coordination.watch": "Watch",
     "shoal.testing": "faults Cluster sometimes",
     "shoal.testing.strategies": "",
-    "shoal.metrics": "serve",
     "shoal.visualise": "",
-    "shoal.disk": "",
-    "shoal.serf.agent": "SerfAgent",
-    "shoal.drivers.asyncio_driver": "Driver",
-    "shoal.drivers.selectors_driver": "",
-    "shoal.drivers.shared": "",
-    "shoal.drivers.threads_driver": "",
     "shoal.pytest_plugin": "",
     "shoal.consul.testing": "server",
     "shoal.etcd.testing": "server",
     "shoal.zookeeper.testing": "server",
-    "memberlist": "Memberlist Config MemberState Node Keyring",
-    "memberlist.testing": "Cluster",
-    "memberlist.testing.strategies": "",
-    "serfevents": "SerfEvents Config Member",
-    "serfevents.records": "",
-    "serfevents.snapshots.reader": "SnapshotReader",
-    "serfevents.snapshots.snapshot": "Snapshot",
-    "serfevents.testing": "",
-    "vivaldi": "Client Config Coordinate",
-    "vivaldi.measured": "",
-    "vivaldi.testing": "",
-    "raft": "Raft Config",
-    "raft.statemachine": "ReplicatedStateMachine InlineStateMachine",
-    "raft.discovery": "Discovery",
-    "raft.groups": "Groups",
-    "raft.sessions": "",
-    "raft.promotion": "",
-    "raft.codec": "",
-    "raft.wal": "",
-    "raft.testing": "Cluster",
-    "raft.testing.strategies": "",
-    "kvstore": "Store Replica Config Watches",
-    "kvstore.dialects.consul": "",
-    "kvstore.dialects.etcd": "",
-    "kvstore.dialects.etcd.messages": "",
-    "kvstore.dialects.zookeeper": "",
-    "kvstore.testing": "",
-    "kvstore.testing.strategies": "",
+}
+
+#: Modules that are listed only for the format that their docstring specifies.
+FORMATS = ("raft.testing.tracer",)
+
+_SERVER = (
+    "submit query receive pump next_timeout application raft problem add_server remove_server"
+    " step_down transfer execute hold_versions take_snapshot reload applier"
+)
+
+#: The members that come first in a class, in the order in which a program needs them.
+FIRST = {
+    "raft.statemachine.InlineStateMachine": _SERVER,
+    "raft.statemachine.ReplicatedStateMachine": f"{_SERVER} poll handle_timeout persisted finished",
+    "raft.statemachine.Applier": "run status backup backup_chunks application time check",
+    "raft.Raft": "bootstrap receive poll persisted next_timeout handle_timeout propose read compact"
+    " change transfer step_down role leader configuration status stats",
+    "raft.groups.Groups": "create receive pump next_timeout leader move drop",
+    "raft.testing.Cluster": "start elect call run run_until application machine leader crash"
+    " restart partition heal pause resume events",
+    "kvstore.Store": "apply query get range keys count revision",
+    "kvstore.Watches": "watch poll cancel publish",
+    "memberlist.Memberlist": "join receive_message receive_datagram poll next_timeout"
+    " handle_timeout members member update_meta broadcast message leave",
+    "memberlist.testing.Cluster": "start add join call run run_until machine events converged crash"
+    " restart partition heal pause resume",
+    "serfevents.SerfEvents": "fire query respond set_tags members member poll next_timeout"
+    " handle_timeout leave",
+    "shoal.serf.agent.SerfAgent": "join receive_message receive_datagram poll next_timeout"
+    " handle_timeout members fire query respond set_tags leave",
+    "vivaldi.Client": "update coordinate distance_to",
+}
+
+_SERVER_HOOKS = (
+    "may_promote update set_digest_interval report_digest note_change abandon propose_internal"
+)
+
+#: Members that only Shoal itself calls. The reference omits them.
+INTERNAL = {
+    "raft.statemachine.InlineStateMachine": f"{_SERVER_HOOKS} finished",
+    "raft.statemachine.ReplicatedStateMachine": _SERVER_HOOKS,
+    "raft.statemachine.Applier": "results upgrade start_digest requires begin apply_entries halt"
+    " check_supported adopt header",
+}
+
+#: Members that few programs other than the runtime call. They come last.
+LAST = {
+    "raft.Raft": "leader_heard_at group_record may_replay trim_log stop_campaigning",
+    "kvstore.Store": "sliced busy pending_changes delays resume unfreed free upgrade skip_to"
+    " records state importer continuation",
 }
 
 #: The pages of `shoal` itself: title, first names, and the modules whose other names follow.
@@ -124,6 +180,8 @@ _TOKEN = re.compile(
     r"|`(?:(?P<name>[A-Za-z][\w.]*)(?:\([^`\n]*\))?|[^`\n]*)`",
     re.MULTILINE | re.DOTALL,
 )
+#: An attribute that a method assigns.
+_ASSIGNED = re.compile(r"\bself\.(\w+)(?=[:,]| =)")
 
 
 def exported(module: str) -> dict[str, Any]:
@@ -138,7 +196,7 @@ def exported(module: str) -> dict[str, Any]:
     return {
         name: value
         for name, value in values.items()
-        if not inspect.ismodule(value) and name not in LEGACY
+        if not inspect.ismodule(value) and name not in LEGACY and module not in FORMATS
     }
 
 
@@ -156,6 +214,19 @@ def methods(module: str, value: object) -> Iterator[str]:
                     and name in dir(value)
                 ):
                     yield name
+
+
+def members(path: str, value: type) -> list[str]:
+    """Return the methods and attributes that the reference shows for a class, in order."""
+    found = []
+    for base in value.__mro__:
+        if base.__module__.partition(".")[0] in PACKAGES:
+            found += [*vars(base), *inspect.get_annotations(base)]
+            found += _ASSIGNED.findall(inspect.getsource(base))
+    first, last = FIRST.get(path, "").split(), LAST.get(path, "").split()
+    omitted = [*INTERNAL.get(path, "").split(), *(PLUMBING if ".testing." in path else ())]
+    ordered = [name for name in (*first, *found) if name in found and name not in last] + last
+    return [name for name in dict.fromkeys(ordered) if name[0] != "_" and name not in omitted]
 
 
 def has_internal_constructor(name: str, value: object) -> bool:
@@ -194,8 +265,12 @@ def _runtime_page(name: str, value: object) -> str:
 @cache
 def contents() -> dict[str, tuple[str, list[str]]]:
     """Return the module and the names of each page, in the order of the navigation."""
-    pages = {page: ("shoal", first.split()) for page, (_, first, _) in RUNTIME.items()}
-    pages |= {name: (name, first.split()) for name, first in MODULES.items() if name != "shoal"}
+    pages = {}
+    for module, names in MODULES.items():
+        if module == "shoal":
+            pages |= {page: (module, first.split()) for page, (_, first, _) in RUNTIME.items()}
+        else:
+            pages[module] = module, names.split()
     for module in MODULES:
         for name, value in exported(module).items():
             _, names = pages[_runtime_page(name, value) if module == "shoal" else module]
@@ -228,6 +303,8 @@ def render(page: str) -> str:
         own = {"heading": f"{shown}.{name}", "toc_label": name, "show_root_full_path": False}
         own["merge_init_into_class"] = not has_internal_constructor(name, values[name])
         own["show_bases"] = not has_internal_base(values[name])
+        if path in FIRST:
+            own["members"] = members(path, values[name])
         target = f"{path}.{name}" if SHADOWED.get(module) == name else path
         parts.append(_directive(target, **options, **own))
     return "\n".join(parts)
@@ -239,6 +316,8 @@ def targets() -> dict[str, str]:
     found = {}
     for page, (module, names) in contents().items():
         values = exported(module)
+        if "." in module and module not in IMPORTED_AS:
+            found[module] = f"api/{page}.md#{module}"
         for name in names:
             path = f"{module}.{name}"
             anchor = f"{path}.{name}" if SHADOWED.get(module) == name else path
@@ -246,7 +325,8 @@ def targets() -> dict[str, str]:
             if (original := getattr(values[name], "__name__", name)) != name and original in names:
                 anchor = f"{module}.{original}"  # an alias does not list the methods again
             for method in methods(module, values[name]):
-                found[f"{path}.{method}"] = f"api/{page}.md#{anchor}.{method}"
+                if method not in INTERNAL.get(path, "").split():
+                    found[f"{path}.{method}"] = f"api/{page}.md#{anchor}.{method}"
     return found
 
 
@@ -262,6 +342,9 @@ def _spellings(package: str) -> dict[str, str]:
     paths |= {name: f"{package}.{name}" for name in exported(package) if name[0].isupper()}
     if package == "shoal":
         paths |= {"node": "shoal.Node", "member": "shoal.Member"}
+        for module in "raft.statemachine", "raft.discovery":  # the common pages name these too
+            first = filter(lambda name: name[0].isupper(), MODULES[module].split())
+            paths = {name: f"{module}.{name}" for name in first} | paths
     short = {path: [name for name in paths if paths[name] == path] for path in paths.values()}
     spellings = dict(targets())
     for path, target in targets().items():
