@@ -6,8 +6,9 @@ response is stored until the client acknowledges the response or the session end
 the command returns the stored response instead of being executed. The session table is replicated
 state: only log entries change it, and snapshots include it.
 
-`ClientSession` is the client side, and `Sessions` is a replica's table. Neither depends on `Raft`:
-a session request is an ordinary payload of a log entry.
+`RemoteClient` is a complete client for `raft.statemachine`, and `encode_reply` is its server side.
+It builds on `ClientSession`, which numbers commands. `Sessions` is a replica's table. None of them
+depends on `Raft`: a session request is an ordinary payload of a log entry.
 
 The table's size is bounded. When `sessions_max` or `retained_bytes_max` is exceeded, the least
 recently used sessions expire. The least recently used session is the session whose latest request
@@ -60,19 +61,25 @@ if TYPE_CHECKING:
         SessionExpired,
         SessionRegistered,
     )
+    from raft.sessions.remote import Attempt, CommandFailed, CommandFinished, RemoteClient
+    from raft.sessions.replies import encode_reply
     from raft.sessions.table import RETAINED_BYTES_MAX, SESSIONS_MAX, Sessions
 
 __all__ = [
     "OUTSTANDING_MAX",
     "RETAINED_BYTES_MAX",
     "SESSIONS_MAX",
+    "Attempt",
     "ClientSession",
     "Close",
     "Command",
+    "CommandFailed",
+    "CommandFinished",
     "Duplicate",
     "Execute",
     "Outcome",
     "Register",
+    "RemoteClient",
     "Request",
     "RequestMalformed",
     "SerialAhead",
@@ -84,23 +91,24 @@ __all__ = [
     "SessionRegistered",
     "Sessions",
     "decode_request",
+    "encode_reply",
     "encode_request",
 ]
 
 
 def _load(name: str) -> object:
-    """Return the server-side attribute `name`, importing its module on first use.
-
-    The import is deferred because clients do not need the session table or the outcomes.
-    """
+    """Return the attribute `name`. The import is deferred, because attrs is slow to import."""
     if name not in __all__ and name not in {"outcomes", "table"}:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     # A `from` import would call this function recursively.
     import raft.sessions.outcomes as outcomes  # noqa: PLC0415, PLR0402
+    import raft.sessions.remote as remote  # noqa: PLC0415, PLR0402
+    import raft.sessions.replies as replies  # noqa: PLC0415, PLR0402
     import raft.sessions.table as table  # noqa: PLC0415, PLR0402
 
     modules = {"outcomes": outcomes, "table": table}
-    return modules.get(name) or getattr(outcomes, name, None) or getattr(table, name)
+    homes = (outcomes, table, remote, replies)
+    return modules.get(name) or next(getattr(home, name) for home in homes if hasattr(home, name))
 
 
 if not TYPE_CHECKING:  # A type checker that saw `__getattr__` would accept any name.

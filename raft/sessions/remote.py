@@ -1,0 +1,341 @@
+"""A client outside the cluster, which finds the leader and retries commands in a session.
+
+The client sends to one server at a time. After any failure it picks the next server, considers all
+attempts in flight lost, and sends a single attempt until one succeeds. As in TCP, one timer covers
+the oldest attempt and restarts when that is answered, so a long queue causes no retries.
+
+Source: Raft dissertation 6.1 to 6.3.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Collection
+from math import inf
+from random import Random
+from typing import Any, Literal, TypeAlias
+
+from attrs import define, field, frozen
+
+from raft.arguments import check_time, check_type
+from raft.errors import RaftError
+from raft.sessions.client import ClientSession
+from raft.sessions.replies import Reply, Status, decode_reply
+from raft.sessions.requests import Register, encode_request
+
+_Code: TypeAlias = Literal["timeout", "session_expired", "rejected", "cancelled"]
+
+_REGISTER = encode_request(Register())
+#: The delays after consecutive failures, in seconds. A failure and a redirect cost no delay.
+_BACKOFF = (0.0, 0.0, 0.01, 0.02, 0.04, 0.08, 0.16)
+
+
+class CommandFailed(RaftError):
+    """A command of a `RemoteClient` ended without a result.
+
+    Attributes:
+        code: `"timeout"`, `"session_expired"`, `"rejected"` (for example, too large) or
+            `"cancelled"`.
+        indeterminate: Whether the command may have taken effect, or may still take effect. If
+            false, it can safely be submitted again.
+    """
+
+    def __init__(self, reason: str, code: _Code, indeterminate: bool) -> None:
+        super().__init__(reason, code, indeterminate)
+        self.code = code
+        self.indeterminate = indeterminate
+
+    def __str__(self) -> str:
+        effect = "may have taken effect" if self.indeterminate else "had no effect"
+        return f"the command {effect}: {self.args[0]}"
+
+
+@frozen
+class CommandFinished:
+    """The outcome of `RemoteClient.submit`.
+
+    Attributes:
+        request: The number that `submit` returned.
+        outcome: The application's result, or the error.
+        context: The `context` argument of `submit`.
+    """
+
+    request: int
+    outcome: bytes | CommandFailed
+    context: Any = None
+
+    def result(self) -> bytes:
+        """Return the application's result, or raise `CommandFailed`."""
+        if isinstance(self.outcome, CommandFailed):
+            raise self.outcome
+        return self.outcome
+
+
+@define(eq=False)
+class _Command:
+    number: int
+    payload: bytes
+    context: Any
+    deadline: float
+    session: ClientSession | None = None
+    serial: int = 0
+    # The attempts that may have been executed, or may still be.
+    unresolved: set[int] = field(factory=set)
+
+
+@frozen
+class Attempt:
+    """Send `data` to `server` once, and pass the reply to `RemoteClient.receive`.
+
+    Attributes:
+        server: One of the client's `servers`.
+        data: The argument of the server's `execute`.
+        timeout: Seconds after which the reply is of no use.
+    """
+
+    server: str
+    data: bytes
+    timeout: float
+    _number: int = field(repr=False)
+    _command: _Command | None = field(repr=False, eq=False)
+
+
+class RemoteClient:
+    """Executes commands exactly once on a cluster, over any request-response transport.
+
+    The client registers a session, finds the leader and retries. `poll` returns each `Attempt` to
+    send, and one `CommandFinished` for each command. A server passes the attempt's data to
+    `execute`, and responds with `encode_reply`. The transport may lose, delay and reorder attempts
+    and replies, but must not retry by itself. Concurrent commands are executed in any order.
+
+    Args:
+        servers: The servers' IDs or, with `raft.discovery`, their names. The collection is read for
+            each attempt, so it may be a `dict` of addresses that you keep up to date.
+        rng: Chooses the first server, and the jitter of retries.
+        request_timeout: Seconds after which a command fails.
+        retry_timeout: Seconds without a reply after which the client tries another server.
+    """
+
+    def __init__(
+        self,
+        servers: Collection[str],
+        *,
+        rng: Random,
+        request_timeout: float = 10.0,
+        retry_timeout: float = 1.0,
+    ) -> None:
+        is_collection = isinstance(servers, Collection) and not isinstance(servers, str)
+        if not is_collection or not all(isinstance(each, str) for each in servers):
+            raise TypeError(f"servers must be a collection of strings, not {servers!r}")
+        for name, value in ("request_timeout", request_timeout), ("retry_timeout", retry_timeout):
+            if not 0 < value < inf:
+                raise ValueError(f"{name} must be positive and finite, not {value!r}")
+        self._servers = servers
+        self._rng = rng
+        self._request_timeout = request_timeout
+        self._retry_timeout = retry_timeout
+        self._now = -inf
+        self._number = 0
+        self._outputs: deque[Attempt | CommandFinished] = deque()
+        self._session: ClientSession | None = None
+        # All unfinished commands, in the order of their deadlines.
+        self._pending: OrderedDict[int, _Command] = OrderedDict()
+        # Commands without a serial number, and those that have one but wait to be sent again.
+        self._queued: OrderedDict[int, _Command] = OrderedDict()
+        self._retries: OrderedDict[int, _Command] = OrderedDict()
+        # The attempts at `_server` since the last failure; None stands for a `Register`.
+        self._in_flight: OrderedDict[int, _Command | None] = OrderedDict()
+        self._registration = 0
+        self._server: str | None = None
+        self._turn = rng.getrandbits(16)
+        self._is_confirmed = False
+        self._failures = 0
+        self._last_failure = ""
+        # With attempts in flight, when the oldest is lost. Otherwise, when the back-off ends.
+        self._due = -inf
+
+    def submit(self, command: bytes, now: float, *, context: Any = None) -> int:
+        """Start a command, and return its request number. `context` is returned with the result."""
+        check_type(command, bytes, "command")
+        deadline = self._clock(now) + self._request_timeout
+        self._number = number = self._number + 1
+        self._pending[number] = self._queued[number] = _Command(number, command, context, deadline)
+        self._step()
+        return number
+
+    def cancel(self, request: int, now: float) -> None:
+        """Fail a command now, unless it has finished. Without this call, retries continue."""
+        self._clock(now)
+        if (command := self._pending.get(request)) is not None:
+            self._fail(command, "cancelled", "it was cancelled")
+        self._step()
+
+    def receive(self, attempt: Attempt, reply: bytes | Exception, now: float) -> None:
+        """Handle the reply to `attempt`, or the transport's error.
+
+        A `ConnectionRefusedError` means that the attempt was not delivered. Invalid bytes count as
+        a lost reply.
+        """
+        check_type(attempt, Attempt, "attempt")
+        if isinstance(reply, Exception):
+            status = Status.DROPPED if isinstance(reply, ConnectionRefusedError) else Status.UNKNOWN
+            decoded = Reply(status, reason=repr(reply))
+        else:
+            check_type(reply, bytes, "reply")
+            decoded = decode_reply(attempt.data, reply)
+        self._clock(now)
+        number, command = attempt._number, attempt._command  # noqa: SLF001
+        if command is None:
+            is_served = decoded.status is Status.REGISTERED
+            # A duplicate of an old reply must not restart the serial numbers of its session.
+            if is_served and number > self._registration and self._session is None:
+                self._session, self._registration = ClientSession(decoded.session), self._number
+        else:
+            is_served = decoded.status in (Status.COMPLETED, Status.EXPIRED, Status.REJECTED)
+            if command.number in self._pending and number in command.unresolved:
+                self._on_reply(command, number, decoded)
+        if number in self._in_flight:
+            if is_served:
+                self._on_served(number)
+            else:
+                self._try_another(decoded.reason, decoded.leader)
+        self._step()
+
+    def poll(self) -> Attempt | CommandFinished | None:
+        """Remove and return the oldest output; return None if there is none."""
+        return self._outputs.popleft() if self._outputs else None
+
+    def next_timeout(self) -> float | None:
+        """Return the time at which `handle_timeout` is due, or None if no command is pending."""
+        if not self._pending:
+            return None
+        return min(self._due, next(iter(self._pending.values())).deadline)
+
+    def handle_timeout(self, now: float) -> None:
+        """Fire the timers that are due at `now`; an early call is harmless."""
+        self._clock(now)
+        self._step()
+
+    def _clock(self, now: float) -> float:
+        self._now = max(self._now, check_time(now))
+        return self._now
+
+    def _step(self) -> None:
+        now = self._now
+        if self._in_flight and self._due <= now:
+            self._try_another("no reply", None)
+        while self._pending and (oldest := next(iter(self._pending.values()))).deadline <= now:
+            cause = self._last_failure or "no reply"
+            self._fail(oldest, "timeout", f"no result within {self._request_timeout:g} s ({cause})")
+        while self._pending and (self._is_confirmed if self._in_flight else self._due <= now):
+            if not self._send_next():
+                break
+
+    # --- commands
+
+    def _send_next(self) -> bool:
+        if (server := self._choose_server()) is None:
+            return False
+        session, command = self._session, None
+        if self._retries:
+            _, command = self._retries.popitem(last=False)
+            assert command.session is not None
+            data = command.session.again(command.serial)
+        elif not self._queued:
+            return False
+        elif session is None:
+            if None in self._in_flight.values():
+                return False
+            data = _REGISTER
+        elif session.is_full:
+            return False
+        else:
+            _, command = self._queued.popitem(last=False)
+            command.session = session
+            command.serial, data = session.command(command.payload)
+        self._number = number = self._number + 1
+        timeout = self._request_timeout
+        if command is not None:
+            command.unresolved.add(number)
+            timeout = command.deadline - self._now
+        if not self._in_flight:
+            self._due = self._now + self._retry_timeout
+        self._in_flight[number] = command
+        self._outputs.append(Attempt(server, data, timeout, number, command))
+        return True
+
+    def _on_reply(self, command: _Command, attempt: int, reply: Reply) -> None:
+        if reply.status is Status.COMPLETED:
+            self._finish(command, reply.result)
+        elif reply.status in (Status.DROPPED, Status.REJECTED, Status.EXPIRED):
+            command.unresolved.remove(attempt)
+            if reply.status is Status.REJECTED:
+                self._fail(command, "rejected", reply.reason)
+            elif reply.status is Status.EXPIRED:
+                self._on_expired(command)
+
+    def _on_expired(self, command: _Command) -> None:
+        if command.session is self._session:
+            self._session = None
+        if command.unresolved:
+            self._fail(command, "session_expired", "its session expired before a reply arrived")
+        else:  # No copy was executed, so a new session is safe.
+            command.session = None
+            self._retries.pop(command.number, None)
+            self._queued[command.number] = command
+            self._queued.move_to_end(command.number, last=False)
+
+    def _fail(self, command: _Command, code: _Code, reason: str) -> None:
+        self._finish(command, CommandFailed(reason, code, bool(command.unresolved)))
+
+    def _finish(self, command: _Command, outcome: bytes | CommandFailed) -> None:
+        del self._pending[command.number]
+        self._queued.pop(command.number, None)
+        self._retries.pop(command.number, None)
+        if command.session is not None:  # also after a failure, or the window would never move
+            command.session.answered(command.serial)
+            command.session = None
+        self._outputs.append(CommandFinished(command.number, outcome, command.context))
+
+    # --- servers
+
+    def _choose_server(self) -> str | None:
+        if self._server is None or self._server not in self._servers:
+            self._server, self._is_confirmed = self._rotate(), False
+            if self._server is None:
+                self._try_another("", None)
+                self._last_failure = "`servers` is empty"
+                self._due = self._now + _BACKOFF[-1]
+        return self._server
+
+    def _rotate(self) -> str | None:
+        """Return the next server. Hints do not move the turn, so each server gets one."""
+        servers = sorted(self._servers)
+        if not servers:
+            return None
+        self._turn += 2 if servers[(self._turn + 1) % len(servers)] == self._server else 1
+        return servers[self._turn % len(servers)]
+
+    def _on_served(self, attempt: int) -> None:
+        if attempt == next(iter(self._in_flight)):
+            self._due = self._now + self._retry_timeout
+        del self._in_flight[attempt]
+        if not self._in_flight:
+            self._due = self._now
+        self._is_confirmed, self._failures, self._last_failure = True, 0, ""
+
+    def _try_another(self, reason: str, leader: str | None) -> None:
+        for command in self._in_flight.values():
+            if command is not None and command.session is not None:
+                self._retries[command.number] = command
+        self._in_flight.clear()
+        self._last_failure = f"{self._server}: {reason}"
+        # Under discovery, an ID is a name, a dot and a suffix.
+        names = () if leader is None else (leader, leader.rpartition(".")[0])
+        self._server = (
+            next((name for name in names if name in self._servers), None) or self._rotate()
+        )
+        self._is_confirmed = False
+        delay = _BACKOFF[min(self._failures, len(_BACKOFF) - 1)]
+        self._due = self._now + delay * self._rng.uniform(0.5, 1.0)
+        self._failures += 1

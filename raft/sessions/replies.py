@@ -1,0 +1,133 @@
+"""A server's replies to the requests of remote clients.
+
+A reply is the msgpack array `[version, checksum, status, value, leader]`. The checksum is the
+CRC-32 of the request, so a client never takes the reply to one request for that of another. A later
+release may append elements.
+
+Source: Raft dissertation 6.2 (leader hints) and 6.3.
+"""
+
+from __future__ import annotations
+
+from enum import IntEnum
+from typing import NamedTuple, Protocol
+from zlib import crc32
+
+import msgpack
+
+from raft.errors import Drop, ProposalDropped
+from raft.sessions.outcomes import (
+    RequestMalformed,
+    SerialAhead,
+    SerialStale,
+    SessionClosed,
+    SessionExpired,
+    SessionRegistered,
+)
+
+_VERSION = 1
+_REASON_MAX = 500
+
+
+class Status(IntEnum):
+    """What a server did with one copy of a request."""
+
+    COMPLETED = 0  # The value is the result.
+    REGISTERED = 1  # The value is the session ID. For the others, it is a reason.
+    DROPPED = 2  # not executed: retry
+    UNKNOWN = 3  # possibly executed: retry
+    EXPIRED = 4  # not executed: the session is gone
+    REJECTED = 5  # not executed: a retry would fail too
+
+
+class Reply(NamedTuple):
+    """A decoded reply."""
+
+    status: Status
+    result: bytes = b""
+    session: int = 0
+    reason: str = ""
+    leader: str | None = None
+
+
+class _Completed(Protocol):
+    @property
+    def result(self) -> object: ...
+
+
+class _Failed(Protocol):
+    @property
+    def reason(self) -> str: ...
+    @property
+    def indeterminate(self) -> bool: ...
+
+
+def encode_reply(
+    request: bytes, outcome: _Completed | _Failed | ProposalDropped, leader: str | None
+) -> bytes:
+    """Encode a server's reply to a `RemoteClient`.
+
+    Args:
+        request: The bytes that the server passed to `ReplicatedStateMachine.execute`.
+        outcome: The request's `RequestCompleted` or `RequestFailed`, or the `ProposalDropped` that
+            `execute` raised.
+        leader: The leader's ID, if the server knows it: `server.raft.leader`.
+
+    Raises:
+        TypeError: `outcome` is not an outcome of `execute`.
+    """
+    value: object
+    if isinstance(outcome, ProposalDropped):
+        status = Status.REJECTED if outcome.reason is Drop.TOO_LARGE else Status.DROPPED
+        value, leader = str(outcome), outcome.leader or leader
+    elif hasattr(outcome, "result"):
+        status, value = _of_result(outcome.result)
+    elif hasattr(outcome, "indeterminate"):
+        status, value = Status.UNKNOWN if outcome.indeterminate else Status.DROPPED, outcome.reason
+    else:
+        raise TypeError(
+            "outcome must be a RequestCompleted, RequestFailed or ProposalDropped, not"
+            f" {type(outcome).__name__}"
+        )
+    data: bytes = msgpack.packb((_VERSION, crc32(request), status, value, leader))
+    return data
+
+
+def _of_result(result: object) -> tuple[Status, object]:  # noqa: PLR0911  # a table
+    match result:
+        case bytes():
+            return Status.COMPLETED, result
+        case SessionRegistered():
+            return Status.REGISTERED, result.session
+        case SessionClosed():
+            return Status.COMPLETED, b""
+        case SessionExpired():
+            return Status.EXPIRED, "the session expired"
+        case SerialAhead():
+            return Status.DROPPED, "too many commands of the session are in flight"
+        case SerialStale():
+            return Status.REJECTED, "the session has already acknowledged the serial number"
+        case RequestMalformed():
+            return Status.REJECTED, result.reason
+        case _:
+            raise TypeError(f"`execute` has no result of type {type(result).__name__}")
+
+
+def decode_reply(request: bytes, data: bytes) -> Reply:
+    """Decode the reply to `request`. An invalid reply has the status `UNKNOWN`."""
+    try:
+        elements = msgpack.unpackb(data, use_list=False, max_array_len=16, max_map_len=0)
+    except (ValueError, TypeError):
+        elements = None
+    match elements:
+        case (1, checksum, status, value, str() | None as leader, *_):
+            if checksum != crc32(request):
+                return Reply(Status.UNKNOWN, reason="the reply belongs to another request")
+            match status, value:
+                case Status.COMPLETED, bytes():
+                    return Reply(Status.COMPLETED, result=value)
+                case Status.REGISTERED, int() if value > 0:
+                    return Reply(Status.REGISTERED, session=value)
+                case Status.DROPPED | Status.UNKNOWN | Status.EXPIRED | Status.REJECTED, str():
+                    return Reply(Status(status), reason=value[:_REASON_MAX], leader=leader)
+    return Reply(Status.UNKNOWN, reason=f"the reply is not from `encode_reply`: {data[:40]!r}")

@@ -1,0 +1,368 @@
+"""`RemoteClient` against scripted replies, and against a cluster on a faulty network."""
+
+from __future__ import annotations
+
+import pickle
+from collections import Counter
+from heapq import heappop, heappush
+from itertools import count
+from random import Random
+
+import pytest
+
+from raft import Drop, NotLeader, ProposalDropped
+from raft.sessions import (
+    OUTSTANDING_MAX,
+    Attempt,
+    Close,
+    Command,
+    CommandFinished,
+    Register,
+    RemoteClient,
+    SerialAhead,
+    SessionExpired,
+    SessionRegistered,
+    decode_request,
+    encode_reply,
+    encode_request,
+)
+from raft.statemachine import InlineStateMachine, MemoryStorage, RequestCompleted, RequestFailed
+from tests.raft.statemachine.support import Ledger
+
+SERVERS = ("a", "b", "c")
+
+
+def drain(client):
+    return list(iter(client.poll, None))
+
+
+def answer(client, attempt, outcome, now=0.0, leader=None):
+    if not isinstance(outcome, (ProposalDropped, RequestFailed)):
+        outcome = RequestCompleted(1, outcome)
+    client.receive(attempt, encode_reply(attempt.data, outcome, leader), now)
+    return drain(client)
+
+
+def started(*commands, servers=SERVERS, **options):
+    """Return a client with session 7, and the attempts of `commands`."""
+    client = RemoteClient(servers, rng=Random(1), **options)
+    for command in commands:
+        client.submit(command, 0.0, context=command)
+    (register,) = drain(client)
+    assert decode_request(register.data) == Register()
+    return client, answer(client, register, SessionRegistered(7, ()))
+
+
+def wait(client):
+    now = client.next_timeout()
+    client.handle_timeout(now)
+    return now, drain(client)
+
+
+def failure(finished):
+    return finished.outcome.code, finished.outcome.indeterminate
+
+
+def test_concurrent_commands_share_one_registration():
+    client, (first, second) = started(b"x", b"y")
+
+    assert decode_request(second.data) == Command(7, 2, 1, b"y")
+    assert answer(client, second, b"2") == [CommandFinished(3, b"2", b"y")]
+    assert answer(client, first, b"1")[0].result() == b"1"
+    assert answer(client, first, b"1") == []
+    assert client.next_timeout() is None
+
+
+@pytest.mark.parametrize("suffix", ["", ".8f03c1d2e4a5"])
+def test_a_redirect_is_followed_at_once(suffix):
+    servers = [f"10.0.0.{n}" for n in range(9)]
+    client, (attempt,) = started(b"x", servers=servers)
+    leader = servers[servers.index(attempt.server) - 3]
+
+    (retry,) = answer(client, attempt, NotLeader(leader + suffix))
+
+    assert (retry.server, retry.data) == (leader, attempt.data)
+
+
+def test_a_stale_hint_does_not_hide_the_other_servers():
+    client, (attempt,) = started(b"x", servers=["a", "b", "c", "d", "e"])
+    dead, now, seen = attempt.server, 0.0, set()
+
+    for _ in range(10):
+        seen.add(attempt.server)
+        if attempt.server == dead:
+            client.receive(attempt, OSError(), now)
+        else:
+            client.receive(attempt, encode_reply(attempt.data, NotLeader(dead), None), now)
+        now, (attempt,) = wait(client) if not (sent := drain(client)) else (now, sent)
+
+    assert len(seen) == 5
+
+
+def test_after_a_timeout_one_attempt_probes_another_server():
+    client, attempts = started(b"x", b"y", b"z")
+
+    now, (probe,) = wait(client)
+    finished, *retries = answer(client, probe, b"1", now)
+
+    assert (now, probe.timeout, finished.outcome) == (1.0, 9.0, b"1")
+    assert probe.server != attempts[0].server
+    assert [decode_request(each.data).serial for each in retries] == [2, 3]
+
+
+def test_a_late_reply_completes_the_command():
+    client, (attempt,) = started(b"x")
+    now, _ = wait(client)
+
+    assert answer(client, attempt, b"1", now)[0].outcome == b"1"
+
+
+def test_a_slow_queue_causes_no_retries():
+    client, attempts = started(*[b"x"] * 10)
+
+    for n, attempt in enumerate(attempts, 1):
+        assert [type(each) for each in answer(client, attempt, b"", n * 0.9)] == [CommandFinished]
+
+
+def test_refused_connections_back_off_until_the_command_fails_without_effect():
+    client, (output,) = started(b"x")
+    now, attempts = 0.0, 0
+
+    while isinstance(output, Attempt):
+        attempts += 1
+        client.receive(output, ConnectionRefusedError(), now)
+        now, (output,) = (now, sent) if (sent := drain(client)) else wait(client)
+
+    assert (now, failure(output)) == (10.0, ("timeout", False))
+    assert 60 < attempts < 130
+    with pytest.raises(
+        Exception, match=r"had no effect: no result within 10 s .*ConnectionRefused"
+    ):
+        output.result()
+
+
+@pytest.mark.parametrize(
+    ("outcome", "indeterminate"),
+    [
+        (RequestFailed(1, "lost", True), True),
+        (RequestFailed(1, "lost", False), False),
+        (ProposalDropped(Drop.BACKLOG_FULL), False),
+        (SerialAhead(7, 1), False),
+    ],
+)
+def test_cancel_tells_whether_a_retried_command_may_take_effect(outcome, indeterminate):
+    client, (attempt,) = started(b"x")
+    for _ in range(2):
+        (attempt,) = answer(client, attempt, NotLeader())
+    assert answer(client, attempt, outcome) == []
+
+    client.cancel(1, 0.0)
+    client.cancel(1, 0.0)
+
+    (finished,) = drain(client)
+    assert failure(finished) == ("cancelled", indeterminate)
+    assert str(pickle.loads(pickle.dumps(finished.outcome))) == str(finished.outcome)
+
+
+def test_cancelling_the_oldest_command_moves_the_window():
+    client, attempts = started(*[b"x"] * (OUTSTANDING_MAX + 1))
+    assert len(attempts) == OUTSTANDING_MAX
+
+    client.cancel(1, 0.0)
+
+    _, attempt = drain(client)
+    assert decode_request(attempt.data) == Command(7, OUTSTANDING_MAX + 1, 2, b"x")
+
+
+def test_impatient_callers_still_leave_a_silent_server():
+    client, (attempt,) = started(b"x")
+    client.cancel(1, 0.5)
+
+    client.submit(b"y", 1.0)
+
+    assert drain(client)[1].server != attempt.server
+
+
+def test_a_command_that_is_too_large_is_not_retried():
+    client, (attempt,) = started(b"x")
+
+    (finished,) = answer(client, attempt, ProposalDropped(Drop.TOO_LARGE))
+
+    assert failure(finished) == ("rejected", False)
+
+
+def test_commands_that_were_never_executed_move_to_a_new_session():
+    client, (first, second) = started(b"x", b"y")
+
+    (register,) = answer(client, first, SessionExpired(7, 1))
+    (moved,) = answer(client, register, SessionRegistered(9, ()))
+    (later,) = answer(client, second, SessionExpired(7, 2))
+
+    assert decode_request(moved.data) == Command(9, 1, 1, b"x")
+    assert decode_request(later.data) == Command(9, 2, 1, b"y")
+
+
+def test_expiry_after_a_lost_reply_is_indeterminate():
+    client, _ = started(b"x")
+    now, (retry,) = wait(client)
+
+    (finished,) = answer(client, retry, SessionExpired(7, 1), now)
+    client.submit(b"y", now)
+
+    assert failure(finished) == ("session_expired", True)
+    assert decode_request(client.poll().data) == Register()
+
+
+def test_a_duplicated_reply_does_not_reopen_a_session():
+    client = RemoteClient(SERVERS, rng=Random(1))
+    client.submit(b"x", 0.0)
+    (register,) = drain(client)
+    (attempt,) = answer(client, register, SessionRegistered(7, ()))
+    answer(client, attempt, SessionExpired(7, 1))
+
+    assert answer(client, register, SessionRegistered(7, ())) == []
+
+
+def test_the_reply_to_another_request_is_not_a_result():
+    client, (first, second) = started(b"x", b"y")
+
+    client.receive(second, encode_reply(first.data, RequestCompleted(1, b"1"), None), 0.0)
+
+    assert [type(each) for each in drain(client)] == [Attempt]
+
+
+def test_the_servers_may_change():
+    servers = {}
+    client = RemoteClient(servers, rng=Random(1))
+    client.submit(b"x", 0.0)
+    client.handle_timeout(10.0)
+    assert "`servers` is empty" in str(client.poll().outcome)
+
+    client.submit(b"y", 10.0)
+    servers["d"] = "address"
+
+    assert wait(client)[1][0].server == "d"
+
+
+def test_misuse_raises():
+    for servers in "abc", iter(SERVERS), [("host", 1)]:
+        with pytest.raises(TypeError, match="collection of strings"):
+            RemoteClient(servers, rng=Random(1))
+    with pytest.raises(ValueError, match="retry_timeout"):
+        RemoteClient(SERVERS, rng=Random(1), retry_timeout=0)
+    client, (attempt,) = started(b"x")
+    with pytest.raises(TypeError, match="command"):
+        client.submit("x", 0.0)
+    with pytest.raises(TypeError, match="reply"):
+        client.receive(attempt, None, 0.0)
+
+
+class World:
+    """Three servers and three clients. Faults stop at `CALM`."""
+
+    CALM = 25.0
+
+    def __init__(self, seed):
+        self.rng, self.now, self.events, self.order = Random(seed), 0.0, [], count()
+        self.storages = {name: MemoryStorage() for name in SERVERS}
+        self.servers = {name: self.start(name) for name in SERVERS}
+        self.clients = [RemoteClient(SERVERS, rng=Random(seed + n)) for n in range(3)]
+        self.isolated, self.sessions, self.finished, self.submitted = None, [], {}, {}
+
+    def start(self, name):
+        options = {"rng": Random(self.rng.random()), "now": self.now, "initial": SERVERS}
+        return InlineStateMachine(Ledger(), name, storage=self.storages[name], **options)
+
+    def later(self, call, *arguments, loss=0.05):
+        delay = self.rng.uniform(0, 0.02)
+        if self.now < self.CALM:
+            if self.rng.random() < loss:
+                return
+            delay += 3 * (self.rng.random() < loss / 2)
+        heappush(self.events, (self.now + delay, next(self.order), call, arguments))
+
+    def deliver(self, source, to, data):
+        if self.isolated not in (source, to):
+            self.servers[to].receive(data, self.now)
+
+    def execute(self, client, attempt):
+        try:
+            self.servers[attempt.server].execute(attempt.data, self.now, context=(client, attempt))
+        except ProposalDropped as error:
+            self.reply(client, attempt, error)
+
+    def reply(self, client, attempt, outcome):
+        if isinstance(getattr(outcome, "result", None), SessionRegistered):
+            self.sessions.append(outcome.result.session)
+        data = encode_reply(attempt.data, outcome, self.servers[attempt.server].raft.leader)
+        for _ in range(self.rng.choice((1, 1, 2))):
+            self.later(lambda: client.receive(attempt, data, self.now))
+
+    def disturb(self):
+        rng, name = self.rng, self.rng.choice(SERVERS)
+        match rng.randrange(4):
+            case 0:
+                self.isolated = rng.choice((name, None))
+            case 1:
+                self.servers[name] = self.start(name)
+            case _ if self.sessions:
+                for server in self.servers.values():
+                    if server.raft.leader == server.raft.id:
+                        close = Close(rng.choice(self.sessions[-3:]))
+                        server.execute(encode_request(close), self.now)
+
+    def step(self):
+        self.now += 0.02
+        rng, now = self.rng, self.now
+        if now >= self.CALM:
+            self.isolated = None
+        elif rng.random() < 0.03:
+            self.disturb()
+        if now < self.CALM + 8 and rng.random() < 0.4:
+            client, command = rng.choice(self.clients), b"%d" % len(self.submitted)
+            request = client.submit(command, now, context=command)
+            self.submitted[command] = now
+            if now < self.CALM and rng.random() < 0.1:
+                self.later(lambda: client.cancel(request, self.now))
+        while self.events and self.events[0][0] <= now:
+            _, _, call, arguments = heappop(self.events)
+            call(*arguments)
+        self.pump()
+
+    def pump(self):
+        for name, server in self.servers.items():
+
+            def send(to, data, name=name):
+                self.later(self.deliver, name, to, data, loss=0)
+
+            for outcome in server.pump(self.now, send):
+                if outcome.context is not None:
+                    self.reply(*outcome.context, outcome)
+        for client in self.clients:
+            if (due := client.next_timeout()) is not None and due <= self.now:
+                client.handle_timeout(self.now)
+                assert (client.next_timeout() or self.now + 1) > self.now
+            for output in drain(client):
+                if isinstance(output, Attempt):
+                    self.later(self.execute, client, output)
+                else:
+                    assert output.context not in self.finished
+                    self.finished[output.context] = output.outcome
+
+
+@pytest.mark.simulation
+def test_commands_are_executed_exactly_once_despite_faults(seed):
+    world = World(seed)
+
+    while world.now < World.CALM + 12:
+        world.step()
+
+    ledger = world.servers["a"].application.commands
+    assert max(Counter(ledger).values()) == 1
+    assert world.finished.keys() == world.submitted.keys()
+    for command, outcome in world.finished.items():
+        if isinstance(outcome, bytes):
+            assert ledger[int(outcome) - 1] == command
+        else:
+            assert outcome.indeterminate or command not in ledger
+            assert world.submitted[command] < World.CALM + 4
