@@ -85,7 +85,7 @@ def test_every_damaged_request_gets_a_reply(seed):
     server = InlineStateMachine(
         Ledger(), "a", rng=rng, now=0.0, initial=["a"], storage=MemoryStorage()
     )
-    server.campaign(5.0)
+    server.pump(0.0, print)
     server.pump(5.0, print)
     valid = [encode_request(each) for each in (Command(2**64 - 1, 1, 1, b"x"), Close(-(2**63)))]
     requests = [b"", *mutations(valid[0], rng), *mutations(valid[1], rng)]
