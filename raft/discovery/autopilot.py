@@ -16,9 +16,9 @@ loses its disk keeps its name, but gets a new server ID.
 - A server that has left is removed, and so is a dead learner. The old server ID of a member that
   has lost its disk is removed once the member's new server ID is a voter.
 
-A change of the voters needs a live majority of both the old voters and the new ones. A live voter
-has responded within an election timeout, and has acknowledged an entry that was appended after the
-change became due. Without that entry, a voter that has only just failed would count as live.
+A change of the voters needs a majority of both the old voters and the new ones to have responded
+within an election timeout. The new majority must also acknowledge an entry that was appended after
+the change became due. Without that entry, a voter that has only just failed would count.
 
 A member that has lost its disk is a new server that has never voted. Until a majority of the old
 voters has committed its replacement, the old ID is a voter that is down. The new server does not
@@ -117,6 +117,11 @@ class Autopilot:
         self._learner_since: dict[str, float] = {}
         # The change that is due, if any, and the index that the voters must first acknowledge.
         self._barrier: dict[Change, int] = {}
+
+    @property
+    def awaits_responses(self) -> bool:
+        """Whether `reconcile` will propose a change as soon as the voters have responded."""
+        return bool(self._barrier)
 
     @property
     def _election_timeout(self) -> float:

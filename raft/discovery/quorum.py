@@ -31,7 +31,7 @@ def has_quorum(configuration: Configuration, servers: set[str]) -> bool:
 def is_safe(change: Change, status: Status, within: float, *, acknowledged: int = 0) -> bool:
     """Return whether responsive majorities can commit `change`, and elect a leader afterwards.
 
-    A follower counts only if its log matches the leader's up to the index `acknowledged`.
+    A follower counts towards the new majority only if it has the entry at `acknowledged`.
     """
     old = set(status.configuration.voters)
     added = {step.id for step in change.changes if isinstance(step, PromoteLearner)}
@@ -39,11 +39,11 @@ def is_safe(change: Change, status: Status, within: float, *, acknowledged: int 
     if (new := (old | added) - removed) == old:
         return True
     behind = {peer.id for peer in status.peers if peer.match < acknowledged}
-    alive = responsive(status, within) - behind
+    alive = responsive(status, within)
     regressed = {peer.id for peer in status.peers if peer.regressed}
     # Regressed servers do not vote, but two of three can recover only by one demotion at a time.
     voting = alive if removed & regressed else alive - regressed
-    return _is_majority(alive, old) and _is_majority(voting, new)
+    return _is_majority(alive, old) and _is_majority(voting - behind, new)
 
 
 def _is_majority(servers: set[str], voters: Collection[str]) -> bool:

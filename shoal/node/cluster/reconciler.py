@@ -26,7 +26,7 @@ class Reconciler:
     Attributes:
         hurries: Whether the next reconciliation should run early. If so, the method `care` should
             be called again after `HURRY_INTERVAL` seconds instead of the usual interval. The value
-            is True while the initial Raft configuration is being persisted.
+            is True while the initial configuration or a change of the voters is waiting.
     """
 
     def __init__(
@@ -68,6 +68,7 @@ class Reconciler:
                     yield ServerTooOld(servers[id_].name)
             eligible = {id_: known for id_, known in servers.items() if id_ not in too_old}
             self._autopilot.reconcile(cluster, as_peers(eligible), now)
+            self.hurries |= self._autopilot.awaits_responses
         found = {(it.name, it.server.cluster) for it in foreign}
         new, self._foreign = found - self._foreign, found
         for name, other in sorted(new):
