@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Sequence
+from math import inf
 from random import Random
 from typing import Any, Final
+from warnings import warn
 
 from memberlist.config import META_SIZE_MAX, Config
 from memberlist.node import (
@@ -23,6 +25,9 @@ from memberlist.node import (
 
 #: Maximum absolute value of a time in seconds; larger floats are too coarse for deadlines.
 TIME_MAX: Final = 1e12
+
+#: A step of this many seconds, about 32 years, is taken for a mix of Unix and monotonic time.
+JUMP_MIN: Final = 1e9
 
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
@@ -199,6 +204,23 @@ def check_transport(own: Node, config: Config, known: Sequence[Node]) -> None:
             f"the known member {known[0]!r} and the local member {own!r} must both have IP "
             "addresses, or both have none"
         )
+
+
+def later_time(latest: float, now: float) -> float:
+    """Return the later of two times, and warn if they come from different clocks.
+
+    0 matches any clock, because programs pass it to the constructor.
+    """
+    if type(now) is not float or not now <= latest:  # also true for nan
+        check_time(now)
+    if JUMP_MIN <= abs(now - latest) < inf and now and latest:
+        warn(  # The text is constant, so that it is shown once.
+            "`now` differs from the previous call's by decades, so timers fire at once or never:"
+            " pass the same clock, such as `time.monotonic()`, to every call",
+            RuntimeWarning,
+            stacklevel=1,
+        )
+    return max(latest, now)
 
 
 def check_time(now: float) -> float:

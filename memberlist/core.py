@@ -10,7 +10,7 @@ from collections import deque
 from random import Random
 from typing import Protocol
 
-from memberlist.arguments import TIME_MAX, check_time
+from memberlist.arguments import JUMP_MIN, TIME_MAX, later_time
 from memberlist.awareness import Awareness
 from memberlist.config import Config
 from memberlist.node import Address
@@ -77,10 +77,10 @@ class Core:
 
     def advance(self, now: float) -> None:
         """Advance the clock to the caller's time; an earlier time is ignored."""
-        if type(now) is float and self.now <= now <= TIME_MAX:
+        if type(now) is float and self.now <= now <= TIME_MAX and now - self.now < JUMP_MIN:
             self.now = now
-        elif type(now) is not float or not now <= self.now:  # also true for nan
-            self.now = max(check_time(now), self.now)
+        elif type(now) is not float or not 0 < self.now - now < JUMP_MIN:
+            self.now = later_time(self.now, now)
 
     def emit(self, output: Output) -> None:
         self.outputs.append(output)

@@ -6,7 +6,9 @@ Most checks return the argument in the form in which `Raft` stores it.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from math import inf
 from typing import Any, TypeAlias
+from warnings import warn
 
 from raft.entries import Entries
 from raft.errors import Drop, ProposalDropped
@@ -17,6 +19,9 @@ from raft.stored import HardState, Snapshot, SnapshotData, SnapshotFile, Stored
 #: Maximum absolute value of a `now` argument, in seconds. Larger floats are too imprecise for
 #: deadlines.
 TIME_MAX = 1e12
+
+#: A step of this many seconds, about 32 years, is taken for a mix of Unix and monotonic time.
+JUMP_MIN = 1e9
 
 Time: TypeAlias = Any
 """An unvalidated time argument.
@@ -41,6 +46,23 @@ def check_time(now: Time) -> float:
     if not -TIME_MAX <= now <= TIME_MAX:
         raise ValueError(f"now must be finite, and within {TIME_MAX:.0e} seconds, not {now}")
     return now
+
+
+def later_time(latest: float, now: Time) -> float:
+    """Return the later of two times, and warn if they come from different clocks.
+
+    0 matches any clock, because programs pass it to the constructor.
+    """
+    check_time(now)
+    if JUMP_MIN <= abs(now - latest) < inf and now and latest:
+        warn(  # The text is constant, so that it is shown once.
+            "`now` differs from the previous call's by decades, so timers fire at once or never:"
+            " pass the same clock, such as `time.monotonic()`, to every call",
+            RuntimeWarning,
+            stacklevel=1,
+        )
+    later: float = max(latest, now)
+    return later
 
 
 def check_stored(stored: Stored) -> Stored:

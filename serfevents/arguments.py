@@ -5,8 +5,10 @@ Some checks return the normalised argument, which the caller should store instea
 
 from __future__ import annotations
 
+from math import inf
 from random import Random
 from typing import Any, Final
+from warnings import warn
 
 from serfevents.members import VALID_NAME_SIZE_MAX, pack_ip, unpack_ip
 from serfevents.records import Address
@@ -14,6 +16,9 @@ from serfevents.records import Address
 #: Maximum absolute value of a time in seconds; larger floats do not have enough precision for
 #: deadlines.
 TIME_MAX: Final = 1e12
+
+#: A step of this many seconds, about 32 years, is taken for a mix of Unix and monotonic time.
+JUMP_MIN: Final = 1e9
 
 
 def check_type(value: object, kind: type[Any], what: str) -> None:
@@ -109,6 +114,23 @@ def check_relay_factor(relay_factor: int) -> None:
     """Raise ValueError unless `relay_factor` is an integer from 0 to 255 (one byte on the wire)."""
     if not isinstance(relay_factor, int) or not 0 <= relay_factor <= 255:
         raise ValueError(f"relay_factor must be a number from 0 to 255, not {relay_factor!r}")
+
+
+def later_time(latest: float, now: float) -> float:
+    """Return the later of two times, and warn if they come from different clocks.
+
+    0 matches any clock, because programs pass it to the constructor.
+    """
+    if type(now) is not float or not now <= latest:  # also true for nan
+        check_time(now)
+    if JUMP_MIN <= abs(now - latest) < inf and now and latest:
+        warn(  # The text is constant, so that it is shown once.
+            "`now` differs from the previous call's by decades, so timers fire at once or never:"
+            " pass the same clock, such as `time.monotonic()`, to every call",
+            RuntimeWarning,
+            stacklevel=1,
+        )
+    return max(latest, now)
 
 
 def check_time(now: float) -> float:

@@ -20,6 +20,8 @@ from attrs import asdict
 
 from serfevents.answers import Answers
 from serfevents.arguments import (
+    JUMP_MIN,
+    TIME_MAX,
     check_address,
     check_bytes,
     check_forget_after,
@@ -31,6 +33,7 @@ from serfevents.arguments import (
     check_time,
     check_timeout,
     check_type,
+    later_time,
     own_stream,
 )
 from serfevents.config import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, Config
@@ -820,8 +823,11 @@ class SerfEvents:
 
     def _advance(self, now: float) -> None:
         """Advance the internal clock to `now`; do nothing if `now` is earlier than the clock."""
-        if type(now) is not float or not now <= self._core.now:  # also true for nan
-            self._core.now = max(check_time(now), self._core.now)
+        core = self._core
+        if type(now) is not float or now > TIME_MAX or not -JUMP_MIN < now - core.now < JUMP_MIN:
+            core.now = later_time(core.now, now)
+        elif now > core.now:
+            core.now = now
 
     def _enter(self, now: float) -> bool:
         """Advance the clock to `now`; return False if the state machine has stopped."""

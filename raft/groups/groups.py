@@ -8,7 +8,7 @@ from hashlib import sha256
 from heapq import heappop, heappush
 from typing import Any, Generic
 
-from raft.arguments import check_time, check_type
+from raft.arguments import check_time, check_type, later_time
 from raft.codec import DecodeError, decode_batch
 from raft.groups.batches import Batches
 from raft.groups.bootstrap import Bootstrap, check_generation, marks_omitted_version
@@ -130,7 +130,7 @@ class Groups(Generic[M]):
             raise TypeError("pass all of `host`, `storage`, `make` and `now`, or none of them")
 
     def _clock(self, now: float) -> float:
-        self._now = max(self._now, check_time(now))
+        self._now = later_time(self._now, now)
         return self._now
 
     # --- the groups
@@ -320,7 +320,7 @@ class Groups(Generic[M]):
         self._check_managed()
         if not 0 < timeout <= _TIMEOUT_MAX:
             raise ValueError(f"timeout must be positive and at most 1e9, not {timeout}")
-        return max(self._now, check_time(now)) + timeout
+        return later_time(self._now, now) + timeout
 
     def _check_managed(self) -> None:
         if not self._replicas.is_managed:
@@ -373,7 +373,7 @@ class Groups(Generic[M]):
                 server ID differs from that of the other groups; or `idle_timeout` is set and
                 `Config.quiescence` is not.
         """
-        self._replicas.add(check_id(group), machine, max(self._now, check_time(now)))
+        self._replicas.add(check_id(group), machine, later_time(self._now, now))
         self._clock(now)
 
     def remove(self, group: str, now: float) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from random import Random
 from typing import Any, TypeAlias
 
-from raft.arguments import TIME_MAX, Time, check_time
+from raft.arguments import JUMP_MIN, TIME_MAX, Time, later_time
 from raft.config import Config
 from raft.membership.configuration import Configuration
 from raft.messages import Message
@@ -125,10 +125,10 @@ class Core:
         Raises:
             ValueError, TypeError: `now` is out of range, or is not a number.
         """
-        if type(now) is float and self.now < now <= TIME_MAX:
+        if type(now) is float and self.now <= now <= TIME_MAX and now - self.now < JUMP_MIN:
             self.now = now  # The common case.
-        elif (time := check_time(now)) > self.now:
-            self.now = time
+        elif type(now) is not float or not 0 < self.now - now < JUMP_MIN:
+            self.now = later_time(self.now, now)
 
     def emit(self, output: Output) -> None:
         self.outputs.append(output)

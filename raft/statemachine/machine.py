@@ -19,7 +19,7 @@ from typing import Any, ClassVar, Final
 
 from attrs import evolve
 
-from raft.arguments import TIME_MAX, check_change, check_time, check_type
+from raft.arguments import JUMP_MIN, TIME_MAX, check_change, check_type, later_time
 from raft.config import Config
 from raft.entries import Entries, LogId
 from raft.errors import Drop, NotLeader, ProposalDropped
@@ -334,7 +334,7 @@ class ReplicatedStateMachine:
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
         due = self._raft_server.next_timeout()
-        own = min(self._monitor.due, self._timekeeper.due)
+        own = min(self._monitor.due, self._timekeeper.due, self._proposals.due)
         if self._commands.pending or self._membership.due != inf:
             own = min(own, self._outbox.due, self._commands.due, self._membership.due)
         return due if own == inf or (due is not None and due <= own) else own
@@ -349,6 +349,8 @@ class ReplicatedStateMachine:
             self._monitor.step(self._log_tasks.applied, now)
         if self._timekeeper.due <= now:
             self._timekeeper.handle_timeout(now)
+        if self._proposals.due <= now:
+            self._proposals.handle_timeout(now)
         commands, membership, outbox = self._commands, self._membership, self._outbox
         if commands.pending or commands.registration is not None or membership.due != inf:
             commands.handle_timeout(self.raft, now)
@@ -599,7 +601,7 @@ class ReplicatedStateMachine:
 
         Only the leader accepts this call, and the request is neither forwarded nor retried. The
         client may resend the request to the same leader or a later leader, and the command is still
-        executed at most once.
+        executed at most once. The request ends within `Settings.request_timeout`.
 
         Args:
             request: The request, as `raft.sessions` encodes it.
@@ -628,7 +630,7 @@ class ReplicatedStateMachine:
                 raise _too_many("the snapshot is still being restored")
         entry = self.raft.propose(request_entry(request, milliseconds(now)), now)
         self._number = number = self._number + 1
-        self._proposals.pending[entry.term, entry.index] = (number, context)
+        self._proposals.add(entry, number, context, now + self.settings.request_timeout)
         return number
 
     def propose_internal(self, command: bytes, now: float) -> LogId:
@@ -670,7 +672,7 @@ class ReplicatedStateMachine:
         """Hold back the activation of versions in the whole cluster, or allow it again.
 
         While activation is held, servers can be upgraded and can return to the previous release.
-        Only the leader accepts this call.
+        Only the leader accepts this call. The request ends within `Settings.request_timeout`.
 
         Returns:
             The request number.
@@ -685,7 +687,7 @@ class ReplicatedStateMachine:
             raise self._monitor.not_serving()
         entry = self.raft.propose(control_entry(HOLD, self.control.hold_generation + 1, held), now)
         number = self._next_number()
-        self._proposals.pending[entry.term, entry.index] = (number, context)
+        self._proposals.add(entry, number, context, now + self.settings.request_timeout)
         return number
 
     def add_server(
@@ -791,8 +793,8 @@ class ReplicatedStateMachine:
 
     def _clock(self, now: float) -> float:
         """Advance `self.now` to `now`, but never backwards; return the resulting time."""
-        if type(now) is not float or not self.now <= now <= TIME_MAX:
-            now = max(self.now, check_time(now))
+        if type(now) is not float or not self.now <= now <= TIME_MAX or now - self.now >= JUMP_MIN:
+            now = later_time(self.now, now)
         self.now = now
         return now
 

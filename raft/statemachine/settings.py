@@ -44,8 +44,7 @@ class Settings:
         snapshot_bytes: Take a snapshot once this many bytes of entries have been applied since the
             last snapshot, regardless of the number of entries. This setting limits the growth of
             the log in memory.
-        request_timeout: Seconds for which a command passed to `ReplicatedStateMachine.submit` is
-            retried before the request fails.
+        request_timeout: Seconds after which a `submit`, `execute` or `hold_versions` request fails.
         membership_timeout: Seconds after which an `add_server` or `remove_server` request fails.
             A timeout of 600 is extended while a new server makes progress. Any other value
             limits the whole request.

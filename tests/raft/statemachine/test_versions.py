@@ -343,6 +343,7 @@ def test_a_server_that_differs_from_the_majority_stops_serving_and_keeps_voting(
     (mismatch,) = cluster.events(DigestMismatch, at="n2")
     assert (mismatch.name, mismatch.server) == (NAME, odd)
     assert "differs from the majority's" in cluster.request(odd, "query", b"").reason
+    assert cluster.request(odd, "submit", b"x").code == "diverged"
     assert cluster.leading() != odd
     cluster.crash("n2")
     healthy = "n3" if odd == "n1" else "n1"

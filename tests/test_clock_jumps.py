@@ -1,0 +1,55 @@
+"""Each state machine warns if its calls mix Unix time and monotonic time."""
+
+import warnings
+from random import Random
+
+import pytest
+
+import memberlist
+import serfevents
+from raft import Raft
+from raft.groups import Groups
+from raft.statemachine import InlineStateMachine
+from tests.raft.statemachine.support import Ledger
+
+UNIX, MONOTONIC, YEAR = 1_800_000_000.0, 5000.0, 365 * 86400.0
+
+
+def groups(now):
+    machine = Groups()
+    machine.handle_timeout(now)
+    return machine
+
+
+MACHINES = {
+    "Raft": lambda now: Raft("a", rng=Random(1), now=now),
+    "InlineStateMachine": lambda now: InlineStateMachine(Ledger(), "a", rng=Random(1), now=now),
+    "Groups": groups,
+    "Memberlist": lambda now: memberlist.Memberlist(
+        "a", ("10.0.0.1", 7946), memberlist.Config.lan(), rng=Random(1), now=now
+    ),
+    "SerfEvents": lambda now: serfevents.SerfEvents(
+        "a", ("10.0.0.1", 7946), rng=Random(1), now=now
+    ),
+}
+pytestmark = pytest.mark.parametrize("make", MACHINES.values(), ids=MACHINES)
+
+
+@pytest.mark.parametrize(("usual", "other"), [(MONOTONIC, UNIX), (UNIX, MONOTONIC)])
+@pytest.mark.parametrize("kind", [float, int])
+def test_a_call_with_another_clock_warns_before_the_time_changes(make, usual, other, kind):
+    machine = make(usual)
+    with warnings.catch_warnings(action="error"):
+        with pytest.raises(RuntimeWarning, match="pass the same clock"):
+            machine.handle_timeout(kind(other))
+        machine.handle_timeout(usual + 1)
+
+
+@pytest.mark.parametrize(
+    "times", [(0, UNIX, UNIX + 1), (0.0, 0.0, UNIX), (UNIX, 0.0), (MONOTONIC, 20 * YEAR)]
+)
+def test_zero_and_long_pauses_do_not_warn(make, times):
+    machine = make(times[0])
+    with warnings.catch_warnings(action="error"):
+        for now in times[1:]:
+            machine.handle_timeout(now)
