@@ -49,8 +49,8 @@ class Copy:
     def __init__(self, owner: str, generation: int) -> None:
         self.stamp = Stamp(owner, generation, 0, 0, 0)
         self.hash = 0
-        self.floor = 0
-        self.replaced: tuple[int, ...] = ()
+        self.floor = 0  # the highest version of a discarded tombstone
+        self.replaced: tuple[int, ...] = ()  # the owner's earlier generations
         self.entries: dict[str, Entry] = {}
         self._values: Mapping[str, bytes] | None = None
 

@@ -156,6 +156,7 @@ class StateGossip:
         return hash64(f"{core.rng.getrandbits(64)} {core.now!r}".encode() + salt) | 1
 
     def _heard_of_self(self, heard: Stamp) -> None:
+        """Supersede a stamp of this member that an earlier process wrote, and spread the proof."""
         own = self._own()
         stamp = own.stamp._replace(version=own.stamp.version + 1)
         if heard.generation == stamp.generation:
@@ -304,6 +305,7 @@ class StateGossip:
     # --- rumours
 
     def _spread(self, owner: str, since: int) -> None:
+        """Queue the owner's one rumour, which also covers an earlier one that was never sent."""
         queued = self._rumours.get(owner)
         if queued is not None and not queued.sent:
             since = min(since, queued.since)
@@ -442,6 +444,10 @@ class StateGossip:
         return not excess
 
     def _may_be_newer(self, sender: str, stamp: Stamp) -> bool:
+        """Compare `stamp` with the last known one, and report contradictions to the owner.
+
+        An unknown generation may be newer: only its delta shows which generations it replaces.
+        """
         copy, last = self.copies.get(stamp.owner), self.copies.last_stamp(stamp.owner)
         if last is None:
             return True
@@ -452,7 +458,7 @@ class StateGossip:
             return not is_old
         if stamp == last:
             return copy is None
-        if stamp.version == last.version:
+        if stamp.version == last.version:  # two states with one version
             self._report_reuse(stamp)
         elif stamp.version < last.version and sender == stamp.owner:
             self._report(last)
@@ -470,6 +476,7 @@ class StateGossip:
             self._send(sender, encode_request(core.name, wants), is_response=True)
 
     def _encode_wanted(self, want: Want) -> bytes | None:
+        """Return the delta for a requester; None without a copy that it could accept."""
         owner, generation, since = want
         if (copy := self.copies.get(owner)) is None:
             return None

@@ -5,6 +5,14 @@ after them does not time out. A response is identified by its hash, so an interr
 resumes from any peer that has the same bytes. Nothing here retries: rumours and anti-entropy offer
 a missing state again.
 
+Invariants of `Downloads`:
+
+- An offered owner is in `queued` or `asked` of exactly one source, so no state is fetched twice at
+  the same time.
+- A source is active or waiting. At most `TRANSFERS_MAX` are active, and none waits for a free slot.
+- An active source has a request in flight. Its end, even by timeout, starts the next request.
+- Pieces are joined only if they have one hash, and are decoded only if the whole matches it.
+
 Source: RFC 6817 (LEDBAT) for the delay target.
 """
 

@@ -3,6 +3,21 @@
 Every frame of a managed host carries a random disk ID. A replica stores the ID in each peer's first
 frame, passes it on to the other members, and ignores that peer with any other ID. A host that is
 asked for a replica that it does not run answers `Missing`.
+
+Raft is safe only if a server ID never forgets a vote or an acknowledged entry. A repeated `create`
+can start an initial replica's ID on an empty disk, so this module keeps these invariants:
+
+1. A host's disk ID is durable before any frame carries it (`Batches.set_disk`). A changed ID
+   therefore proves a lost disk, not a restart.
+2. The first ID that a replica records for a peer is never replaced, whether the peer or another
+   member supplied it.
+3. A Raft message whose ID differs from the recorded one never reaches `Raft`.
+4. A peer is reported as lost only on the evidence of its own host's frame. Another member's
+   contrary record, or its doubt, causes only a `Probe`.
+5. A managed replica fails once a peer has recorded another ID for it.
+
+Nothing is checked for a frame without an ID, or for a peer without a record. Unmanaged hosts and
+groups with `reuse_ids` record nothing.
 """
 
 from __future__ import annotations
@@ -22,8 +37,9 @@ from raft.groups.outputs import ReplicaMissing
 from raft.groups.replicas import Replicas
 
 _LOST: Final = "its host has lost its disk"
+#: Takes the place of an ID in a `Disks` notice, and asks the receiver to probe that server.
 _DOUBTED: Final = "?"
-#: In election timeouts.
+#: The election timeouts between two such requests of one replica.
 _DOUBT_INTERVAL: Final = 10
 
 
@@ -40,6 +56,7 @@ class DiskChecks(Generic[M]):
         if disk and group.record.disks.get(source) != disk:
             if not self.is_known(group, source, disk, now):
                 return False
+            # A new replica has no configuration yet, and knows only the server that invited it.
             is_peer = source in group.raft.configuration.members or source == group.record.inviter
             if is_peer and self._learn(group, {source: disk}):
                 group.share_disks(group.raft.configuration.members, {source: disk})
@@ -58,6 +75,10 @@ class DiskChecks(Generic[M]):
         return False
 
     def on_missing(self, group: Group[M], notice: Missing, disk: str, now: float) -> None:
+        """Report an absent replica, unless it may still be waiting for its invitation.
+
+        A voter without a mark has had a log. If its host has never seen it, the disk was lost.
+        """
         server, configuration = notice.source, group.raft.configuration
         known = group.record.disks.get(server)
         is_established = server in configuration.voters and server not in marked(
@@ -69,6 +90,7 @@ class DiskChecks(Generic[M]):
             self._report(group, server, notice.reason, disk, now)
 
     def on_disks(self, group: Group[M], notice: Disks, now: float) -> None:
+        """Merge a peer's records with this replica's (invariants 2, 4 and 5)."""
         disks, own = dict(zip(notice.servers, notice.disks, strict=False)), self._batches.disk
         if disks.pop(group.id, own) != own and self._replicas.is_managed:
             error = StoredInvalid(
@@ -90,7 +112,7 @@ class DiskChecks(Generic[M]):
         # Only `create` can start a removed replica again, and only an initial one.
         merged = {
             server: disk
-            for server, disk in {**disks, **known}.items()
+            for server, disk in {**disks, **known}.items()  # A known ID wins.
             if rank(server)[1] == 1 or not group.view.excludes(server, group.cluster_id)
         }
         if merged.keys() <= known.keys() or len(merged) > NAMES_MAX:
@@ -100,6 +122,7 @@ class DiskChecks(Generic[M]):
         return True
 
     def _report(self, group: Group[M], server: str, reason: str, disk: str, now: float) -> None:
+        """Emit `ReplicaMissing` when a member's reason changes, and spread the doubt of a loss."""
         members = group.raft.configuration.members
         if server not in members:
             return
@@ -126,6 +149,7 @@ class DiskChecks(Generic[M]):
                         self._probe(group, server)
 
     def _probe(self, group: Group[M], server: str) -> None:
+        """Prompt a frame from the server's host, which carries its current ID."""
         self._batches.notify(
             Probe(group.name, server, group.id, group.cluster_id, group.view.index)
         )
