@@ -87,6 +87,19 @@ class Cluster(Checks):
         The test can put files there before `run`, and read the program's files afterwards. The
         directory is deleted when the test function returns.
 
+        A copied file has the simulation's start time, and a file that a power cut changes has the
+        time of the cut. A change by C code other than SQLite is dated when Python first sees it.
+        Reads do not update `st_atime`, nor `os.chmod` and `os.rename` `st_ctime`. Timestamps are
+        real outside the hosts' directories, in `st_birthtime`, and in `DirEntry.stat`, whose
+        `st_mtime` is virtual only until the file changes after `os.scandir`.
+
+        SQLite retries only the statement that found the database locked, which may repeat
+        user-defined functions and trace callbacks. It does not wait in `PRAGMA wal_checkpoint`, in
+        the commits caused by `isolation_level`, `autocommit` or fetching `RETURNING` rows, or on a
+        cursor from `sqlite3.Cursor(connection)` or a factory that is not a class.
+        `Connection.backup`, and a connection whose factory is not a class, wait in real time while
+        the holder cannot run.
+
         Raises:
             ValueError: There is no host with this name.
         """
