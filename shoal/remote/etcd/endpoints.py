@@ -222,7 +222,7 @@ class Endpoints:
             OutcomeUnknown: The request cannot be retried safely, and may have been applied.
         """
         now = time.monotonic if is_inline() else asyncio.get_running_loop().time
-        until, is_sent, has_failed = now() + self.timeout, False, False
+        until, is_sent = now() + self.timeout, False
         write_time = WRITE_TIME if len(request) < LARGE_WRITE else self.timeout
         limit = ATTEMPT_TIME if is_repeatable else write_time
         while (left := until - now()) > 0:
@@ -232,13 +232,11 @@ class Endpoints:
                 await self._store.run(self.connect(left))
                 continue
             try:
-                attempt = (
+                response = await (
                     self._call_long(link, method, request, min(left, limit))
                     if limit > WRITE_TIME
                     else link.call(method, request, min(left, limit))
                 )
-                # The main thread has its own connection, which no probe has verified.
-                response = await (self._store.run(attempt) if has_failed else attempt)
             except RpcError as error:
                 is_expired = self._login is not None and is_token_error(error.text)
                 if _NO_SPACE in error.text and not is_repeatable:
@@ -246,7 +244,6 @@ class Endpoints:
                     raise NoSpace(text) from None
                 if not is_expired and _is_rejection(error, request):
                     raise
-                has_failed = True
                 self.fail(link, error)
                 if error.is_sent and not is_expired and not error.text.startswith(_NOT_PROPOSED):
                     is_sent = True
@@ -297,7 +294,7 @@ class Endpoints:
         Call this method on Shoal's background I/O thread.
 
         Raises:
-            Refused: etcd has rejected the credentials, or requires credentials and none were given.
+            Refused: The credentials are wrong or missing, or gRPC is unusable after a fork.
         """
         now = asyncio.get_running_loop().time
         until = now() + timeout
@@ -318,19 +315,18 @@ class Endpoints:
     async def _try_all(self) -> Refused | None:
         """Try each endpoint at most once, and make the first healthy endpoint the current one.
 
-        Return a `Refused` error if etcd rejects the credentials, or requires credentials and none
-        were given. Otherwise return None.
+        Return the `Refused` error that `connect` must raise, if any.
         """
         for _ in self._addresses:
             address = self._addresses[self._next % len(self._addresses)]
-            link = Link(address, self._channel(address))
             try:
+                link = Link(address, self._channel(address))
                 await self._verify(link)
             except RpcError as error:
                 self._errors[address] = error.text
                 self._next += 1
-                if error.is_sent:  # otherwise there is no connection, and gRPC keeps dialling
-                    self._channels.pop(address, link.channel).close()
+                # A new channel resolves the name again; gRPC would wait 30 seconds.
+                self._channels.pop(address, link.channel).close()
                 if error.code == "DEADLINE_EXCEEDED":
                     self._errors[address] = "no response in time, or the member has no quorum"
                     self._probe_time = min(1.25 * self._probe_time, LOGIN_TIME)
