@@ -22,7 +22,7 @@ def server(*, servers: int = 1, **flags: Any) -> AbstractContextManager[RunningS
 
     Raises:
         ValueError: A flag is invalid.
-        ImportError: The extra `shoal[etcd]` is not installed.
+        ImportError: The extra `etcd` is not installed.
     """
     texts = {name.replace("-", "_"): str(value) for name, value in flags.items()}
     return run_server("etcd", servers, texts)

@@ -35,7 +35,10 @@ def needs_extra(scheme: str, extra: str) -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as error:
-        text = f"{scheme} needs the module {error.name}: pip install 'shoal[{extra}]'"
+        text = (
+            f"{scheme} needs the module {error.name}: install Shoal with the extra {extra} "
+            f"(in a checkout: pip install '.[{extra}]')"
+        )
         raise MissingExtra(text) from error
 
 

@@ -103,7 +103,7 @@ def test_a_missing_extra_is_named(monkeypatch):
     monkeypatch.setitem(sys.modules, "grpc", None)
     monkeypatch.delitem(sys.modules, "shoal.remote.etcd.grpc_channel", raising=False)
 
-    with pytest.raises(ImportError, match=r"shoal\[etcd-client\]"):
+    with pytest.raises(ImportError, match=r"pip install '\.\[etcd-client\]'"):
         shoal.connect("etcd://db")
 
 

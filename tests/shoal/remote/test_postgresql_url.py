@@ -69,7 +69,7 @@ def test_a_missing_driver_names_the_extra(monkeypatch):
     for name in ("backend", "connection"):
         monkeypatch.delitem(sys.modules, f"shoal.remote.postgresql.{name}", raising=False)
 
-    with pytest.raises(ImportError, match=r"pip install 'shoal\[postgresql\]'"):
+    with pytest.raises(ImportError, match=r"pip install '\.\[postgresql\]'"):
         shoal.connect("postgresql://db")
 
 
