@@ -40,6 +40,8 @@ True
 "'web/port' is at revision 2, not 1"
 >>> [event.entry.value for event in store.changes_since(0)]
 [b'80', b'81']
+
+`PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
 from __future__ import annotations

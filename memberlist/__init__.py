@@ -37,6 +37,8 @@ In this example, member `b` joins member `a` on a simulated network:
 >>> cluster.run(1.0)
 >>> [node.name for node in cluster.machine("a").members]
 ['a', 'b']
+
+`PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
 from __future__ import annotations

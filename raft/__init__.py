@@ -56,6 +56,8 @@ a simulator.
 LogId(term=2, index=3)
 >>> list(run())  # index 1 is the configuration, and index 2 is the leader's no-op entry
 [(3, b'set x 1')]
+
+`PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
 from __future__ import annotations

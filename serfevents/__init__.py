@@ -52,6 +52,8 @@ In this example, member `a` fires an event, and the code passes the broadcast to
 ...     if isinstance(output, UserEventReceived):
 ...         print(output.name, output.payload)
 deploy b'v1.2.3'
+
+`PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
 from __future__ import annotations

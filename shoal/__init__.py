@@ -10,6 +10,8 @@ existing Shoal cluster, etcd or PostgreSQL. `shoal.sync` has blocking versions.
         await node.put("config", b"v2")
         async with node.lock("cron") as lock:
             print(lock.fencing)
+
+`PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
 from __future__ import annotations

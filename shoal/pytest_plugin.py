@@ -7,6 +7,8 @@ pytest loads this plugin automatically. A marker with the fixture's name passes 
         shoal_etcd.servers[0].stop()
 
 Markers on a test, its class and its module are merged, and the closest one takes precedence.
+
+`PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
 # Every pytest run imports this module, so it imports nothing from Shoal until a fixture is used.
@@ -29,19 +31,6 @@ _FIXTURES = {
     "shoal_etcd": ("etcd", "etcd's flags"),
     "shoal_zookeeper": ("zookeeper", "keys of zoo.cfg"),
 }
-
-_PACKAGES = ("kvstore", "memberlist", "raft", "serfevents", "shoal", "vivaldi")
-
-
-def pytest_addoption(pluginmanager: pytest.PytestPluginManager) -> None:
-    """Exempt Shoal from assertion rewriting, which would recompile it on import.
-
-    pytest rewrites every package of a distribution that has a plugin, and has no public opt-out
-    except a word in each module's docstring.
-    """
-    hook = getattr(pluginmanager, "rewrite_hook", None)
-    getattr(hook, "_must_rewrite", set()).difference_update(_PACKAGES)
-    getattr(hook, "_marked_for_rewrite_cache", {}).clear()
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -37,6 +37,8 @@ confidence band: a range that is likely to contain the true round trip time.
 ...     bob_now = bob.update("alice", alice_now, 0.040)
 >>> f"{alice.distance_to(bob_now):.2f} seconds"
 '0.04 seconds'
+
+`PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
 from __future__ import annotations

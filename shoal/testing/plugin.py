@@ -2,6 +2,8 @@
 
 The plugin adds command-line options. At the end of the pytest run, the plugin prints the summary of
 seeds and faults for each simulated test that passed.
+
+`PYTEST_DONT_REWRITE`: a program may import this module before it starts pytest.
 """
 
 from __future__ import annotations

@@ -9,6 +9,7 @@ import tomllib
 import pytest
 
 from tests.manual import ROOT, blocks, page
+from tests.support.source import PACKAGES
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -22,14 +23,14 @@ def run(tmp_path):
     metadata.mkdir()
     (metadata / "METADATA").write_text("Name: shoal\nVersion: 0\n")
     (metadata / "entry_points.txt").write_text(f"[pytest11]\n{name} = {module}\n")
-    (metadata / "RECORD").write_text("shoal/__init__.py,,\nraft/__init__.py,,\n")
-    (tmp_path / "shoal").symlink_to(ROOT / "shoal")
-    (tmp_path / "raft").symlink_to(ROOT / "raft")
+    (metadata / "RECORD").write_text("".join(f"{each}/__init__.py,,\n" for each in PACKAGES))
+    for each in PACKAGES:
+        (tmp_path / each).symlink_to(ROOT / each)
 
-    def run(source, *arguments, **variables):
+    def run(source, *arguments, command=("-m", "pytest", "-q", "--strict-markers"), **variables):
         (tmp_path / "test_it.py").write_text(source)
         done = subprocess.run(
-            [sys.executable, "-m", "pytest", "-q", "--strict-markers", "test_it.py", *arguments],
+            [sys.executable, *command, "test_it.py", *arguments],
             cwd=tmp_path,
             env=os.environ | variables,
             capture_output=True,
@@ -65,18 +66,31 @@ def test_light():
     packages = ("shoal", "raft", "memberlist", "kvstore")
     loaded = {name for name in sys.modules if name.startswith(packages)}
     assert loaded == {"shoal", "shoal.compat", "shoal.compat.aliases", "shoal.pytest_plugin"}
-
-def test_not_rewritten():
-    import raft.raft, shoal.errors
-    assert "@pytest_ar" not in vars(raft.raft) | vars(shoal.errors)
-    assert "@pytest_ar" in globals()
 """
 
 
-def test_an_unused_plugin_loads_no_server_and_recompiles_nothing(run):
+def test_an_unused_plugin_loads_no_server(run):
     output = run(LIGHT)
 
-    assert "2 passed" in output, output
+    assert "1 passed" in output, output
+
+
+STRICT = f"""
+import {", ".join(PACKAGES)}, shoal.pytest_plugin, shoal.testing.plugin
+import pytest
+
+def test_nothing():
+    pass
+
+if __name__ == "__main__":
+    pytest.main(["-Werror", "-pshoal.pytest_plugin", "-pshoal.testing.plugin", __file__])
+"""
+
+
+def test_packages_that_were_imported_before_pytest_cause_no_warning(run):
+    output = run(STRICT, command=())
+
+    assert "1 passed" in output, output
 
 
 MARKED = """
@@ -115,4 +129,4 @@ def test_markers_merge_under_gevent_and_mistakes_are_named(run, tmp_path):
 
     assert re.search(r"2 passed.*2 errors", output), output
     assert "takes only keyword arguments" in output
-    assert "needs the module aiohttp: pip install 'shoal[consul]'" in output
+    assert re.search(r"needs the module aiohttp: .* pip install '\.\[consul\]'", output)

@@ -13,8 +13,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-import time_machine
-
 from shoal.testing.patches.state import Running, replacing
 from shoal.testing.sim.process import EPOCH, HERE
 from shoal.testing.sim.thread import current
@@ -30,8 +28,17 @@ def wall_clock() -> Iterator[None]:
 
     Threads outside the simulation still get the real time.
     """
+    # pytest warns if a plugin's package, such as this one, was imported before pytest started.
+    import time_machine  # noqa: PLC0415
+
+    def time_ns() -> int:
+        here = HERE.get()
+        if here is None:
+            return time_machine.escape_hatch.time.time_ns()
+        return EPOCH * 10**9 + round((_monotonic() + here.process.clock) * 1e9)
+
     with time_machine.travel(EPOCH, tick=False) as traveller:
-        traveller.time_ns = _time_ns  # type: ignore[method-assign]
+        traveller.time_ns = time_ns  # type: ignore[method-assign]
         yield
 
 
@@ -47,13 +54,6 @@ def _monotonic() -> float:
     if here.looks >= LOOKS:
         here.busy_until = now + LOOKS * 1e-6
     return now
-
-
-def _time_ns() -> int:
-    here = HERE.get()
-    if here is None:
-        return time_machine.escape_hatch.time.time_ns()
-    return EPOCH * 10**9 + round((_monotonic() + here.process.clock) * 1e9)
 
 
 def _monotonic_ns() -> int:
