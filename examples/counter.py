@@ -13,6 +13,8 @@ class Tally:
 
     def apply(self, _: int, command: bytes) -> bytes:
         """Add an amount, and return the new total to the client."""
+        if not command.isdigit() or len(command) > 9:
+            return b"bad command"  # An exception would stop every server.
         self.total += int(command)
         return b"%d" % self.total
 

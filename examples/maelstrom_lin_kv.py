@@ -3,7 +3,7 @@
 
     maelstrom test -w lin-kv --bin examples/maelstrom_lin_kv.py --node-count 3 --concurrency 2n
 
-Maelstrom's nodes have no disk and are never restarted, so the node has no storage. For brevity,
+Maelstrom's nodes have no disk and are never restarted, so the log is in memory. For brevity,
 reads go through the log like writes; `zeromq_sqlite.py` uses `query` instead.
 """
 
@@ -13,7 +13,7 @@ from select import select
 from time import monotonic
 from typing import Any
 
-from raft.statemachine import InlineStateMachine, RequestFailed, pump
+from raft.statemachine import InlineStateMachine, MemoryStorage, RequestFailed
 
 
 class Registers:
@@ -25,6 +25,8 @@ class Registers:
     def apply(self, _: int, command: bytes) -> bytes:
         """Execute a `read`, `write` or `cas` request, and return the body of its response."""
         body = json.loads(command)["body"]
+        if body["type"] not in ("read", "write", "cas") or "key" not in body:
+            return b'{"type": "error", "code": 12}'  # An exception would stop every node.
         kind, old = body["type"], self.values.get(key := json.dumps(body["key"]))
         if kind != "write" and (key not in self.values or old != body.get("from", old)):
             return b'{"type": "error", "code": %d}' % (22 if key in self.values else 20)
@@ -49,7 +51,14 @@ def send(to: str, **body: Any) -> None:
 stdin = open(0, "rb", buffering=0)  # noqa: SIM115  # unbuffered, so that `select` sees every line
 init = json.loads(stdin.readline())
 voters = init["body"]["node_ids"]
-node = InlineStateMachine(Registers(), init["dest"], rng=Random(), now=monotonic(), initial=voters)
+node = InlineStateMachine(
+    Registers(),
+    init["dest"],
+    storage=MemoryStorage(),
+    initial=voters,
+    rng=Random(),
+    now=monotonic(),
+)
 send(init["src"], type="init_ok", in_reply_to=init["body"]["msg_id"])
 # Wake at least every 10 ms for the timers, and stop at the end of the input.
 while (line := stdin.readline() if select([stdin], [], [], 0.01)[0] else None) != b"":
@@ -57,7 +66,7 @@ while (line := stdin.readline() if select([stdin], [], [], 0.01)[0] else None) !
         node.receive(bytes.fromhex(message["body"]["data"]), monotonic())
     elif line:
         node.submit(line, monotonic(), context=message)
-    for end in pump(node, monotonic(), lambda to, raw: send(to, type="raft", data=raw.hex()), None):
+    for end in node.pump(monotonic(), lambda to, raw: send(to, type="raft", data=raw.hex())):
         # Error 0 tells Maelstrom that the outcome is unknown.
         result = '{"type": "error", "code": 0}' if isinstance(end, RequestFailed) else end.result
         send(end.context["src"], in_reply_to=end.context["body"]["msg_id"], **json.loads(result))

@@ -5,7 +5,7 @@ A list is the network, the disks are simulated, and the clock is a loop variable
 
 from random import Random
 
-from raft.statemachine import InlineStateMachine, RequestCompleted
+from raft.statemachine import InlineStateMachine, RequestFailed
 from raft.testing import SimulatedDisk
 from raft.wal import WalStorage
 
@@ -14,6 +14,8 @@ class Total:
     value = 0
 
     def apply(self, _index: int, command: bytes) -> bytes:
+        if not command.isdigit() or len(command) > 9:
+            return b"bad command"  # An exception would stop every server.
         self.value += int(command)
         return self.snapshot()
 
@@ -47,8 +49,11 @@ def add(name: str, amount: int, now: float) -> None:
                 servers[to].receive(data, now)
         for server in servers.values():
             for outcome in server.pump(now, lambda to, data: network.append((to, data))):
-                total = int(outcome.result) if isinstance(outcome, RequestCompleted) else outcome
-                print(f"{name} adds {amount} while {server.raft.leader} leads: total {total}")
+                if isinstance(outcome, RequestFailed):
+                    print(f"{name} failed to add {amount}: {outcome.reason}")
+                else:
+                    leader, total = server.raft.leader, outcome.result.decode()
+                    print(f"{name} adds {amount} while {leader} leads: total {total}")
 
 
 for name in disks:

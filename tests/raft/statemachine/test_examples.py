@@ -160,6 +160,7 @@ def test_the_maelstrom_node_is_linearizable_when_the_leader_is_killed():
         maelstrom = Maelstrom(stack, names)
         clients = Clients(maelstrom.call, [Read, Write, CompareAndSet])
         clients.run(names, 20)
+        assert maelstrom.send("n0", type="read").get(timeout=STEP_TIMEOUT)["code"] == 12  # no key
         leader = max(names, key=maelstrom.sent.get)
         names.remove(leader)
 
