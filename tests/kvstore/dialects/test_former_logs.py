@@ -14,7 +14,7 @@ from kvstore.dialects import consul, etcd, zookeeper
 from kvstore.dialects.consul import Consul
 from tests.manual import page
 
-MANUAL = page("reference/kvstore.md")
+MANUAL = page("reference/old-releases.md")
 
 #: Entries of commit 320344f: a key is written, locked, written by a non-holder, and unlocked.
 LOCKED = """
