@@ -37,12 +37,15 @@ A server may also be configured to bootstrap with only a majority of `expect` se
 ZooKeeper do. The three rules hold for any number of servers in a promise, and any two majorities of
 `expect` servers intersect.
 
+A promise also names the backup from which the cluster starts, if any. Servers with different
+backups therefore never make the same promise.
+
 Source: Consul's `bootstrap_expect` for the requirements; Paxos Made Simple (2001) for ballots.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from hashlib import blake2b
 
 import msgpack
@@ -59,16 +62,22 @@ class Promise:
     Attributes:
         ballot: The ballot number, as in Paxos. Each new promise by a server has a higher number.
         servers: The sorted IDs of the initial voters, including this server.
+        backup: The digest of the backup from which the cluster starts; "" if it starts empty.
     """
 
     ballot: int
     servers: tuple[str, ...]
+    backup: str = ""
 
     @property
     def cluster(self) -> str:
         """The ID of the cluster that this promise would bootstrap: a hash of the promise."""
         text = " ".join((str(self.ballot), *self.servers))
-        return blake2b(text.encode(), digest_size=8).hexdigest()
+        return blake2b(text.encode(), digest_size=8, key=self.backup.encode()).hexdigest()
+
+    def fields(self) -> tuple[object, ...]:
+        """Return the stored form, which Shoal 0.6 can read unless there is a backup."""
+        return (self.ballot, self.servers, *filter(None, [self.backup]))
 
 
 @frozen
@@ -93,24 +102,28 @@ class BootstrapState:
         return self.promises[-1] if self.promises else None
 
     @property
+    def kept_promise(self) -> Promise:
+        """The promise whose cluster this server bootstraps, if `founds` is true."""
+        return next(promise for promise in self.promises if promise.cluster == self.cluster)
+
+    @property
     def founders(self) -> tuple[str, ...]:
         """The IDs of the initial voters; () if this server joined an existing cluster."""
-        if not self.founds:
-            return ()
-        return next(promise.servers for promise in self.promises if promise.cluster == self.cluster)
+        return self.kept_promise.servers if self.founds else ()
 
     def describe(self, expect: int, *, is_led: bool, has_regressed: bool = False) -> Peer:
         """Return what the server announces. `is_led`: whether its cluster has had a leader."""
         own = Peer(self.id, server_name(self.id), expect, Stage.NEW)
         if (promise := self.promise) is not None:
             own = own._replace(stage=Stage.PROMISED, cluster=promise.cluster, ballot=promise.ballot)
+            own = own._replace(backup="" if self.cluster else promise.backup)
         if self.cluster:
             stage = Stage.MEMBER if is_led else Stage.BOOTSTRAPPING
             own = own._replace(stage=stage, cluster=self.cluster)
         return own._replace(stage=Stage.REGRESSED) if has_regressed else own
 
     def encode(self) -> bytes:
-        promises = tuple((promise.ballot, promise.servers) for promise in self.promises)
+        promises = tuple(promise.fields() for promise in self.promises)
         return bytes(msgpack.packb((self.id, promises, self.cluster, self.founds)))
 
     @classmethod
@@ -125,6 +138,7 @@ def next_bootstrap_state(
     servers: Mapping[str, Peer],
     *,
     accept_majority: bool = False,
+    backup: Callable[[], str | None] = str,
 ) -> BootstrapState | None:
     """Return the next bootstrap state that a server must persist, or None if nothing changes.
 
@@ -134,16 +148,18 @@ def next_bootstrap_state(
             existing cluster.
         servers: All known servers by ID, including this server.
         accept_majority: Whether a majority of `expect` servers is enough.
+        backup: Returns the digest of this server's backup: "" without one, and None if it is
+            unusable. It is called only if enough new servers are present.
     """
     if state.cluster or not expect:
         return None
     if is_bootstrapped(servers):
         return None  # the existing cluster's leader adds this server
-    found = _complete(state, servers)
+    found = _complete(state, servers, backup)
     if found is not None:
         return evolve(state, cluster=found.cluster, founds=True)
     minimum = expect // 2 + 1 if accept_majority else expect
-    promise = _next_promise(state, expect, minimum, servers)
+    promise = _next_promise(state, expect, minimum, servers, backup)
     return None if promise is None else evolve(state, promises=(*state.promises, promise))
 
 
@@ -185,16 +201,13 @@ def missing_servers(
     return tuple(sorted(needed - {id_ for id_, peer in servers.items() if peer.is_alive}))
 
 
-def _complete(state: BootstrapState, servers: Mapping[str, Peer]) -> Promise | None:
+def _complete(
+    state: BootstrapState, servers: Mapping[str, Peer], backup: Callable[[], str | None]
+) -> Promise | None:
     """Return the promise whose cluster this server may bootstrap now (rule 2), or None."""
     last = state.promise
     if last is None:
         return None
-    present = [servers[id_] for id_ in last.servers if id_ in servers]
-    if len(present) == len(last.servers) and all(
-        server.cluster == last.cluster for server in present
-    ):
-        return last
     # A later promise can never complete if it includes a server that is bootstrapping an earlier
     # cluster.
     announced = {peer.id: peer.cluster for peer in _bootstrapping(servers)}
@@ -202,7 +215,9 @@ def _complete(state: BootstrapState, servers: Mapping[str, Peer]) -> Promise | N
         elsewhere = {id_ for id_, cluster in announced.items() if cluster == promise.cluster}
         if elsewhere and all(elsewhere & set(later.servers) for later in state.promises[at + 1 :]):
             return promise
-    return None
+    is_agreed = all(id_ in servers and servers[id_].cluster == last.cluster for id_ in last.servers)
+    # After a restart with another backup, the server makes a new promise instead.
+    return last if is_agreed and backup() == last.backup else None
 
 
 def _bootstrapping(servers: Mapping[str, Peer]) -> list[Peer]:
@@ -210,12 +225,16 @@ def _bootstrapping(servers: Mapping[str, Peer]) -> list[Peer]:
 
 
 def _next_promise(
-    state: BootstrapState, expect: int, minimum: int, servers: Mapping[str, Peer]
+    state: BootstrapState,
+    expect: int,
+    minimum: int,
+    servers: Mapping[str, Peer],
+    backup: Callable[[], str | None],
 ) -> Promise | None:
     present = _present(expect, servers)
     if state.id not in present or not minimum <= len(present) <= MEMBERS_MAX:
         return None
-    if not _keeps_majorities(state, present):
+    if not _keeps_majorities(state, present) or (digest := backup()) is None:
         return None
     last = state.promise
     ballot = 0 if last is None else last.ballot
@@ -224,13 +243,13 @@ def _next_promise(
     same = [
         other.ballot
         for other in others
-        if other.ballot > ballot and other.cluster == Promise(other.ballot, present).cluster
+        if other.ballot > ballot and other.cluster == Promise(other.ballot, present, digest).cluster
     ]
     if same:
-        return Promise(max(same), present)
-    if last is not None and last.servers == present:
+        return Promise(max(same), present, digest)
+    if last is not None and (last.servers, last.backup) == (present, digest):
         return None
-    return Promise(max([ballot, *(other.ballot for other in others)]) + 1, present)
+    return Promise(max([ballot, *(other.ballot for other in others)]) + 1, present, digest)
 
 
 def _present(expect: int, servers: Mapping[str, Peer]) -> tuple[str, ...]:

@@ -2,21 +2,26 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable
 from typing import Final
 
 from attrs import evolve, frozen
 
 from raft.arguments import check_time, check_type
 from raft.discovery.autopilot import FORGOTTEN_AFTER, Autopilot
-from raft.discovery.bootstrap import BootstrapState, is_chosen, join_instead, next_bootstrap_state
+from raft.discovery.bootstrap import (
+    BootstrapState,
+    is_bootstrapped,
+    is_chosen,
+    join_instead,
+    next_bootstrap_state,
+)
 from raft.discovery.identity import Identity, check_storage, load_identity
 from raft.discovery.peers import Liveness, Peer, parse_announcement, server_name
 from raft.discovery.problems import Watchdog, find_problems
-from raft.errors import AlreadyBootstrapped, ProposalDropped
+from raft.discovery.restore import Restore
+from raft.errors import ProposalDropped
 from raft.membership.changes import MEMBERS_MAX
-from raft.membership.configuration import Configuration
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.state import MEMBERSHIP
 
@@ -51,12 +56,22 @@ class Discovery:
     Args:
         server: A server with `storage=`, and an ID from `server_id`.
         expect: The number of servers needed to form a cluster; 0 to only join an existing one.
+        backup: Returns the `Applier.backup` from which a new cluster starts, as bytes or chunks:
+            for example, `Path("backup").read_bytes`. All `expect` servers need the same one. It is
+            called only to form a cluster, and then more than once. If it raises, or the backup is
+            damaged, `update` reports a problem and retries.
 
     Raises:
         ValueError: The server has no storage, or its ID does not come from that storage.
     """
 
-    def __init__(self, server: ReplicatedStateMachine, *, expect: int) -> None:
+    def __init__(
+        self,
+        server: ReplicatedStateMachine,
+        *,
+        expect: int,
+        backup: Callable[[], bytes | Iterable[bytes]] | None = None,
+    ) -> None:
         check_type(server, ReplicatedStateMachine, "server")
         if type(expect) is not int or not 0 <= expect <= MEMBERS_MAX:
             raise ValueError(f"expect must be an integer from 0 to {MEMBERS_MAX}, not {expect!r}")
@@ -72,6 +87,7 @@ class Discovery:
         self._autopilot = Autopilot(
             server, confirm=self._confirm, may_vote=lambda id_, **_: server.may_promote(id_)
         )
+        self._restore = Restore(server, backup)
         self._is_led = False
         self._watchdog = Watchdog(server)
         self._due = server.now
@@ -85,7 +101,7 @@ class Discovery:
 
     @property
     def may_block(self) -> bool:
-        """Whether `update` may write to the storage. False once the server has joined a cluster."""
+        """Whether `update` may use the storage or the backup. False once the server has joined."""
         state, has_log = self._identity
         return not (has_log and state.cluster and state.cluster == self._server.raft.cluster_id)
 
@@ -102,7 +118,7 @@ class Discovery:
     ) -> list[Announce | DiscoveryProblem]:
         """Act on the servers' announcements. Call this method before each `server.pump`.
 
-        The call blocks while the storage saves a promise, and only then returns its `Announce`.
+        The call blocks while it reads the backup or saves a promise; see `may_block`.
 
         Args:
             alive: The latest announcement of each live server, as text or UTF-8. It may be out of
@@ -120,6 +136,7 @@ class Discovery:
             server.reload(evolve(raft.config, reuse_ids=True), now)
         self._is_led = self._is_led or raft.leader is not None or raft.commit_index > 1
         peers, problems = self._parse(announcements)
+        peers = self._restore.relevant(peers)
         self._bootstrap(peers, now)
         if raft.cluster_id:
             for id_ in self._unresponsive(peers):
@@ -131,6 +148,7 @@ class Discovery:
                 )
             self._autopilot.campaign_early(raft.cluster_id, peers, now)
             self._autopilot.reconcile(raft.cluster_id, peers, now)
+        problems += self._restore.problems(peers)
         problems += self._watchdog.check(self._identity.state, peers, now)
         problems += find_problems(raft, self._identity.state, peers)
         self._announcements = announcements
@@ -173,23 +191,26 @@ class Discovery:
                 identity.save(self._storage)
                 self._identity = identity
             own = state.describe(self._expect, is_led=self._is_led, has_regressed=raft.regressed)
+            if is_bootstrapped(peers):  # The cluster's leader may read only format 1.
+                own = own._replace(backup="")
             peers[raft.id] = own._replace(liveness=liveness)
-            state = self._next_state(state, peers)
+            state = self._next_state(state, peers, now)
         state = self._identity.state
         if state.founds and not raft.cluster_id and is_chosen(state, peers):
-            # If this server has already voted, the leader will send the log.
-            with suppress(AlreadyBootstrapped):
-                first = Configuration(voters=state.founders, cluster_id=state.cluster)
-                self._server.bootstrap(first, now)
+            self._restore.bootstrap(state, peers, now)
 
-    def _next_state(self, state: BootstrapState, peers: dict[str, Peer]) -> BootstrapState | None:
+    def _next_state(
+        self, state: BootstrapState, peers: dict[str, Peer], now: float
+    ) -> BootstrapState | None:
         # Only a chosen cluster sends Raft messages, so the ID that Raft has adopted is final.
         if cluster := self._server.raft.cluster_id:
             return (
                 None if cluster == state.cluster else evolve(state, cluster=cluster, founds=False)
             )
         if not state.cluster:
-            return next_bootstrap_state(state, self._expect, peers)
+            return next_bootstrap_state(
+                state, self._expect, peers, backup=lambda: self._restore.digest(now)
+            )
         return None if is_chosen(state, peers) else join_instead(state, peers)
 
     def _confirm(self, now: float) -> bool:

@@ -6,9 +6,11 @@ import re
 from enum import Enum, auto
 from typing import Final, NamedTuple
 
-# The first field is the format. The ID is last, because names may contain spaces.
+# The first field is the format. The ID is last, because names may contain spaces. Format 2 adds the
+# digest of a backup, and is used only where a server of Shoal 0.6 must not take part.
 _ANNOUNCEMENT: Final = re.compile(
-    rb"1 (\d{1,4}) ([a-z]{1,16}) ([^ ]{0,64}) (\d{1,15}) (.{1,255})", re.DOTALL
+    rb"(?:1|2 ([0-9a-f]{16})) (\d{1,4}) ([a-z]{1,16}) ([^ ]{0,64}) (\d{1,15}) (.{1,255})",
+    re.DOTALL,
 )
 _SIZE_MAX: Final = 512
 
@@ -45,6 +47,7 @@ class Peer(NamedTuple):
     cluster: str = ""  # that the server belongs to, or has promised to bootstrap
     ballot: int = 0  # of its latest promise
     liveness: Liveness = Liveness.ALIVE
+    backup: str = ""  # the digest of the backup in its latest promise
 
     @property
     def is_alive(self) -> bool:
@@ -52,7 +55,8 @@ class Peer(NamedTuple):
 
     @property
     def announcement(self) -> str:
-        return f"1 {self.expect} {self.stage.value} {self.cluster} {self.ballot} {self.id}"
+        start = f"2 {self.backup}" if self.backup else "1"
+        return f"{start} {self.expect} {self.stage.value} {self.cluster} {self.ballot} {self.id}"
 
 
 def parse_announcement(text: str | bytes, liveness: Liveness = Liveness.ALIVE) -> Peer | None:
@@ -62,9 +66,9 @@ def parse_announcement(text: str | bytes, liveness: Liveness = Liveness.ALIVE) -
         found = _ANNOUNCEMENT.fullmatch(text.encode() if isinstance(text, str) else text)
         if found is None:
             return None
-        expect, stage, cluster, ballot, id_ = (field.decode() for field in found.groups())
+        backup, expect, stage, cluster, ballot, id_ = (each.decode() for each in found.groups(b""))
         peer = Peer(
-            id_, server_name(id_), int(expect), Stage(stage), cluster, int(ballot), liveness
+            id_, server_name(id_), int(expect), Stage(stage), cluster, int(ballot), liveness, backup
         )
     except ValueError:
         return None

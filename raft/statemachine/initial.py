@@ -91,6 +91,19 @@ class InitialState:
         return chain([self.header(status.name, version, has_time=has_time)], chunks)
 
 
+class InitialBackup(InitialState):
+    """An initial state that must be a backup, so that damage cannot pass for a snapshot."""
+
+    def __init__(self, chunks: Iterable[bytes]) -> None:
+        super().__init__(chunks, 1, None)
+
+    def read(self) -> Iterator[bytes]:
+        chunks = super().read()
+        if self.backup is None:
+            raise ValueError("the data is damaged, or does not come from `Applier.backup`")
+        return chunks
+
+
 def first_state(
     initial: Configuration, state: bytes | Iterable[bytes] | None, index: int, version: int | None
 ) -> InitialState | None:

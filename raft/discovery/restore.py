@@ -1,0 +1,146 @@
+"""Reads the backup from which the first servers start a new cluster.
+
+A server reads its backup twice, so that it never holds all of it in memory: to put the digest into
+its promise, and to write its first snapshot.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from hashlib import sha256
+from math import inf
+from typing import Final
+
+from raft.discovery.bootstrap import BootstrapState, is_bootstrapped
+from raft.discovery.peers import Liveness, Peer, Stage
+from raft.membership.configuration import Configuration
+from raft.statemachine.initial import InitialBackup
+from raft.statemachine.machine import ReplicatedStateMachine
+from raft.statemachine.state import ReplicaStatus
+from raft.wal.streaming import SnapshotFiles
+
+#: Election timeouts between two attempts to read an unusable backup. The pause doubles up to this.
+_PAUSE_MAX: Final = 16
+#: Election timeouts for which a restarted server waits for a snapshot from a running cluster.
+_WAIT_FOR_LEADER: Final = 5
+_DIGITS: Final = 16
+
+
+class Restore:
+    """Gives a new cluster its first state: the backup that `read` returns, or none."""
+
+    def __init__(
+        self, server: ReplicatedStateMachine, read: Callable[[], bytes | Iterable[bytes]] | None
+    ) -> None:
+        if read is not None and not callable(read):
+            raise TypeError(
+                "backup must be a function that returns the backup, such as"
+                f" `Path(name).read_bytes`, not {type(read).__name__}"
+            )
+        self._server, self._read = server, read
+        self._digest = "" if read is None else None
+        self._problem = ""
+        self._started_at, self._retry_at, self._pause = server.now, -inf, 1
+
+    def relevant(self, peers: dict[str, Peer]) -> dict[str, Peer]:
+        """Omit the servers that have left another cluster, which would prevent a restore."""
+        if self._read is None or self._server.raft.cluster_id:
+            return peers
+        return {
+            id_: peer
+            for id_, peer in peers.items()
+            if peer.liveness is not Liveness.LEFT or not is_bootstrapped({id_: peer})
+        }
+
+    def digest(self, now: float) -> str | None:
+        """Return the backup's digest: "" without a backup, and None if it is unusable."""
+        if self._digest is None and now >= self._retry_at:
+            try:
+                deque(InitialBackup(self._chunks(None)).snapshot(self._status), maxlen=0)
+            except ValueError as error:
+                self._digest = None
+                self._fail(error, now)
+            else:
+                self._problem = ""
+        return self._digest
+
+    def bootstrap(self, state: BootstrapState, peers: Mapping[str, Peer], now: float) -> None:
+        """Start Raft in the cluster that has been chosen, unless this server lacks its backup."""
+        server, promised = self._server, state.kept_promise.backup
+        if server.raft.term:
+            return  # This server has a log, or has voted for a leader that will send one.
+        first = Configuration(voters=state.founders, cluster_id=state.cluster)
+        if bool(promised) != bool(self._read):
+            self._problem = (
+                f"this server has agreed to form a cluster with {_describe(promised)}: restore its"
+                " previous `backup` argument, or empty the storages of all first servers"
+            )
+        elif not promised:
+            server.bootstrap(first, now)
+        elif now >= self._retry_at and not self._awaits_leader(state, peers, now):
+            try:
+                self._restore(first, InitialBackup(self._chunks(promised)), now)
+            except ValueError as error:
+                self._fail(error, now)
+
+    def problems(self, peers: Mapping[str, Peer]) -> Iterator[str]:
+        """Yield the reasons for which the backups keep this server from forming a cluster."""
+        own = peers[self._server.raft.id]
+        if self._server.raft.cluster_id or (is_bootstrapped(peers) and not self._problem):
+            return
+        if self._problem:
+            yield self._problem
+        for peer in peers.values() if own.stage is Stage.PROMISED else ():
+            is_founder = peer.is_alive and (peer.stage, peer.expect) == (own.stage, own.expect)
+            if is_founder and peer.backup != own.backup:
+                yield (
+                    f"{peer.name!r} has {_describe(peer.backup)}, but this server has"
+                    f" {_describe(own.backup)}: restart them with the same `backup`"
+                )
+
+    @property
+    def _status(self) -> ReplicaStatus:
+        return self._server._monitor.status  # noqa: SLF001
+
+    def _restore(self, first: Configuration, backup: InitialBackup, now: float) -> None:
+        server, chunks = self._server, backup.snapshot(self._status)
+        files = getattr(server.storage, "snapshots", None)
+        data = files.write(chunks) if isinstance(files, SnapshotFiles) else b"".join(chunks)
+        server.raft.bootstrap(first, now, state=data, index=backup.index, commands=backup.commands)
+        server.handle_timeout(now)  # The state machine follows the new configuration.
+
+    def _awaits_leader(self, state: BootstrapState, peers: Mapping[str, Peer], now: float) -> bool:
+        timeout = self._server.raft.config.election_timeout
+        is_led = any(
+            peer.is_alive and peer.stage is Stage.MEMBER and peer.cluster == state.cluster
+            for peer in peers.values()
+        )
+        return is_led and now < self._started_at + _WAIT_FOR_LEADER * timeout
+
+    def _chunks(self, promised: str | None) -> Iterator[bytes]:
+        """Yield the backup, then record its digest. Every failure is a `ValueError`."""
+        assert self._read is not None
+        digest = sha256()
+        try:
+            data = self._read()
+            for chunk in [data] if isinstance(data, (bytes, bytearray, memoryview)) else data:
+                digest.update(chunk)
+                yield bytes(chunk)
+        except Exception as error:  # The caller's function may raise anything.
+            raise ValueError(f"reading it raised {type(error).__name__}: {error}") from error
+        self._digest = digest.hexdigest()[:_DIGITS]
+        if promised not in (None, self._digest):
+            raise ValueError(
+                f"it has changed since this server agreed to restore {_describe(promised)}: put"
+                " that one back, or empty the storages of all first servers"
+            )
+
+    def _fail(self, error: ValueError, now: float) -> None:
+        self._problem = f"cannot restore the backup: {error}"
+        self._retry_at = now + self._pause * self._server.raft.config.election_timeout
+        self._pause = min(2 * self._pause, _PAUSE_MAX)
+
+
+def _describe(digest: str | None) -> str:
+    return f"the backup whose SHA-256 begins with {digest}" if digest else "no backup"
