@@ -118,6 +118,11 @@ def recover(directory: Path, *, accept_data_loss: bool = False) -> LogSummary:
 
     If the recovery is interrupted, call this function again.
 
+    A damaged log yields its snapshot and the entries before the first gap. Without the snapshot,
+    it is usable only if it starts at index 1; without any data, the newest `store.damaged-N` is
+    used. The log holds the snapshot's checksum, so without that record only the snapshot's
+    key-value part is verified.
+
     Args:
         directory: The server's data directory.
         accept_data_loss: Allow recovery from the readable part of a damaged log. Also allow
