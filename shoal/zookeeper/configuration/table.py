@@ -1,8 +1,8 @@
 """The settings of ZooKeeper 3.8 and 3.9, and how this server treats each setting.
 
 The configuration parser uses this table, and `docs/reference/zookeeper-settings.md` contains the
-same rows. Settings are listed under their `zoo.cfg` names. Where the administrator's guide uses
-another name, both are listed.
+supported and rejected rows. Settings are listed under their `zoo.cfg` names. Where the
+administrator's guide uses another name, both are listed.
 
 Source: ZooKeeper's administrator's guide, QuorumPeerConfig.java, ZooKeeper's system properties.
 """
