@@ -6,7 +6,8 @@ A leader prefixes each command that it appends with a timestamp:
 
 The time at an entry is that duration plus the time at the end of the previous term, so the clocks
 of two hosts are never compared. Commands that a leader appends before it begins to stamp leave the
-time unchanged. A timestamp without a command checks the application's deadline.
+time unchanged. A timestamp without a command records the time, and checks the application's
+deadline.
 
 Source: Ra's command metadata, and Aeron Cluster's timers.
 """

@@ -15,11 +15,16 @@ from raft.statemachine.state import INTERNAL, REQUEST, ReplicaStatus
 _INTERVAL: Final = 0.01
 #: Added to a wait, so that rounding does not leave the time just short of the deadline.
 _MARGIN: Final = 1e-6
+#: An election loses the time since the last timestamp. While a deadline is pending, the leader
+#: therefore appends one after this many seconds, or this share of its time in office if that is
+#: longer. The values leave a margin below the documented minute and tenth.
+_REFRESH_MIN: Final = 50.0
+_REFRESH_SHARE: Final = 1 / 12
 _STAMPED: Final = (REQUEST, INTERNAL)
 
 
 class Timekeeper:
-    """Stamps the commands that this server appends, and appends an entry at each deadline.
+    """Stamps the commands that this server appends, and appends entries until each deadline.
 
     Attributes:
         due: When `handle_timeout` must be called next.
@@ -27,7 +32,7 @@ class Timekeeper:
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
-        self.due = inf
+        self.due = self._refresh_at = inf
         self._term = self._proposed_index = 0
         self._started_at = self._earliest = -inf
 
@@ -39,19 +44,24 @@ class Timekeeper:
             return
         if self._term != raft.term:
             self._term, self._started_at, self._proposed_index = raft.term, now, 0
-            leader.stamp = self._stamp
-        if status.deadline is not None and not status.halted and applied >= self._proposed_index:
+            leader.stamp, self._refresh_at = self._stamp, inf
+        if status.deadline is None:
+            self._refresh_at = inf
+        elif not status.halted and applied >= self._proposed_index:
             term, elapsed = status.deadline
+            pause = max(_REFRESH_MIN, (now - self._started_at) * _REFRESH_SHARE)
+            self._refresh_at = min(self._refresh_at, now + pause)
             # The wait is unknown until the replica has applied a timestamp of this term.
             due = self._started_at + elapsed + _MARGIN if term == self._term else now
-            self.due = max(due, self._earliest, now)
+            self.due = max(min(due, self._refresh_at), self._earliest, now)
 
     def handle_timeout(self, now: float) -> None:
         """Propose the entry that is due. Applying it changes the replica's status."""
         self.due = self._earliest = now + _INTERVAL
         with suppress(ProposalDropped):
             entry = stamp(self._term, now - self._started_at)
-            self._proposed_index, self.due = self._raft.propose(entry, now).index, inf
+            self._proposed_index = self._raft.propose(entry, now).index
+            self.due = self._refresh_at = inf
 
     def _stamp(self, entries: tuple[bytes, ...], now: float) -> tuple[bytes, ...]:
         prefix = stamp(self._term, now - self._started_at)
