@@ -26,8 +26,7 @@ def blocks(language: str) -> list[str]:
 
 def commands() -> list[str]:
     """Return the commands for a fresh machine."""
-    (block,) = blocks("bash")
-    return block.splitlines()
+    return [" && ".join(block.splitlines()) for block in blocks("bash")]
 
 
 # --- commands
