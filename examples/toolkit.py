@@ -6,6 +6,9 @@
 `Agent` combines the packages into one sans-I/O state machine, which `test_toolkit.py` simulates.
 `Driver` gives it a UDP socket and a clock, and `work` is the application. Messages are not
 authenticated, so use a private network.
+
+SIGTERM stops a server, which stays a voter and may restart. SIGUSR1 retires it: it leaves the
+gossip pool, the leader removes it, and it exits.
 """
 
 import multiprocessing
@@ -32,6 +35,7 @@ import vivaldi
 from raft.discovery import Announce, Discovery, DiscoveryProblem, server_id, server_name
 from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed
 from raft.wal import WalStorage
+from serfevents import Status
 from shoal import SerfAgent
 from shoal.disk import LogDirectory
 
@@ -63,6 +67,11 @@ class Agent:
         self.handle_timeout(now)
         return request
 
+    def leave(self, now: float) -> None:
+        """Retire this server. Do not leave for a restart, which would shrink the cluster."""
+        self.gossip.leave(now)
+        self.handle_timeout(now)
+
     def write(self, command: kv.Command, now: float) -> int:
         request = self.server.submit(kv.encode_command(command), now)
         self.handle_timeout(now)
@@ -85,12 +94,14 @@ class Agent:
     def handle_timeout(self, now: float) -> None:
         """Fire the timers that are due, and let each part act on its inputs."""
         self.gossip.handle_timeout(now)
-        announcements = [member.tags.get("raft") for member in self.gossip.members]
-        for output in self.discovery.update(announcements, now):
-            if isinstance(output, Announce):
-                self.gossip.set_tags({"raft": output.text}, now)
-            else:
+        members = self.gossip.events.members
+        alive = [each.tags.get("raft") for each in members if each.status is Status.ALIVE]
+        left = [each.tags.get("raft") for each in members if each.status is Status.LEFT]
+        for output in self.discovery.update(alive, now, left=left):
+            if not isinstance(output, Announce):
                 self._outputs.append(output)
+            elif not self.gossip.events.is_leaving:
+                self.gossip.set_tags({"raft": output.text}, now)
         for end in self.server.pump(now, lambda to, data: self._send(server_name(to), RAFT + data)):
             match end:
                 case RequestCompleted(request, bytes(result)):
@@ -117,14 +128,17 @@ class Driver:
 
     def __init__(self, agent: Agent, udp: socket.socket, log: Callable[[str], object]) -> None:
         self.agent, self.udp, self.log = agent, udp, log
+        self.must_leave = False
         self._outcomes: dict[int, RequestCompleted | RequestFailed] = {}
 
     def run_until(self, condition: Callable[[], object]) -> None:
         while True:
+            if self.must_leave and not self.agent.gossip.events.is_leaving:
+                self.agent.leave(monotonic())
             self.agent.handle_timeout(monotonic())
             while (output := self.agent.poll()) is not None:
                 self._handle(output)
-            if condition():
+            if not self.must_leave and condition():
                 return
             self.udp.settimeout(max(self.agent.next_timeout() - monotonic(), 0.001))
             with suppress(TimeoutError, ConnectionResetError):  # Windows reports a dead peer here
@@ -159,6 +173,9 @@ class Driver:
                 self.log(f"event {output.name!r} from {output.payload.decode(errors='replace')}")
             case DiscoveryProblem():
                 self.log(output.reason)
+            case serfevents.Left():
+                self.log("left the cluster")
+                sys.exit()
 
 
 def work(driver: Driver) -> None:
@@ -192,10 +209,13 @@ def serve(path: str, address: str, *seeds: str, log: Callable[[str], object]) ->
         udp.bind(own)
         name = "{}:{}".format(*udp.getsockname())
         agent = Agent(name, storage, rng=Random(), now=monotonic())
+        driver = Driver(agent, udp, log)
+        if sys.platform != "win32":
+            signal.signal(signal.SIGUSR1, lambda *_: setattr(driver, "must_leave", True))
         log(f"listening on {name}")
         if seeds:
             agent.join(seeds, monotonic())
-        work(Driver(agent, udp, log))
+        work(driver)
 
 
 def parse_address(name: str) -> tuple[str, int]:

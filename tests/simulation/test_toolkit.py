@@ -182,3 +182,15 @@ def test_a_wrong_session_time_is_found(rate, problem):
 
     with pytest.raises(AssertionError, match=problem):
         service.play()
+
+
+def test_servers_that_leave_are_removed_down_to_the_last(seed):
+    service = Service(seed)
+    for name in service.names[1:]:
+        service.join(name, service.names[0])
+    service.recover()
+    for name in service.random.sample(service.names, len(service.names) - 1):
+        service.clients.take(steps.Call(name, "leave", ()))
+        assert service.run_until(lambda name=name: service.machines[name].gossip.is_over, 10.0)
+        service.clients.take(steps.Crash(name))
+        assert service.run_until(service.is_whole, 5.0)

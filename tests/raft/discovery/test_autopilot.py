@@ -1,11 +1,13 @@
 """The leader adds, promotes, replaces and removes servers."""
 
 from copy import deepcopy
+from functools import partial
 
 import pytest
 from attrs import evolve
 
-from raft import AddLearner, Configuration, DemoteVoter, PromoteLearner, RemoveMember
+from raft import AddLearner, Config, Configuration, DemoteVoter, PromoteLearner, RemoveMember
+from raft.discovery import server_name
 from raft.discovery.autopilot import SILENT_VOTER_TIMEOUT, Autopilot
 from raft.discovery.peers import Liveness, Peer, Stage
 from raft.discovery.roster import Assignment
@@ -174,3 +176,89 @@ def test_a_learner_that_was_too_slow_gets_another_chance(hosts):
         assert leader.decides(2.0 * index, last_index=index, commit_index=index) == []
     leader.measures("b.1", match=index)
     assert leader.decides(100.0, last_index=index) == [PromoteLearner("b.1")]
+
+
+def voters(hosts):
+    return "".join(map(server_name, hosts.servers[hosts.leader].raft.configuration.voters))
+
+
+@pytest.mark.parametrize("dead_for", [0, 0.5, 20])
+@pytest.mark.parametrize("name", "ab")
+def test_a_leave_beside_a_dead_voter_keeps_the_live_voter(hosts, name, dead_for):
+    hosts.crash("c")
+    hosts.run(dead_for)
+    hosts.left[name] = hosts.registry[name]
+    hosts.run(2)
+    hosts.crash(name)
+    hosts.run(5)
+    del hosts.left[name]
+    hosts.start(name)
+    hosts.start("d", expect=0)
+    assert voters(hosts.settle()) == "abd"
+
+
+def test_no_change_relies_on_a_silent_or_regressed_voter(hosts):
+    left, failed = {"liveness": Liveness.LEFT}, {"liveness": Liveness.FAILED}
+    for state in ({"silent_for": 1}, {"match": 0}, {"regressed": True}):
+        assert (
+            Leader(hosts, "a.1 b.1 c.1").sees("b.1", **left).measures("c.1", **state).decides()
+            == []
+        )
+    # Gossip and Raft disagree about which server is down.
+    leader = Leader(hosts, "a.1 b.1 c.1 d.1").sees("b.1", **failed).measures("c.1", silent_for=1)
+    assert leader.measures("d.1", silent_for=1).decides() == []
+    # The change could be committed much later, when other servers are down.
+    leader = Leader(hosts, "a.1 b.1").sees("b.1", **left)
+    assert leader.decides() == [RemoveMember("b.1")]
+    assert leader.measures("b.1", silent_for=1).decides() == []
+
+
+def test_an_unsafe_change_does_not_delay_a_safe_one(hosts):
+    leader = Leader(hosts, "a.1 b.1 c.1", "d.1").sees("b.1", liveness=Liveness.LEFT)
+    leader.sees("c.1", liveness=Liveness.FAILED).measures("c.1", silent_for=9)
+    assert leader.decides() == [PromoteLearner("d.1"), RemoveMember("c.1")]
+
+
+def test_two_regressed_voters_are_demoted_in_turn(hosts):
+    leader = Leader(hosts, "a.1 b.1 c.1")
+    for id_ in ("b.1", "c.1"):
+        leader.sees(id_, stage=Stage.REGRESSED).measures(id_, regressed=True)
+    assert leader.decides() == [DemoteVoter("b.1")]
+
+
+def test_a_change_awaits_the_responses_to_one_new_entry(hosts):
+    raft, autopilot = hosts.servers["a"].raft, hosts.discoveries["a"]._autopilot
+    index, hosts.cut = raft.last_index, {("a", "b")}
+    hosts.left["c"] = hosts.registry["c"]
+    hosts.run(0.6)
+    assert (autopilot.awaits_responses, raft.last_index) == (True, index + 1)
+    hosts.cut.clear()
+    hosts.settle("ab")
+    assert not autopilot.awaits_responses
+
+
+def test_a_quiescent_leader_removes_a_server_that_left(monkeypatch):
+    monkeypatch.setattr("tests.raft.discovery.hosts.Config", partial(Config, quiescence=True))
+    hosts = Hosts("abc").settle()
+    hosts.run(2)
+    hosts.run_until(lambda: hosts.servers["a"].quiesce(hosts.now))
+    hosts.run(40)
+    assert not hosts.problems
+    hosts.left["c"] = hosts.registry["c"]
+    hosts.settle("ab")
+
+
+@pytest.mark.parametrize("setting", ["pre_vote", "check_quorum"])
+def test_a_restarted_follower_does_not_depose_the_leader(monkeypatch, setting):
+    monkeypatch.setattr("tests.raft.discovery.hosts.Config", partial(Config, **{setting: False}))
+    hosts = Hosts("abc").settle()
+    assert hosts.now < 1.5, "the first election does not wait for a timeout"
+    hosts.servers["a"].step_down(hosts.now)
+    hosts.run(3)
+    leader, term = hosts.leader, hosts.servers["a"].raft.term
+    assert leader != "a"
+    hosts.crash("a")
+    hosts.run(0.5)
+    hosts.start("a")
+    hosts.run(5)
+    assert (hosts.leader, hosts.servers["a"].raft.term) == (leader, term)

@@ -65,3 +65,19 @@ def test_the_note_survives_a_kill_of_all_servers(tmp_path):
 
     run_until("took the lock")
     run_until("was here")
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
+def test_the_last_server_takes_the_lock_after_the_others_retire(tmp_path):
+    seeds = [free_place() for _ in range(3)]
+    with ExitStack() as stack:
+        servers = [
+            stack.enter_context(Background(tmp_path, EXAMPLE, str(number), address, *seeds))
+            for number, address in enumerate(seeds)
+        ]
+        servers[0].until(lambda: any("took the lock" in each.output() for each in servers))
+        last, *others = sorted(servers, key=lambda each: "took the lock" in each.output())
+        for server in others:
+            server._process.send_signal(signal.SIGUSR1)
+            assert server.wait() == 0
+        last.until(lambda: "was here" in last.output())

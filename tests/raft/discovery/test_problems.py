@@ -1,0 +1,147 @@
+"""A cluster that needs an operator names the cause and the remedy."""
+
+from copy import deepcopy
+from functools import partial
+
+import pytest
+
+from raft import Config
+from raft.discovery import Discovery
+from tests.raft.discovery.hosts import Hosts, Journal, new_server, new_storage
+
+pytestmark = pytest.mark.slow
+
+
+def problem(hosts, name):
+    [reason] = hosts.discoveries[name].problems
+    assert hosts.problems[name].count(reason) == 1
+    return reason
+
+
+def quoted(hosts, names):
+    return ", ".join(repr(hosts.servers[name].raft.id) for name in names)
+
+
+@pytest.mark.parametrize("remedy", ["restart", "replacement", "remove_server"])
+def test_voters_that_stay_down_are_reported_until_a_remedy_is_applied(remedy):
+    hosts = Hosts("abcde").settle()
+    ids = {name: hosts.servers[name].raft.id for name in "de"}
+    for name in ids:
+        hosts.crash(name)
+    hosts.run(25)
+    assert not hosts.problems
+    hosts.run(10)
+    leader = hosts.leader
+    for reason, (name, id_) in zip(hosts.discoveries[leader].problems, ids.items(), strict=True):
+        assert reason.startswith(f"the voter {id_!r} is down")
+        assert remedy in reason
+        if remedy == "remove_server":
+            hosts.servers[leader].remove_server(id_, hosts.now)
+        else:
+            hosts.start(name if remedy == "restart" else name * 2, expect=0)
+    hosts.settle().run(1)
+    assert hosts.discoveries[leader].problems == ()
+
+
+@pytest.mark.parametrize("check_quorum", [True, False])
+def test_a_missing_quorum_is_not_blamed_on_the_transport(monkeypatch, check_quorum):
+    config = partial(Config, check_quorum=check_quorum)
+    monkeypatch.setattr("tests.raft.discovery.hosts.Config", config)
+    hosts = Hosts("abc").settle()
+    down = quoted(hosts, "bc")
+    hosts.crash("b")
+    hosts.crash("c")
+    hosts.run(2)
+    hosts.start("d", expect=0)
+    hosts.run(35)
+    assert f"no quorum without the voters {down}: restart" in problem(hosts, "a")
+    assert "needs a leader with a quorum" in problem(hosts, "d")
+    hosts.start("b")
+    hosts.settle().run(1)
+    assert not any(each.problems for each in hosts.discoveries.values())
+
+
+def test_a_broken_transport_is_reported():
+    hosts = Hosts("abc").settle()
+    for _ in range(150):
+        hosts.messages.clear()
+        hosts.run(0.1)
+    assert problem(hosts, "b").endswith("check the transport")
+
+
+def test_voters_with_old_copies_of_their_disks_are_no_majority():
+    hosts = Hosts("abc").settle()
+    copy = deepcopy(hosts.disks["c"])
+    hosts.servers["a"].submit(b"y", hosts.now)
+    hosts.run(1)
+    lost = quoted(hosts, "bc")
+    hosts.crash("c")
+    hosts.disks["c"] = copy
+    hosts.start("c")
+    hosts.run_until(lambda: hosts.servers["c"].raft.regressed)
+    hosts.empty("b")
+    hosts.crash("a")
+    hosts.start("a")
+    hosts.run(6)
+    assert problem(hosts, "a").startswith(f"the voters {lost} have lost their storage")
+
+
+def test_a_leave_that_must_wait_is_reported():
+    hosts = Hosts("abc").settle()
+    hosts.crash("c")
+    hosts.left["b"] = hosts.registry["b"]
+    hosts.run(35)
+    down, waiting = hosts.discoveries["a"].problems
+    assert "is down" in down
+    assert waiting.startswith(f"{quoted(hosts, 'b')} has left, but")
+    hosts.start("d", expect=0)
+    hosts.settle("ad").run(35)
+    assert not any(each.problems for each in hosts.discoveries.values())
+
+
+def test_a_learner_that_needs_an_upgrade_is_reported():
+    class Newer(Journal):
+        supported_versions = (2, 2)
+
+        def apply(self, index, command, _version):
+            return super().apply(index, command)
+
+    hosts = Hosts()
+    hosts.start("a", 1, application=Newer)
+    hosts.run(3)
+    hosts.start("b", 0)
+    hosts.run(35)
+    assert problem(hosts, "a").endswith("upgrade it")
+
+
+def test_a_cluster_whose_servers_have_all_left_is_reported():
+    discovery = Discovery(new_server("d", new_storage()), expect=1)
+    discovery.update([], 30.0, left=["1 3 member ours 1 a.1"])
+    assert discovery.problems[0].startswith("the servers 'a.1' have left")
+
+
+def test_a_server_whose_cluster_stops_while_it_joins_reports_that():
+    hosts = Hosts("a", expect=1).settle()
+    hosts.start("b", expect=0)
+    hosts.run_until(lambda: hosts.servers["b"].raft.leader)
+    hosts.crash("a")
+    hosts.messages.clear()
+    hosts.run(35)
+    assert problem(hosts, "b").endswith("restart its voters")
+
+
+def test_update_leaves_the_storage_alone_once_it_may_not_block():
+    hosts = Hosts("abc")
+    hosts.start("d", expect=0)
+    waiting = set("abcd")
+    while waiting:
+        assert hosts.now < 10
+        for name in sorted(waiting):
+            if not hosts.discoveries[name].may_block:
+                waiting.remove(name)
+                storage = hosts.servers[name].storage
+                storage.save_discovery = storage.load_discovery = None
+        hosts.run(0.1)
+    hosts.empty("a")
+    assert hosts.discoveries["a"].may_block
+    hosts.settle()
