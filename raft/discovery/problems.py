@@ -17,6 +17,7 @@ _LOST_MAJORITY_AFTER: Final = 3
 _NO_LEADER_AFTER: Final = 10
 _REPORT_AFTER: Final = 30
 
+_START: Final = "start the other servers, or check that their announcements arrive"
 _RESTORE: Final = "stop all servers, and start a new cluster from a backup"
 
 
@@ -153,10 +154,10 @@ def explain_wait(state: BootstrapState, peers: Mapping[str, Peer]) -> str:
     if own.stage is Stage.MEMBER:
         return "no member of this server's cluster is alive: restart its voters"
     if not own.expect:
-        return "this server has expect=0, and has discovered no cluster to join"
+        return f"this server has expect=0, and has discovered no cluster to join: {_START}"
     found = [id_ for id_, peer in peers.items() if peer.is_alive and peer.expect == own.expect]
     if len(found) < own.expect:
-        return f"this server has discovered only {len(found)} of {own.expect} servers"
+        return f"this server has discovered only {len(found)} of {own.expect} servers: {_START}"
     return (
         f"the servers {_listed(found)} have not all agreed to form a cluster: check the transport,"
         " or delete the announcements of servers that no longer exist"
