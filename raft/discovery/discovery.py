@@ -134,7 +134,7 @@ class Discovery:
         server, raft = self._server, self._server.raft
         if not raft.config.reuse_ids:
             server.reload(evolve(raft.config, reuse_ids=True), now)
-        self._is_led = self._is_led or raft.leader is not None or raft.commit_index > 1
+        self._is_led = self._is_led or raft.leader is not None or self._has_had_leader()
         peers, problems = self._parse(announcements)
         peers = self._restore.relevant(peers)
         self._bootstrap(peers, now)
@@ -148,7 +148,7 @@ class Discovery:
                 )
             self._autopilot.campaign_early(raft.cluster_id, peers, now)
             self._autopilot.reconcile(raft.cluster_id, peers, now)
-        problems += self._restore.problems(peers)
+        problems += self._restore.problems(self._identity.state, peers, now)
         problems += self._watchdog.check(self._identity.state, peers, now)
         problems += find_problems(raft, self._identity.state, peers)
         self._announcements = announcements
@@ -157,6 +157,12 @@ class Discovery:
         outputs += map(DiscoveryProblem, problems)
         reported, self._reported = set(self._reported), outputs
         return [output for output in outputs if output not in reported]
+
+    def _has_had_leader(self) -> bool:
+        raft = self._server.raft
+        # A founder commits its backup in term 1, without a leader.
+        is_backup = self._identity.state.founds and raft.term_at(raft.commit_index) == 1
+        return raft.commit_index > 1 and not is_backup
 
     def _parse(
         self, announcements: dict[str | bytes, Liveness]

@@ -24,7 +24,10 @@ from raft.wal.streaming import SnapshotFiles
 _PAUSE_MAX: Final = 16
 #: Election timeouts for which a restarted server waits for a snapshot from a running cluster.
 _WAIT_FOR_LEADER: Final = 5
+#: Election timeouts without a leader after which a server reports that it has no snapshot.
+_REPORT_AFTER: Final = 10
 _DIGITS: Final = 16
+_START_AGAIN: Final = "if no server has a log, empty the storages of all first servers"
 
 
 class Restore:
@@ -74,7 +77,7 @@ class Restore:
         if bool(promised) != bool(self._read):
             self._problem = (
                 f"this server has agreed to form a cluster with {_describe(promised)}: restore its"
-                " previous `backup` argument, or empty the storages of all first servers"
+                f" previous `backup` argument; or, {_START_AGAIN}"
             )
         elif not promised:
             server.bootstrap(first, now)
@@ -84,10 +87,20 @@ class Restore:
             except ValueError as error:
                 self._fail(error, now)
 
-    def problems(self, peers: Mapping[str, Peer]) -> Iterator[str]:
+    def problems(
+        self, state: BootstrapState, peers: Mapping[str, Peer], now: float
+    ) -> Iterator[str]:
         """Yield the reasons for which the backups keep this server from forming a cluster."""
-        own = peers[self._server.raft.id]
-        if self._server.raft.cluster_id or (is_bootstrapped(peers) and not self._problem):
+        raft = self._server.raft
+        if state.founds and state.kept_promise.backup and raft.term and not raft.last_index:
+            since = max(self._started_at, raft.leader_heard_at)
+            if now >= since + _REPORT_AFTER * raft.config.election_timeout:
+                yield (
+                    "this server voted before it had restored the backup, and no leader has sent"
+                    f" it a snapshot: restart the first servers that are down; or, {_START_AGAIN}"
+                )
+        own = peers[raft.id]
+        if raft.cluster_id or (is_bootstrapped(peers) and not self._problem):
             return
         if self._problem:
             yield self._problem
@@ -133,7 +146,7 @@ class Restore:
         if promised not in (None, self._digest):
             raise ValueError(
                 f"it has changed since this server agreed to restore {_describe(promised)}: put"
-                " that one back, or empty the storages of all first servers"
+                f" that one back; or, {_START_AGAIN}"
             )
 
     def _fail(self, error: ValueError, now: float) -> None:

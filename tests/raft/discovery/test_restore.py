@@ -286,6 +286,26 @@ def test_founders_start_only_from_the_backup_that_they_agreed_on(first, then, re
     assert not any(each.problems for each in hosts.discoveries.values())
 
 
+def test_each_founder_restores_its_own_backup():
+    hosts = Restoring(founders()).settle()
+
+    assert [file.reads for file in hosts.files.values()] == [2, 2, 2]
+
+
+def test_founders_whose_leader_fails_before_it_sends_the_backup_say_so():
+    hosts = crash_all_before_the_log(founders())
+    hosts.files = founders(b=File(None), c=File(None))
+    for name in "abc":
+        hosts.start(name)
+    hosts.run_until(lambda: all(hosts.servers[name].raft.term for name in "bc"))
+    hosts.crash("a")
+    hosts.run(11)
+    assert any("restart the first servers" in each for each in hosts.problems["b"])
+
+    hosts.start("a")
+    hosts.assert_all_have(b"old")
+
+
 def test_founders_that_have_only_promised_may_change_their_backup():
     hosts = Restoring(founders(c=File(b"other")))
     hosts.run(2)
