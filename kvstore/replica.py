@@ -10,6 +10,7 @@ from attrs import evolve
 from kvstore.codec.codec import MESSAGE_SIZE_MAX, encode_result, read_command
 from kvstore.commands import Command, Configure, DropToken, Rebase, SetToken, Tick, Unknown
 from kvstore.config import Config
+from kvstore.copying import NoShallowCopy
 from kvstore.refusals import Unsupported
 from kvstore.results import AnswerTooLarge, Result
 from kvstore.snapshots.export import Scalar, View
@@ -27,7 +28,7 @@ _RESTORE_GAP: Final = 1 << 32
 _LOG_INDEX: Final = "snapshot.log_index"
 
 
-class Replica:
+class Replica(NoShallowCopy):
     """A replicated store: pass one to each `raft.statemachine.InlineStateMachine`.
 
     Give the server's `submit` and `query` the bytes from `encode_command`, and read their results

@@ -37,6 +37,7 @@ from kvstore.change import CHANGED_KEY, Change, Event, make_event
 from kvstore.codec.levels import GATE
 from kvstore.commands import Command, Count, Keys, Range
 from kvstore.config import FEATURE_LEVEL, INTEGER_MAX, TIME_MAX, Config
+from kvstore.copying import NoShallowCopy
 from kvstore.entry import BARE, LOCK_AND_TTL, Entry, Record, make_entry, new_tuple
 from kvstore.errors import CompactedRevision, FutureRevision, ImportRefused, StaleIndex
 from kvstore.keys import HIDDEN, first_of, prefix_end
@@ -106,7 +107,7 @@ _HANDLERS.update({kind: _gated(_HANDLERS[kind]) for kind in _HANDLERS if kind in
 _query_txn: Final = _gated(transactions.query)
 
 
-class Store:
+class Store(NoShallowCopy):
     """A hierarchical key-value store, implemented as a state machine for a replicated log.
 
     Args:

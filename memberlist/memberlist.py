@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from os import urandom
 from random import Random
-from typing import Any
+from typing import Any, NoReturn
 
 from attrs import asdict
 
@@ -192,6 +192,9 @@ class Memberlist:
         self._leave_timer: Timer | None = None
         self._news.announce_alive(own)
         self._start()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a Memberlist cannot be copied or pickled")
 
     def _wire(
         self,

@@ -24,6 +24,7 @@ from raft.arguments import (
     check_type,
 )
 from raft.config import Config
+from raft.copying import NoShallowCopy
 from raft.entries import INDEX_MAX, TERM_MAX, Entries, LogId, LogIds
 from raft.errors import AlreadyBootstrapped, CampaignRefused, CompactionRefused, NotLeader
 from raft.membership.changes import Change, SingleChange, check_id
@@ -46,7 +47,7 @@ FOLLOWER, LEADER = Role.FOLLOWER, Role.LEADER
 DEFAULT_CONFIG = Config()
 
 
-class Raft:
+class Raft(NoShallowCopy):
     """One Raft server. Its caller (the driver) passes in messages and timeouts, and polls outputs.
 
     Every input method takes `now`, the monotonic time in seconds, as its last positional argument.

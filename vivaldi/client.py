@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 from random import Random
+from typing import NoReturn
 
 from vivaldi.config import Config, Profile
 from vivaldi.coordinate import Coordinate, Interval, check_coordinate, confidence_band
@@ -65,6 +66,9 @@ class Client:
         self._rule: SerfRule | SteadyRule = rule(self.config, rng, self.stats)
         self._dimensions = self.config.dimensions
         self._space = self.config.space
+
+    def __copy__(self) -> NoReturn:
+        raise TypeError("a shallow copy of Client would share its state with the original")
 
     @property
     def coordinate(self) -> Coordinate:

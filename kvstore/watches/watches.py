@@ -32,6 +32,7 @@ from warnings import warn
 from kvstore.acl.rules import Level
 from kvstore.applying.mistakes import check_types
 from kvstore.change import CHANGED_KEY, NEW, OLD, REVISION, Change
+from kvstore.copying import NoShallowCopy
 from kvstore.entry import DIRECTORY
 from kvstore.errors import TooManyWatches, UnknownWatch, WatchExists
 from kvstore.results import Applied
@@ -62,7 +63,7 @@ GATHER: Final = 256
 _FANOUT: Final = 8
 
 
-class Watches:
+class Watches(NoShallowCopy):
     """Manages the watches and the blocking queries of one store.
 
     Args:

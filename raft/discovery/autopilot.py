@@ -83,6 +83,10 @@ class Server(Protocol):
         """See `Raft.change`."""
 
 
+def _never(_: str) -> bool:
+    return False
+
+
 class Autopilot:
     """Proposes membership changes while `server` is the leader.
 
@@ -104,7 +108,7 @@ class Autopilot:
         confirm: Callable[[float], bool],
         may_vote: Callable[..., bool],
         roster: Roster | None = None,
-        is_removed: Callable[[str], bool] = lambda _: False,
+        is_removed: Callable[[str], bool] = _never,
     ) -> None:
         self._server = server
         self._confirm = confirm

@@ -10,6 +10,7 @@ from typing import Any, Generic
 
 from raft.arguments import check_time, check_type, later_time
 from raft.codec import DecodeError, decode_batch
+from raft.copying import NoShallowCopy
 from raft.groups.batches import Batches
 from raft.groups.bootstrap import Bootstrap, check_generation, marks_omitted_version
 from raft.groups.budget import LogBudget
@@ -34,7 +35,7 @@ from raft.wal.groups import GroupStorage
 _TIMEOUT_MAX = 1e9
 
 
-class Groups(Generic[M]):
+class Groups(NoShallowCopy, Generic[M]):
     """The Raft groups of one host.
 
     With `host`, `storage`, `make` and `now`, `Groups` manages the replicas: it starts the stored
@@ -128,6 +129,11 @@ class Groups(Generic[M]):
             self._replicas.open(check_host(host), storage, make, self._clock(now))
         elif (host, storage, make, now) != (None,) * 4:
             raise TypeError("pass all of `host`, `storage`, `make` and `now`, or none of them")
+
+    def __getstate__(self) -> object:
+        if self._replicas.is_managed:
+            raise TypeError("Groups cannot be copied or pickled, because `make` uses its storage")
+        return super().__getstate__()
 
     def _clock(self, now: float) -> float:
         self._now = later_time(self._now, now)

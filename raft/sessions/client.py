@@ -8,6 +8,7 @@ Source: Raft dissertation 6.3.
 
 from __future__ import annotations
 
+from raft.copying import NoShallowCopy
 from raft.errors import RaftError
 from raft.sessions.requests import OUTSTANDING_MAX, encode_command
 
@@ -24,7 +25,7 @@ class SessionFull(RaftError):
         self.oldest = oldest
 
 
-class ClientSession:
+class ClientSession(NoShallowCopy):
     """A client's session, which numbers commands and stores them until they have a response.
 
     Args:

@@ -18,6 +18,7 @@ from typing import Any, Literal, TypeAlias
 from attrs import define, field, frozen
 
 from raft.arguments import check_time, check_type
+from raft.copying import NoShallowCopy
 from raft.errors import RaftError
 from raft.sessions.client import ClientSession
 from raft.sessions.replies import Reply, Status, decode_reply
@@ -100,7 +101,7 @@ class Attempt:
     _command: _Command | None = field(repr=False, eq=False)
 
 
-class RemoteClient:
+class RemoteClient(NoShallowCopy):
     """Executes commands exactly once on a cluster, over any request-response transport.
 
     The client registers a session, finds the leader and retries. `poll` returns each `Attempt` to

@@ -19,6 +19,7 @@ from typing import Any
 
 import msgpack
 
+from raft.copying import NoShallowCopy
 from raft.packing import describe_number, pack_numbers, pack_strings, unpack_numbers, unpack_strings
 from raft.sessions.outcomes import (
     Duplicate,
@@ -56,7 +57,7 @@ class _Record:
         self.responses = responses
 
 
-class Sessions:
+class Sessions(NoShallowCopy):
     """One replica's table of Raft client sessions, which detects retried commands.
 
     Pass every committed entry that holds a session request to `apply`, in log order. Whenever

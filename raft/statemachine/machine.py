@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property
+from functools import cached_property, partial
 from math import inf
 from random import Random
 from typing import Any, ClassVar, Final
@@ -21,6 +21,7 @@ from attrs import evolve
 
 from raft.arguments import JUMP_MIN, TIME_MAX, check_change, check_type, later_time
 from raft.config import Config
+from raft.copying import NoShallowCopy
 from raft.entries import Entries, LogId
 from raft.errors import Drop, NotLeader, ProposalDropped
 from raft.membership.changes import AddVoter, Change, SingleChange
@@ -93,7 +94,7 @@ _OUTCOMES: Final = (RequestCompleted, RequestFailed)
 _WITH_ENTRIES: Final = (AppendEntries, Propose)
 
 
-class ReplicatedStateMachine:
+class ReplicatedStateMachine(NoShallowCopy):
     """One server of a replicated service. Like `Raft`, this class performs no I/O.
 
     The driver, which is the code that performs the I/O, takes outputs from `poll`. The driver sends
@@ -208,7 +209,8 @@ class ReplicatedStateMachine:
         self._number = milliseconds(now) << 20
         # Why this server takes no requests, whatever the state of its application.
         self._exclusion = self._exclusion_in(raft.configuration)
-        emit, nonces = self._outputs.append, _nonces(raft, rng, now)
+        # `deepcopy` would leave `self._outputs.append` bound to the original queue.
+        emit, nonces = partial(deque.append, self._outputs), _nonces(raft, rng, now)
         self._outbox = Outbox(raft, batches=True)
         self._log_tasks = tasks = Tasks(raft, emit, stored, self._tail)
         self._origin = (

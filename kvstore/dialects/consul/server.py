@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from kvstore.commands import Command, Delete, DeleteRange, Get, Keys, Lock, Put, Range, Txn, Unlock
+from kvstore.copying import NoShallowCopy
 from kvstore.dialects.consul.calls import CONFIG, VALUE_SIZE_MAX, accepted
 from kvstore.dialects.consul.messages import ConsulError, KVOp, KVPair, TxnAnswer
 from kvstore.dialects.consul.sessions import Sessions
@@ -32,7 +33,7 @@ from kvstore.results import GetOk, KeysOk, RangeOk, Result, TxnOk
 from kvstore.store import Store
 
 
-class Consul(Sessions):
+class Consul(NoShallowCopy, Sessions):
     """Consul's KV, transaction and session API, on a new or an existing store.
 
     Args:

@@ -29,6 +29,7 @@ from kvstore.commands import (
     Tick,
 )
 from kvstore.config import KEY_SIZE_LIMIT, Config
+from kvstore.copying import NoShallowCopy
 from kvstore.dialects.etcd import requests
 from kvstore.dialects.etcd.answers import (
     accepted,
@@ -93,7 +94,7 @@ until compaction.
 """
 
 
-class Etcd:
+class Etcd(NoShallowCopy):
     """An implementation of etcd's API on top of a `kvstore.Store`, without a network.
 
     Besides the errors that each method lists, a write raises `EtcdError` if the write exceeds a

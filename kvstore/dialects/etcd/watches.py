@@ -14,12 +14,13 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Iterable, Mapping
 from itertools import chain
-from typing import Final
+from typing import Any, Final
 from weakref import WeakValueDictionary
 
 import attrs
 
 from kvstore.change import Kind
+from kvstore.copying import NoShallowCopy
 from kvstore.dialects.etcd.answers import event_of
 from kvstore.dialects.etcd.keys import NO_END, bounds
 from kvstore.dialects.etcd.messages import FilterType, WatchCreateRequest, WatchEvent, WatchResponse
@@ -76,6 +77,13 @@ class WatchHub:
         # Whether `pending_streams` has returned the streams of the last dispatch.
         self._is_reported = False
         self._time: float | None = None
+
+    def __getstate__(self) -> dict[str, Any]:
+        # A copy of a weak dictionary would refer to the original streams.
+        return vars(self) | {"_streams": dict(self._streams)}
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(state, _streams=WeakValueDictionary(state["_streams"]))
 
     def __len__(self) -> int:
         """Return the number of active watches on all streams that share this `WatchHub`."""
@@ -169,7 +177,7 @@ class WatchHub:
             stream.go_on(reached)
 
 
-class WatchStream:
+class WatchStream(NoShallowCopy):
     """One client's stream of watches. Call `poll` when the store may have changed.
 
     Args:

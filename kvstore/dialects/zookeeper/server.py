@@ -20,6 +20,7 @@ from typing import Final
 
 from kvstore.commands import Noop, Put, SessionClose, SessionOpen, SessionRenew, Tick, Txn
 from kvstore.config import KEY_SIZE_LIMIT, Config
+from kvstore.copying import NoShallowCopy
 from kvstore.dialects.zookeeper.draft import Draft
 from kvstore.dialects.zookeeper.expiry import Expiry
 from kvstore.dialects.zookeeper.nodes import (
@@ -93,7 +94,7 @@ REQUESTS_PER_STEP: Final = 256
 _DATA_CHANGED: Final = EventType.DATA_CHANGED
 
 
-class Zookeeper:
+class Zookeeper(NoShallowCopy):
     """ZooKeeper's API on a new or an existing store.
 
     Args:
@@ -410,7 +411,7 @@ class Zookeeper:
         return stat
 
 
-class ZookeeperSession:
+class ZookeeperSession(NoShallowCopy):
     """One client's session.
 
     Once the session ends, all methods except `poll` raise `ZookeeperError` (SessionExpired). A

@@ -19,7 +19,7 @@ from collections import deque
 from collections.abc import Callable, Iterator
 from math import inf
 from random import Random
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NoReturn, TypeAlias
 
 from kvstore.commands import Command, Tick
 from kvstore.watches.watches import Watches
@@ -169,6 +169,9 @@ class ReplicatedStore:
             self._covered = self.raft.snapshot.index
             self.watches = Watches(self.replica.store)
         self._applier = StepwiseApplier(self.replica, self.watches)
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a ReplicatedStore cannot be copied or pickled")
 
     # --- the sans-I/O interface
 
