@@ -78,7 +78,8 @@ class SendMessage(SendDatagram):
     that the driver has to handle. Like a datagram, a message may be lost, duplicated, delayed or
     reordered, but must not be changed, split or concatenated.
 
-    Attributes:
+    Args:
+        to: The receiver's name, or its address `(name, 0)`.
         data: The message, which includes the sender's name. The size is at most
             `Config.message_size` bytes, unless the message carries an oversized packet (see
             `SendDatagram`).
@@ -86,6 +87,10 @@ class SendMessage(SendDatagram):
 
     __slots__ = ()
     __match_args__ = ("name", "data")
+
+    def __init__(self, to: str | Address, data: bytes) -> None:
+        self.to = (to, 0) if isinstance(to, str) else to
+        self.data = data
 
     @property
     def name(self) -> str:

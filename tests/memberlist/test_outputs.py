@@ -14,6 +14,7 @@ from memberlist import (
     Output,
     PingCompleted,
     SendDatagram,
+    SendMessage,
     outputs,
 )
 from tests.memberlist.vocabulary import address, evidence, node
@@ -68,3 +69,10 @@ def test_evidence_records_the_reporters_the_time_and_local_health() -> None:
 
     assert (found.suspected_by, found.confirmed_by) == ("a", ("b", "c"))
     assert (found.since, found.timeout, found.probe, found.health) == (1.0, 2.0, None, 3)
+
+
+def test_a_message_is_addressed_by_name_or_by_address() -> None:
+    message = SendMessage("web1", b"data")
+
+    assert (message.name, message.to) == ("web1", ("web1", 0))
+    assert message == SendMessage(("web1", 0), b"data")
