@@ -11,7 +11,8 @@ until the last member received an event. The formula for push gossip with fan-ou
 log(f + 1) + ln(n) / f (Pittel 1987, generalised to a fan-out). The first term covers the growth of
 the informed group, and the second covers reaching the last members. The formula assumes synchronous
 rounds. Here each member has an independent timer, so an event waits half a round on average at each
-hop.
+hop. The column `Serf` is the number of rounds to reach 99 % in the model of Serf's convergence
+simulator, where a fraction 1 / (1 + (n + 1) e^(-f x / 2)) is informed after x rounds.
 
 Each member sends a payload at most k = 4 ceil(log10(n + 1)) times, so gossip misses a fraction of
 about e^-k of the members. Those members receive the event in the next push/pull, which can be half
@@ -52,6 +53,11 @@ LOSS = 0.02
 def rounds_by_formula(n: int, fan_out: int = FAN_OUT) -> float:
     """Return the expected number of gossip rounds for an event to reach all n members."""
     return math.log(n, fan_out + 1) + math.log(n) / fan_out
+
+
+def rounds_by_serf(n: int, share: float = 0.99, fan_out: int = FAN_OUT) -> float:
+    """Return the gossip rounds after which Serf's model has informed `share` of n members."""
+    return 2 / fan_out * math.log((n + 1) * share / (1 - share))
 
 
 def missed_by_formula(n: int, mult: int = 4) -> float:
@@ -149,8 +155,8 @@ def answered(
 def print_events(sizes: Sequence[int], seed: int) -> None:
     print("event dissemination: gossip rounds of 0.2 s to 3 members")
     print(
-        f"{'members':>8} {'half':>6} {'99 %':>6} {'all':>6} {'worst':>6} {'formula':>8} "
-        f"{'missed':>9} {'formula':>9}"
+        f"{'members':>8} {'half':>6} {'99 %':>6} {'Serf':>6} {'all':>6} {'worst':>6} "
+        f"{'formula':>8} {'missed':>9} {'formula':>9}"
     )
     for members in sizes:
         begin = time.process_time()
@@ -164,7 +170,8 @@ def print_events(sizes: Sequence[int], seed: int) -> None:
         worst = max(rounds[-1] for rounds in told)
         missed = 1 - sum(map(len, told)) / len(told) / members
         print(
-            f"{members:8} {half:6.1f} {most:6.1f} {everybody:6.1f} {worst:6.1f} "
+            f"{members:8} {half:6.1f} {most:6.1f} {rounds_by_serf(members):6.1f} "
+            f"{everybody:6.1f} {worst:6.1f} "
             f"{rounds_by_formula(members):8.1f} {missed:9.4%} {missed_by_formula(members):9.4%}"
             f"   ({time.process_time() - begin:.0f} s CPU)",
             flush=True,
