@@ -30,9 +30,11 @@ from serfevents import (
     Rotation,
     SerfEvents,
     Status,
+    encode_tags,
     is_valid_name,
 )
 from shoal.serf.coordinates import Coordinates
+from shoal.serf.errors import NotRunning, combined_errors
 from shoal.serf.routing import (
     NotSent,
     Output,
@@ -112,7 +114,8 @@ class SerfAgent(Routing):
         recovered: The state of an earlier run, if you store the `Remember` outputs yourself.
         incarnation: The highest incarnation number that this member used before its restart, if
             known.
-        known: Members to consider alive at startup.
+        known: Members to consider alive at startup. The agent receives their recent events, unless
+            it calls `join` at once.
         entropy: A function that returns the given number of random bytes, for encryption nonces.
 
     Attributes:
@@ -350,7 +353,7 @@ class SerfAgent(Routing):
             seeds: The addresses of cluster members. If this member was created without an address,
                 pass member names instead.
             now: The current time.
-            replay: Whether user events from before the join are delivered.
+            replay: Whether the cluster's recent user events are delivered to a new member.
             remember: Whether to remember the seeds, and retry them periodically to heal a
                 partition.
 
@@ -360,7 +363,8 @@ class SerfAgent(Routing):
         """
         self._require()
         self._advance(now)
-        number = self.membership.join(seeds, self._now, remember=remember)
+        with combined_errors():
+            number = self.membership.join(seeds, self._now, remember=remember)
         self._joins[number] = None
         self.events.join_begun(self._now, ignore_old=not replay)
         self._route()
@@ -373,8 +377,7 @@ class SerfAgent(Routing):
         queries to be gossiped.
         """
         if self._advance(now):
-            self.events.leave(self._now)
-            self._route()
+            self._command(self.events.leave, now)
 
     def rejoin(self, now: float) -> None:
         """Rejoin the cluster after this member has left, or cancel a `leave` that is in progress.
@@ -383,7 +386,8 @@ class SerfAgent(Routing):
         """
         self._require()
         self._advance(now)
-        self.events.rejoin(self._now)
+        with combined_errors():
+            self.events.rejoin(self._now)
         if self._snapshot is not None:
             self._snapshot.resume()
         self._report_own_address()  # the address may have changed since the leave
@@ -405,7 +409,8 @@ class SerfAgent(Routing):
 
     def query(self, name: str, payload: bytes, now: float, **options: Unpack[_QueryOptions]) -> int:
         """Send a query and return its ID; see `SerfEvents.query` for options and outputs."""
-        self._require_room()
+        if options.get("broadcast", True):
+            self._require_room()
         return int(self._command(self.events.query, name, payload, now, **options))
 
     def respond(self, query: QueryReceived | int, payload: bytes, now: float) -> None:
@@ -414,7 +419,14 @@ class SerfAgent(Routing):
 
     def set_tags(self, tags: Mapping[str, str], now: float) -> None:
         """Replace this member's tags; see `SerfEvents.set_tags`."""
-        self._command(self.events.set_tags, tags, now)
+        self._command(self._set_tags, tags, now)
+
+    def _set_tags(self, tags: Mapping[str, str], now: float) -> None:
+        events = self.events
+        if not (events.is_leaving or events.is_over):
+            # memberlist may have a lower size limit, so it must accept the tags first.
+            self.membership.update_meta(encode_tags(tags, events.config.protocol_version), now)
+        events.set_tags(tags, now)
 
     def set_state(self, key: str, value: bytes, now: float) -> None:
         """Set a key of this member's state; see `MemberState.set`."""
@@ -428,7 +440,8 @@ class SerfAgent(Routing):
         """Announce a new address; see `Memberlist.update_address`."""
         self._require()
         self._advance(now)
-        self.membership.update_address(address, self._now)
+        with combined_errors():
+            self.membership.update_address(address, self._now)
         self._report_own_address()
         self._route()
 
@@ -479,18 +492,20 @@ class SerfAgent(Routing):
         *rest, now = args
         self._require()
         self._advance(now)
-        result = method(*rest, self._now, **options)
-        self._route()
+        with combined_errors():
+            result = method(*rest, self._now, **options)
+            self._route()
         return result
 
     def _require_room(self) -> None:
         """Raise `QueueFull` if the broadcast queue is full and this member has live peers."""
         limit = self.membership.config.user_broadcasts_max
         if len(self._broadcasts) >= limit and len(self.members) > 1:
-            raise serfevents.QueueFull("broadcasts", limit)
+            with combined_errors():
+                raise serfevents.QueueFull("broadcasts", limit)
 
     def _require(self) -> None:
         if self._over:
-            raise memberlist.NotRunning(
+            raise NotRunning(
                 "this member has stopped: another member won the conflict over its name"
             )

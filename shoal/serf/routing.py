@@ -283,8 +283,8 @@ class Routing:
                     membership.message(to, payload, now)
                 except (MemberlistError, ValueError) as error:  # A peer sent an invalid name.
                     self._outputs.append(NotSent(payload, str(error)))
-            case UpdateMeta(meta):
-                membership.update_meta(meta, now)
+            case UpdateMeta():
+                pass  # `SerfAgent.set_tags` has already updated memberlist.
             case ChangeKeyring():
                 self._change_keyring(output)
             case Reconnect(name, address):
