@@ -20,11 +20,12 @@ from typing import Final
 from attrs import evolve
 
 from serfevents.core import Core, Source
+from serfevents.direct import DirectBuffer
 from serfevents.errors import DecodeError, InvalidExpression, PayloadTooLarge, UnknownQuery
 from serfevents.filters import compile_filters
 from serfevents.members import ALIVE, NAME_SIZE_MAX
 from serfevents.outputs import Kind, QueryReceived
-from serfevents.queries import INTERNAL_PREFIX, Queries
+from serfevents.queries import INTERNAL_PREFIX, PING, Queries
 from serfevents.records import Address
 from serfevents.roster import Entry, Roster
 from serfevents.stats import count_name
@@ -32,6 +33,7 @@ from serfevents.wire.codec import (
     decode_query,
     decode_query_response,
     decode_relay,
+    encode_query,
     encode_query_response,
     encode_relay,
 )
@@ -127,38 +129,51 @@ class QueryBuffer:
 class _Pending:
     """A received query, kept so that this member can respond to it later."""
 
-    __slots__ = ("answered", "deadline", "query")
+    __slots__ = ("deadline", "query")
 
     def __init__(self, query: Query, deadline: float) -> None:
         # The originator controls a query's size and timeout, so only the fields that a response
         # needs are kept.
         self.query = evolve(query, filters=(), name="", payload=b"")
         self.deadline = deadline
-        self.answered = False
 
 
 class Answers:
     """Processes incoming queries, and sends the responses.
 
     Attributes:
-        buffer: The IDs of recently received queries, for duplicate detection.
+        buffer: The IDs of recent broadcast queries, for duplicate detection.
         queries: The `Queries` object, which handles the responses to this member's own queries.
         internal: The handlers of Serf's internal queries, by query name without the `_serf_`
             prefix. Each handler is called as `handler(number, query)`, where `number` is the local
             number that this member assigned to the query.
     """
 
-    __slots__ = ("_core", "_pending", "_roster", "buffer", "internal", "queries")
+    __slots__ = (
+        "_answered",
+        "_core",
+        "_direct",
+        "_pending",
+        "_restarted_at",
+        "_roster",
+        "buffer",
+        "internal",
+        "queries",
+    )
 
     def __init__(self, core: Core, roster: Roster, ltime_min: int) -> None:
         config = core.config
         self._core = core
         self._roster = roster
         self.buffer = QueryBuffer(config.query_buffer, config.query_ids_max, ltime_min)
+        self._direct = DirectBuffer(config.query_ids_max)
+        self._restarted_at = ltime_min
         self.queries: Queries | None = None
         self.internal: dict[str, Callable[[int, Query], None]] = {}
         # In order of arrival.
         self._pending: OrderedDict[int, _Pending] = OrderedDict()
+        # The numbers in `_pending` that have a response.
+        self._answered: OrderedDict[int, None] = OrderedDict()
 
     @property
     def pending_count(self) -> int:
@@ -184,9 +199,11 @@ class Answers:
         if address != query.address:  # Copy the query, because `decode_query` caches its results.
             query = evolve(query, address=address)
         core = self._core
-        if not core.witness(core.query_clock, query.ltime, source):
+        is_direct = bool(query.flags & FLAG_NO_BROADCAST)
+        # A direct query does not use up its Lamport time; see direct.py.
+        if not core.witness(core.query_clock, query.ltime - is_direct, source):
             return False
-        outcome = self.buffer.add(query.ltime, query.id, core.query_clock.time)
+        outcome = self._add_direct(query) if is_direct else self._add_broadcast(query)
         if outcome is DUPLICATE:
             core.stats.duplicates += 1
             return False
@@ -195,7 +212,7 @@ class Answers:
                 source, outcome, f"dropped the query {query.name} with Lamport time {query.ltime}"
             )
             return False
-        if not query.flags & FLAG_NO_BROADCAST:
+        if not is_direct:
             core.pass_on(_QUERY, payload, ltime=query.ltime)
         self._process(query, source)
         return True
@@ -203,10 +220,30 @@ class Answers:
     def take_own(self, query: Query) -> None:
         """Handle a query that this member sent, as if this member had received the query.
 
-        The query's ID is also added to the buffer that detects duplicate queries.
+        A broadcast query is also recorded, because gossip returns it to this member.
         """
-        self.buffer.add(query.ltime, query.id, self._core.query_clock.time)
+        if not query.flags & FLAG_NO_BROADCAST:
+            self._add_broadcast(query)
         self._process(query, None)
+
+    def announce(self, ltime: int) -> None:
+        """Gossip a query that has no effect except to advance every member's clock past `ltime`."""
+        self.receive(encode_query(Query(ltime, 0, None, "", (), 0, 0, 0.0, PING, b"")), None)
+
+    def _add_broadcast(self, query: Query) -> str:
+        core = self._core
+        if query.ltime > core.gossiped_query_ltime:
+            core.gossiped_query_ltime = query.ltime
+            core.clock_moved()
+        return self.buffer.add(query.ltime, query.id, core.query_clock.time)
+
+    def _add_direct(self, query: Query) -> str:
+        if query in self._direct:
+            return DUPLICATE
+        if query.ltime < self._restarted_at or self._direct.is_too_old(query):
+            return TOO_OLD
+        self._direct.add(query)
+        return NEW
 
     def _process(self, query: Query, source: Source) -> None:
         """Handle a query if its filters select this member.
@@ -252,15 +289,20 @@ class Answers:
     def _await(self, number: int, query: Query, deadline: float) -> None:
         """Store an incoming query, so that this member can respond to it later.
 
-        If `Config.pending_queries_max` queries are already stored, evict the oldest query.
+        If `Config.pending_queries_max` queries are already stored, evict an answered query, or else
+        the oldest one.
         """
         pending, now = self._pending, self._core.now
         # The first queries are the oldest, and their deadlines have usually passed.
         while pending and next(iter(pending.values())).deadline < now:
-            pending.popitem(last=False)
+            self._evict(next(iter(pending)))
         if len(pending) == self._core.config.pending_queries_max:
-            pending.popitem(last=False)
+            self._evict(next(iter(self._answered or pending)))
         pending[number] = _Pending(query, deadline)
+
+    def _evict(self, number: int) -> None:
+        del self._pending[number]
+        self._answered.pop(number, None)
 
     def number_of(self, query: QueryReceived) -> int:
         """Return the local number of `query`, a `QueryReceived` event that this member emitted.
@@ -289,7 +331,7 @@ class Answers:
         pending = self._pending.get(number)
         if pending is None:
             raise UnknownQuery(number, "unknown")
-        if pending.answered:
+        if number in self._answered:
             raise UnknownQuery(number, "answered")
         if self._core.now > pending.deadline:
             raise UnknownQuery(number, "expired")
@@ -297,7 +339,7 @@ class Answers:
         limit = self._core.config.query_response_size_limit
         if len(message) > limit:
             raise PayloadTooLarge("response", len(message), limit)
-        pending.answered = True
+        self._answered[number] = None
         self._send(pending.query, message)
 
     def respond_if_possible(self, number: int, payload: bytes) -> None:
@@ -430,8 +472,11 @@ class Answers:
     def check_invariants(self) -> None:
         """Assert the invariants; for tests."""
         self.buffer.check_invariants()
+        self._direct.check_invariants()
+        assert self._answered.keys() <= self._pending.keys()
         assert len(self._pending) <= self._core.config.pending_queries_max
 
     def stop(self) -> None:
         """Discard all received queries, so that this member can no longer respond to them."""
         self._pending.clear()
+        self._answered.clear()

@@ -60,14 +60,15 @@ class Config:
         gossip_interval: The gossip interval that memberlist is configured with; the default query
             timeout is a multiple of this interval.
         event_buffer: The number of recent Lamport clock values for which user events are stored.
-            The stored events are used to detect duplicates, and are replayed to peers in push/pull
-            exchanges. If a peer with a larger buffer replays older events, this member drops those
-            events.
+            The stored events are used to detect duplicates. A push/pull carries the newest of them,
+            up to about `event_buffer` x `user_event_size_limit` bytes. If a peer with a larger
+            buffer replays older events, this member drops those events.
         event_buffer_size_max: Maximum total size of the buffered events; the oldest events are
             evicted first.
         query_buffer: The number of recent Lamport clock values for which queries are remembered, to
             detect duplicates.
-        query_ids_max: Maximum total number of queries remembered for duplicate detection.
+        query_ids_max: Maximum number of broadcast queries, and of direct queries, remembered for
+            duplicate detection.
         user_event_size_limit: Maximum size of this member's user events. The limit applies to the
             name plus the payload, and also to the encoded message.
         query_size_limit: Maximum encoded size of this member's queries.

@@ -43,6 +43,8 @@ class Core:
         clock: The Lamport clock of intents (the messages that announce a join or a leave).
         event_clock: The Lamport clock of user events.
         query_clock: The Lamport clock of queries.
+        gossiped_query_ltime: The newest Lamport time of a broadcast query. A snapshot records it
+            instead of `query_clock`, which direct queries may have moved ahead of other members.
         leaving: Whether `leave` was called without a later `rejoin`. A leaving member does not
             refute leave intents about itself.
         member_count: The number of known members. The estimated time for gossip to spread depends
@@ -66,6 +68,7 @@ class Core:
         "config",
         "event_clock",
         "finished_queries",
+        "gossiped_query_ltime",
         "leaving",
         "member_count",
         "name",
@@ -105,6 +108,7 @@ class Core:
         self.clock.witness(recovered.clock)
         self.event_clock.witness(recovered.event_clock)
         self.query_clock.witness(recovered.query_clock)
+        self.gossiped_query_ltime = recovered.query_clock
         self._remembered = self._times()
         self._remember_timer: Timer | None = None
 
@@ -302,4 +306,4 @@ class Core:
         self._remembered = times
 
     def _times(self) -> tuple[int, int, int]:
-        return self.clock.time, self.event_clock.time, self.query_clock.time
+        return self.clock.time, self.event_clock.time, self.gossiped_query_ltime + 1

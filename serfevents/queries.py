@@ -20,6 +20,7 @@ from typing import Final
 
 from serfevents.arguments import check_text
 from serfevents.core import Core, Source
+from serfevents.direct import DirectClock
 from serfevents.errors import InvalidExpression, PayloadTooLarge, QueueFull
 from serfevents.filters import compile_filters
 from serfevents.members import Member
@@ -160,7 +161,7 @@ class _Open:
 class Queries:
     """Sends this member's queries, and collects the responses."""
 
-    __slots__ = ("_address", "_core", "_open", "_over", "_process", "_roster")
+    __slots__ = ("_address", "_core", "_direct", "_open", "_over", "_process", "_roster")
 
     def __init__(
         self,
@@ -168,12 +169,14 @@ class Queries:
         roster: Roster,
         address: Address,
         take: Callable[[Query], None],
+        announce: Callable[[int], None],
     ) -> None:
         self._core = core
         self._roster = roster
         self._address = address
         # Processes a local query in the same way as a received query.
         self._process = take
+        self._direct = DirectClock(core, announce)
         self._open: dict[tuple[int, int], _Open] = {}
         self._over: deque[tuple[int, int]] = deque(maxlen=_OVER_MAX)
 
@@ -237,8 +240,12 @@ class Queries:
                 f"direct_query_max is {config.direct_query_max}: broadcast the query instead"
             )
         query.id = core.rng.getrandbits(ID_BITS)
-        core.query_clock.increment()
-        core.clock_moved()
+        while (query.ltime, query.id) in self._open:  # Direct queries share a Lamport time.
+            query.id = core.rng.getrandbits(ID_BITS)
+        if broadcast:
+            core.query_clock.increment()
+        else:
+            self._direct.used()
         return self._send(query, concerned, broadcast, collector or _Reporter(core))
 
     def _send(
@@ -401,6 +408,7 @@ class Queries:
 
     def stop(self) -> None:
         """Finish all open queries immediately; later responses are not reported."""
+        self._direct.stop()
         for opened in list(self._open.values()):
             self._finish(opened)
 

@@ -42,6 +42,7 @@ from serfevents.core import Core
 from serfevents.departure import Departure
 from serfevents.errors import DecodeError, NotRunning, SerfEventsError, UnsupportedVersion
 from serfevents.filters import encode_filters
+from serfevents.history import History
 from serfevents.keys import LIST_KEYS, KeyManager, Keys
 from serfevents.members import Member
 from serfevents.membership import Membership
@@ -171,7 +172,7 @@ class SerfEvents:
         self._wire(keys, forget_after, recovered)
         self._recent = RecentPayloads(config.recent_payloads_max)
         self._over = self._shut_down = False
-        self._ignore_old = False
+        self._history = History(self._core, self._roster, recovered)
         self._joins = 0
         self._membership.joined(name, self._address, self._meta, versions)
         self._membership.start()
@@ -187,7 +188,9 @@ class SerfEvents:
         core, roster = self._core, Roster()
         self._roster = roster
         self._answers = Answers(core, roster, _after(recovered.query_clock))
-        self._queries = Queries(core, roster, self._address, self._answers.take_own)
+        self._queries = Queries(
+            core, roster, self._address, self._answers.take_own, self._answers.announce
+        )
         self._answers.queries = self._queries
         self._membership = Membership(
             core, roster, forget_after=forget_after, gone=self._queries.member_gone
@@ -272,7 +275,7 @@ class SerfEvents:
         """
         state = PushPull(
             event_ltime=self._core.event_clock.time,
-            events=tuple(self._events.buffer),
+            events=self._events.recent(),
             query_ltime=self._core.query_clock.time,
         )
         self._membership.describe(state)
@@ -444,20 +447,20 @@ class SerfEvents:
             core.witness(core.event_clock, state.event_ltime - 1, source)
         if state.query_ltime:
             core.witness(core.query_clock, state.query_ltime - 1, source)
-        if join and self._ignore_old:
-            self._events.ignore_before(min(state.event_ltime, core.event_clock.time))
-        self._events.replay(state.events, source)
+        self._events.merge(state, self._history.classify(state, join=join), source)
 
     def member_joined(
         self, name: str, address: Address, meta: bytes, versions: bytes, now: float
     ) -> None:
         """Handle memberlist's report that a member has joined.
 
-        The member is either new, or was previously dead or had left.
+        The member is either new, or was previously dead or had left. Members that are reported with
+        the constructor's `now` count as this member's own cluster, unless it joins at once.
         """
         check_record(name, meta, versions)
         if self._enter(now):
             self._membership.joined(name, address, meta, versions)
+            self._history.member_joined(name)
 
     def member_updated(
         self, name: str, address: Address, meta: bytes, versions: bytes, now: float
@@ -507,10 +510,9 @@ class SerfEvents:
 
         Args:
             now: The current time.
-            ignore_old: Whether to ignore the user events that were fired before the join. Such
-                events arrive in the peer's push/pull state, which the caller passes to `merge` with
-                `join=True`. The option applies until the next call of `join_ended` or `join_begun`.
-                Omitting it means False, and issues a `DeprecationWarning`.
+            ignore_old: Whether to skip the earlier user events of a cluster that is new to this
+                member. A join within its own cluster skips nothing. The option applies until the
+                next `join_begun`. Omitting it means False, and issues a `DeprecationWarning`.
         """
         if ignore_old is None:
             warn(
@@ -520,7 +522,8 @@ class SerfEvents:
                 stacklevel=2,
             )
         if self._enter(now):
-            self._ignore_old = bool(ignore_old)
+            self._history.join_begun(replay=not ignore_old)
+            self._events.set_replay(replay=not ignore_old)
             self._joins += 1
 
     def join_ended(self, contacted: int, now: float) -> None:
@@ -531,8 +534,9 @@ class SerfEvents:
         """
         if not self._enter(now):
             return
-        self._ignore_old = False
         self._joins = max(self._joins - 1, 0)
+        if not self._joins:
+            self._history.join_ended()
         if contacted > 0 and not self._core.leaving:
             self._membership.announce()
 
@@ -629,7 +633,7 @@ class SerfEvents:
         self._require_queries()
 
         def ask() -> int:
-            if self._roster.active_count > 1:
+            if broadcast and self._roster.active_count > 1:
                 self._core.require_window(Kind.QUERY)
             return self._queries.ask(
                 name,
@@ -700,6 +704,8 @@ class SerfEvents:
         if self._over:
             self._over = False
             self._membership.start()
+            self._history.restart()
+            self._events.restart()
         for entry in self._roster:
             # After a leave the snapshot lists no members, so write the members again.
             if is_active(entry) and entry.member.name != core.name:
@@ -867,6 +873,7 @@ class SerfEvents:
         """Stop all protocol activity; queued outputs can still be polled."""
         self._over = True
         self._joins = 0
+        self._history.join_ended()
         self._rotation.stop()
         self._queries.stop()
         self._answers.stop()

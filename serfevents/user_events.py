@@ -12,17 +12,19 @@ Source: serf/serf.go UserEvent, handleUserEvent.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from typing import Final
 
 from serfevents.coalesce import NewestEvents, Window
 from serfevents.config import USER_EVENT_SIZE_MAX
 from serfevents.core import Core, Source
 from serfevents.errors import PayloadTooLarge
+from serfevents.history import Skip
+from serfevents.lamport import LTIME_MAX
 from serfevents.outputs import Kind, UserEventReceived
 from serfevents.stats import count_name
 from serfevents.wire.codec import decode_user_event, encode_user_event
-from serfevents.wire.messages import UserEvent
+from serfevents.wire.messages import PushPull, UserEvent
 from serfevents.wire.states import in_ltime_order
 
 _EVENT: Final = Kind.EVENT
@@ -40,15 +42,17 @@ class _Slot:
     """The buffered user events that have the same Lamport time, keyed by `(name, payload)`.
 
     `replayed` contains the `(name, payload)` of each event that has arrived through a push/pull
-    state exchange, but not yet by gossip.
+    state exchange, but not yet by gossip. `skipped` contains those that were not delivered because
+    they were history.
     """
 
-    __slots__ = ("events", "ltime", "replayed")
+    __slots__ = ("events", "ltime", "replayed", "skipped")
 
     def __init__(self, ltime: int) -> None:
         self.ltime = ltime
         self.events: dict[tuple[str, bytes], UserEvent] = {}
         self.replayed: set[tuple[str, bytes]] = set()
+        self.skipped: dict[tuple[str, bytes], Skip] = {}
 
 
 class EventBuffer:
@@ -127,6 +131,40 @@ class EventBuffer:
         replayed.discard(key)
         return found
 
+    def mark_skipped(self, event: UserEvent, skip: Skip) -> None:
+        """Record that a buffered event was not delivered."""
+        self._slots[event.ltime % self._times].skipped[event.name, event.payload] = skip
+
+    def take_skipped(self, event: UserEvent, *reasons: Skip) -> bool:
+        """Return whether a buffered event was skipped for one of `reasons`; if so, unmark it."""
+        skipped, key = self._slots[event.ltime % self._times].skipped, (event.name, event.payload)
+        found = skipped.get(key) in reasons
+        if found:
+            del skipped[key]
+        return found
+
+    def newest(self, size: int, ltime_min: int) -> list[UserEvent]:
+        """Return the newest events, from `ltime_min` on, that encode to at most `size` bytes.
+
+        A new member takes the events of a state as all that its Lamport times have. A time is
+        therefore included whole or not at all. If the newest alone is too large, every member
+        chooses the same part of it.
+        """
+        found: list[UserEvent] = []
+        for slot in sorted(self._slots.values(), key=lambda slot: -slot.ltime):
+            if slot.ltime < ltime_min:
+                break
+            size -= sum(map(_encoded_cost, slot.events.values()))
+            if size >= 0:
+                found += slot.events.values()
+                continue
+            if not found:
+                found = [slot.events[key] for key in sorted(slot.events)]
+                while size < 0:
+                    size += _encoded_cost(found.pop())
+            break
+        return found
+
     def _make_room(self, cost: int, ltime: int) -> bool:
         """Evict events older than Lamport time `ltime`; return whether `cost` more bytes now fit.
 
@@ -158,6 +196,10 @@ def _cost(event: UserEvent) -> int:
     return len(event.name) + len(event.payload) + _OVERHEAD
 
 
+def _encoded_cost(event: UserEvent) -> int:
+    return len(event.name.encode("utf-8", "surrogateescape")) + len(event.payload) + _OVERHEAD
+
+
 class UserEvents:
     """Fires user events, and processes other members' events.
 
@@ -166,13 +208,27 @@ class UserEvents:
             members.
     """
 
-    __slots__ = ("_coalesced", "_core", "_newest", "_window", "buffer")
+    __slots__ = (
+        "_coalesced",
+        "_core",
+        "_history_before",
+        "_newest",
+        "_received_min",
+        "_replay",
+        "_window",
+        "buffer",
+    )
 
     def __init__(self, core: Core, ltime_min: int) -> None:
         config = core.config
         self._core = core
         self.buffer = EventBuffer(config.event_buffer, config.event_buffer_size_max, ltime_min)
         self._coalesced = config.user_coalesce_period > 0
+        # Events in a peer's state before this Lamport time are history. Gossip is not affected.
+        self._history_before = 0
+        # The lowest Lamport time among the buffered events of other members.
+        self._received_min = LTIME_MAX
+        self._replay = False
         self._newest = NewestEvents()
         self._window = Window(
             core, config.user_coalesce_period, config.user_quiescent_period, self.flush
@@ -213,7 +269,10 @@ class UserEvents:
         if not self._is_plausible(event, source):
             return False
         outcome = self.buffer.add(event, core.event_clock.time)
-        if outcome is NEW:
+        if outcome is NEW or (
+            outcome is DUPLICATE and self.buffer.take_skipped(event, Skip.FINISHED)
+        ):
+            self._received_min = min(self._received_min, event.ltime)
             core.pass_on(_EVENT, payload, ltime=event.ltime)
             self._deliver(event)
             return True
@@ -233,8 +292,32 @@ class UserEvents:
             )
         return False
 
-    def replay(self, events: Iterable[UserEvent], source: Source) -> None:
+    def recent(self) -> tuple[UserEvent, ...]:
+        """Return the events for a push/pull state.
+
+        Their size is limited to that of one full event for each Lamport time, and to half of what a
+        peer with the same settings accepts.
+        """
+        config = self._core.config
+        size = config.event_buffer * (config.user_event_size_limit + _OVERHEAD)
+        size = min(size, config.state_size_max // 2)
+        return tuple(self.buffer.newest(size, self._history_before))
+
+    def set_replay(self, *, replay: bool) -> None:
+        """Set whether peers' states also deliver the history that was skipped earlier."""
+        self._replay = replay
+        if replay:
+            self._history_before = 0
+
+    def restart(self) -> None:
+        """Let the events from before a leave no longer show that later ones are not history."""
+        self._received_min = LTIME_MAX
+
+    def merge(self, state: PushPull, skip: Skip, source: Source) -> None:
         """Deliver the unseen events from a peer's push/pull state, in Lamport time order.
+
+        Skipped events are buffered like the others. A lower bound on the Lamport time would also
+        reject the next event of a member whose clock is slightly behind.
 
         An event that is too old is counted in `stats.rejected`, but does not cause a
         `PayloadRejected` event, because a peer's buffer may hold many old events. If an event is
@@ -242,19 +325,35 @@ class UserEvents:
         and the remaining events are skipped.
         """
         core = self._core
-        for event in in_ltime_order(events):
+        events = in_ltime_order(state.events)
+        # An event that is no older than one already received from this cluster is not history.
+        skip_before = {Skip.NONE: 0, Skip.FINISHED: self._received_min, Skip.ALL: LTIME_MAX}[skip]
+        if skip is not Skip.NONE:
+            # Other peers may have older events than this one.
+            oldest = events[0].ltime if events else state.event_ltime
+            oldest = min(oldest, core.event_clock.time, skip_before)
+            self._history_before = max(self._history_before, oldest)
+            core.remember_clocks()  # A restart must not deliver the history either.
+        for event in events:
             if not self._is_plausible(event, source):
                 return
-            outcome = self.buffer.add(event, core.event_clock.time)
-            if outcome is NEW:
-                self.buffer.mark_replayed(event)
-                self._deliver(event)
-            elif outcome is not DUPLICATE:
-                core.stats.reject(outcome)
+            if event.ltime >= self._history_before:
+                self._merge_event(event, skip if event.ltime < skip_before else Skip.NONE)
 
-    def ignore_before(self, ltime: int) -> None:
-        """Treat all events with a Lamport time below `ltime` as too old."""
-        self.buffer.ltime_min = max(self.buffer.ltime_min, ltime)
+    def _merge_event(self, event: UserEvent, skip: Skip) -> None:
+        buffer = self.buffer
+        outcome = buffer.add(event, self._core.event_clock.time)
+        if outcome is NEW:
+            self._received_min = min(self._received_min, event.ltime)
+            if skip is Skip.NONE:
+                buffer.mark_replayed(event)
+                self._deliver(event)
+            else:
+                buffer.mark_skipped(event, skip)
+        elif outcome is not DUPLICATE:
+            self._core.stats.reject(outcome)
+        elif self._replay and buffer.take_skipped(event, Skip.FINISHED, Skip.ALL):
+            self._deliver(event)
 
     def flush(self) -> None:
         """Emit `UserEventReceived` for the events that were buffered for coalescing.

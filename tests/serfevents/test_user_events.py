@@ -298,13 +298,9 @@ def test_a_join_that_ignores_old_events_reports_none_of_them() -> None:
     a.join_begun(0.0, ignore_old=True)
     merges(a, old, join=True)
     a.join_ended(0, 0.0)
-    hears(a, event("z", 7), event("new", 8))
+    hears(a, event("y", 7), event("new", 8))
 
-    assert drain(a) == [
-        rejected("event-too-old", "dropped the user event z with Lamport time 7"),
-        Told(event("new", 8)),
-        received("new", 8),
-    ]
+    assert drain(a) == [Told(event("new", 8)), received("new", 8)]
 
 
 def test_only_states_of_the_join_are_ignored() -> None:

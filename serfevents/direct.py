@@ -1,0 +1,111 @@
+"""The Lamport times and the duplicate detection of direct queries, which are not gossiped.
+
+Deviation: in Serf, every query advances the query clock. Only its recipients see a direct query, so
+their clocks would run ahead, and they would reject other members' queries as too old. Here direct
+queries share a Lamport time. The time must still advance, because Serf and Shoal 0.6 free the IDs
+of one Lamport time only together, and reject the last time that they saw after a restart. It
+advances slowly, and the progress is gossiped.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import Final
+
+from serfevents.core import Core
+from serfevents.outputs import Kind
+from serfevents.timers import Timer
+from serfevents.wire.messages import Query
+
+#: The number of direct queries after which a member advances the clock without waiting.
+QUERIES_PER_LTIME: Final = 256
+#: The clock is gossiped this many times while it advances by `Config.query_buffer`.
+_ANNOUNCEMENTS: Final = 8
+
+
+class DirectClock:
+    """Advances the query clock one gossip interval after a direct query used its current time.
+
+    A member uses a time only after the previous one has expired, so the number of senders does not
+    affect the clock's rate.
+
+    Args:
+        core: The shared state.
+        announce: Gossips a Lamport time.
+    """
+
+    __slots__ = ("_announce", "_core", "_count", "_ltime", "_timer")
+
+    def __init__(self, core: Core, announce: Callable[[int], None]) -> None:
+        self._core = core
+        self._announce = announce
+        self._ltime = self._count = 0
+        self._timer: Timer | None = None
+
+    def used(self) -> None:
+        """Record that a direct query was sent with the clock's current time."""
+        core = self._core
+        if self._ltime != core.query_clock.time:
+            self.stop()
+            self._ltime, self._count = core.query_clock.time, 0
+        self._count += 1
+        if self._count >= QUERIES_PER_LTIME:
+            self._advance()
+        elif self._timer is None:
+            self._timer = core.timers.arm(core.now + core.config.gossip_interval, self._advance)
+
+    def stop(self) -> None:
+        """Cancel the pending advance."""
+        self._core.timers.cancel(self._timer)
+        self._timer = None
+
+    def _advance(self, _: object = None) -> None:
+        self.stop()
+        core, ltime = self._core, self._ltime
+        if core.query_clock.time != ltime:
+            return
+        if not core.backlogs[Kind.QUERY].has_room(ltime, core.now):
+            return  # A broadcast query that is still in flight would become too old.
+        core.query_clock.increment()
+        # All senders round to the same time, so that their announcements are duplicates.
+        step = max(core.config.query_buffer // _ANNOUNCEMENTS, 1)
+        if (rounded := ltime - ltime % step) > core.gossiped_query_ltime:
+            self._announce(rounded)
+
+
+class DirectBuffer:
+    """The latest `size` direct queries that this member received.
+
+    A query is too old if its sender's queries with that Lamport time are no longer all stored, so
+    one sender's clock does not affect another sender.
+    """
+
+    __slots__ = ("_evicted", "_seen", "_size")
+
+    def __init__(self, size: int) -> None:
+        self._size = size
+        self._seen: OrderedDict[tuple[str, int, int], None] = OrderedDict()
+        # The highest evicted Lamport time of each of at most `size` senders.
+        self._evicted: OrderedDict[str, int] = OrderedDict()
+
+    def __contains__(self, query: Query) -> bool:
+        return (query.source, query.ltime, query.id) in self._seen
+
+    def is_too_old(self, query: Query) -> bool:
+        """Return whether `query` could be a duplicate of an evicted query."""
+        return query.ltime <= self._evicted.get(query.source, -1)
+
+    def add(self, query: Query) -> None:
+        """Store a query; evict the oldest one if the buffer is full."""
+        seen, evicted = self._seen, self._evicted
+        seen[query.source, query.ltime, query.id] = None
+        if len(seen) > self._size:
+            (source, ltime, _), _ = seen.popitem(last=False)
+            evicted[source] = max(ltime, evicted.pop(source, 0))
+            if len(evicted) > self._size:
+                evicted.popitem(last=False)
+
+    def check_invariants(self) -> None:
+        """Assert the invariants; for tests."""
+        assert max(len(self._seen), len(self._evicted)) <= self._size
