@@ -141,9 +141,9 @@ def explain_wait(state: BootstrapState, peers: Mapping[str, Peer]) -> str:
     members = [peer for peer in others if is_bootstrapped({peer.id: peer})]
     if alive := [peer.id for peer in members if peer.is_alive]:
         return (
-            f"the cluster of {_listed(alive)} has not added this server, which needs a leader with"
-            " a quorum: correct the problems that those servers report, or delete their"
-            " announcements if they no longer exist"
+            f"the cluster of {_listed(alive)} has not added this server, and may have no quorum:"
+            " restart its voters, and correct the problems that they report; if it no longer"
+            " exists, delete its announcements"
         )
     if members:
         return (

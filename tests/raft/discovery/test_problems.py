@@ -55,7 +55,7 @@ def test_a_missing_quorum_is_not_blamed_on_the_transport(monkeypatch, check_quor
     hosts.start("d", expect=0)
     hosts.run(35)
     assert f"no quorum without the voters {down}: restart" in problem(hosts, "a")
-    assert "needs a leader with a quorum" in problem(hosts, "d")
+    assert "may have no quorum: restart its voters" in problem(hosts, "d")
     hosts.start("b")
     hosts.settle().run(1)
     assert not any(each.problems for each in hosts.discoveries.values())
