@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from random import Random
-from typing import Any, Final, TypeVar
+from typing import Any, Final, NoReturn, TypeVar
 from warnings import warn
 
 from attrs import asdict
@@ -177,6 +177,9 @@ class SerfEvents:
         self._membership.joined(name, self._address, self._meta, versions)
         self._membership.start()
         self._offer_rejoin(recovered)
+
+    def __copy__(self) -> NoReturn:
+        raise TypeError("a shallow copy of SerfEvents would share its state with the original")
 
     def _wire(
         self,

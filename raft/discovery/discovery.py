@@ -8,6 +8,7 @@ from typing import Final
 from attrs import evolve, frozen
 
 from raft.arguments import check_time, check_type
+from raft.copying import NoShallowCopy
 from raft.discovery.autopilot import FORGOTTEN_AFTER, Autopilot
 from raft.discovery.bootstrap import (
     BootstrapState,
@@ -43,7 +44,7 @@ class DiscoveryProblem:
     reason: str
 
 
-class Discovery:
+class Discovery(NoShallowCopy):
     """Bootstraps a server's cluster, and changes its membership while the server is the leader.
 
     New servers form one cluster if fewer than `2 * expect` of them are started. A server that
@@ -84,9 +85,7 @@ class Discovery:
         if " " in raft.cluster_id:
             raise ValueError(f"the cluster ID must not contain a space: {raft.cluster_id!r}")
         self._server, self._expect, self._identity = server, expect, identity
-        self._autopilot = Autopilot(
-            server, confirm=self._confirm, may_vote=lambda id_, **_: server.may_promote(id_)
-        )
+        self._autopilot = Autopilot(server, confirm=self._confirm, may_vote=self._may_vote)
         self._restore = Restore(server, backup)
         self._is_led = False
         self._watchdog = Watchdog(server)
@@ -218,6 +217,9 @@ class Discovery:
                 state, self._expect, peers, backup=lambda: self._restore.digest(now)
             )
         return None if is_chosen(state, peers) else join_instead(state, peers)
+
+    def _may_vote(self, learner: str, **_: object) -> bool:
+        return self._server.may_promote(learner)
 
     def _confirm(self, now: float) -> bool:
         try:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import inf
 from os import urandom
 from random import Random
-from typing import Any, TypedDict, Unpack
+from typing import Any, NoReturn, TypedDict, Unpack
 
 import memberlist
 import serfevents
@@ -201,6 +201,9 @@ class SerfAgent(Routing):
             if node.name != name:  # this member's own state is newer
                 self._report_member(MemberJoined(node))
         self._route()
+
+    def __reduce__(self) -> NoReturn:
+        raise TypeError("a SerfAgent cannot be copied or pickled")
 
     # --- queries -----------------------------------------------------------------------------
 
