@@ -66,8 +66,14 @@ nav:
 theme:
   font: false
   palette:
-    - {media: "(prefers-color-scheme: light)", scheme: default}
-    - {media: "(prefers-color-scheme: dark)", scheme: slate}
+    - media: "(prefers-color-scheme)"
+      toggle: {icon: lucide/sun-moon, name: Use the light theme}
+    - media: "(prefers-color-scheme: light)"
+      scheme: default
+      toggle: {icon: lucide/sun, name: Use the dark theme}
+    - media: "(prefers-color-scheme: dark)"
+      scheme: slate
+      toggle: {icon: lucide/moon, name: Use the system's theme}
   features: [content.code.copy, navigation.footer, navigation.prune, search.highlight]
 
 markdown_extensions:
