@@ -46,7 +46,19 @@ from raft.statemachine.outputs import (
 from raft.statemachine.settings import Settings
 
 if TYPE_CHECKING:
-    from raft.statemachine.application import AnyApplication, Application, ChunkedApplication
+    from raft.statemachine.application import (
+        AnyApplication,
+        Application,
+        ChunkedApplication,
+        SupportsCheckpoints,
+        SupportsDeadlines,
+        SupportsDigest,
+        SupportsIncrements,
+        SupportsQuery,
+        SupportsTime,
+        SupportsUpgrade,
+        SupportsVersions,
+    )
     from raft.statemachine.applier import Applier
     from raft.statemachine.driver import pump
     from raft.statemachine.inline import InlineStateMachine
@@ -71,6 +83,14 @@ __all__ = [
     "RequestFailed",
     "Restore",
     "Settings",
+    "SupportsCheckpoints",
+    "SupportsDeadlines",
+    "SupportsDigest",
+    "SupportsIncrements",
+    "SupportsQuery",
+    "SupportsTime",
+    "SupportsUpgrade",
+    "SupportsVersions",
     "TakeSnapshot",
     "Task",
     "VersionActivated",

@@ -6,20 +6,19 @@ Each such unit of work is a `Task`: an `Apply`, `Query`, `TakeSnapshot` or `Rest
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from contextlib import suppress
 from hashlib import blake2b
-from inspect import signature
 from itertools import chain
 from math import inf, isnan
-from typing import Any, Final, Generic, cast
+from typing import Any, Final, Generic
 
 from attrs import evolve
 
 from raft.entries import NO_ENTRIES, Entries
 from raft.membership.configuration import Configuration
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
-from raft.statemachine.application import A_co, check_time_from_version, has_methods
+from raft.statemachine.application import A_co
 from raft.statemachine.backups import BackupHeader, write_backup
+from raft.statemachine.calls import Extras, check_time_from_version, has_methods, resolve
 from raft.statemachine.checkpoints import Checkpoints
 from raft.statemachine.clock import STAMP, STAMP_SIZE
 from raft.statemachine.control import CHECK, CONTROL, INITIAL_STATE, Control, check_range, unpack
@@ -69,10 +68,13 @@ class Applier(SessionState, Generic[A_co]):
     """
 
     __slots__ = (
+        "_apply_extras",
         "_batch",
         "_checkpoints",
         "_cluster_id",
         "_deadline",
+        "_digest_label",
+        "_extras",
         "_has_deadlines",
         "_is_chunked",
         "_members",
@@ -95,6 +97,10 @@ class Applier(SessionState, Generic[A_co]):
             {self.name: versions} if versions else None,
             check_time_from_version(application, versions),
         )
+        uses_time = self.time_from_version != NEVER
+        self._extras = resolve(application, has_versions=bool(versions), has_time=uses_time)
+        self._apply_extras = self._extras.get("apply")
+        self._digest_label = ""
         if hasattr(application, "state_digest"):
             self.digested.add(self.name)
             self._has_news = True
@@ -111,11 +117,10 @@ class Applier(SessionState, Generic[A_co]):
         is_durable = has_methods(
             application, "load_checkpoint", "save_checkpoint", required=appends
         )
-        uses_time = self.time_from_version != NEVER
         self._has_deadlines = uses_time and has_methods(application, "next_deadline", "expire")
         self._deadline: tuple[int, float] | None = None
         self.application = application
-        self._checkpoints = Checkpoints(application, self) if is_durable else None
+        self._checkpoints = Checkpoints(application, self, self._call) if is_durable else None
         self._requests = self._checkpoints.requests if self._checkpoints else None
         if self.index:
             try:
@@ -172,7 +177,6 @@ class Applier(SessionState, Generic[A_co]):
             TypeError: `task` is not a `Task`, or the application returned a value of the wrong
                 type.
         """
-        application: Any = self.application
         match task:
             case Apply(entries):
                 if task.stored is not None:
@@ -183,7 +187,7 @@ class Applier(SessionState, Generic[A_co]):
                 return None  # the state machine fails the request
             case Query(_, query):
                 try:
-                    return application.query(query)
+                    return self._call("query", self.control, query)
                 except Exception as error:  # noqa: BLE001  # A query changes nothing.
                     return error
             case TakeSnapshot(index):
@@ -245,14 +249,14 @@ class Applier(SessionState, Generic[A_co]):
         if not (rest := self.clock.advance(entry)):
             self.index, self._has_news = index, True
             if (deadline := self._next_deadline()) is not None and deadline <= self.clock.now:
-                self._call("expire", self.control, index, self.clock.now)
+                self._call("expire", self.control, index)
         return rest
 
     def _next_deadline(self) -> float | None:
         is_running = self._has_deadlines and self.control.has_time
         if not is_running or self._is_early or self.halted is not None:
             return None
-        deadline = cast("Any", self.application).next_deadline()
+        deadline = self._call("next_deadline", self.control)
         if deadline is None or (isinstance(deadline, (int, float)) and not isnan(deadline)):
             return deadline
         raise TypeError(
@@ -276,7 +280,7 @@ class Applier(SessionState, Generic[A_co]):
         try:
             found = Preloaded.of(self._application_chunks(self._first_control))
             if found.state is None and self.digested:
-                digest = self._hashed_digest()
+                digest = self._hashed_digest(self._first_control)
                 found = evolve(found, digests=(*found.digests, digest))
         except Exception:  # noqa: BLE001  # The first real snapshot raises it again.
             return None
@@ -299,23 +303,34 @@ class Applier(SessionState, Generic[A_co]):
 
     def status(self) -> ReplicaStatus:
         """Return the argument `status` of `ReplicatedStateMachine`."""
-        return evolve(super().status(), preloaded=self._preloaded, deadline=self._deadline)
+        return evolve(
+            super().status(),
+            preloaded=self._preloaded,
+            deadline=self._deadline,
+            digest_label=self._digest_label,
+        )
 
     def _execute(self, index: int, command: bytes) -> Any:
-        application: Any = self.application
-        if self.time_from_version != NEVER:
-            version = (self.control.version(self.name),) if self.supported else ()
-            return application.apply(index, command, *version, now=self.clock.now)
-        if self.supported:
+        """Like `_call`, with the usual forms spelled out for speed."""
+        extras, application = self._apply_extras, self.application
+        if extras is None:
+            return application.apply(index, command)
+        by_position, by_name, _ = extras
+        if not by_name:
             return application.apply(index, command, self.control.version(self.name))
-        return application.apply(index, command)
+        if by_name != ("now",):
+            return self._call("apply", self.control, index, command)
+        if not by_position:
+            return application.apply(index, command, now=self.clock.now)
+        version = self.control.version(self.name)
+        return application.apply(index, command, version, now=self.clock.now)
 
     def upgrade(self, name: str, version: int) -> None:
         """Call the application's `upgrade`, if it has one."""
         if name == self.name and hasattr(self.application, "upgrade"):
-            self.application.upgrade(version)
+            self._call("upgrade", Control(active={name: version}))
 
-    def start_digest(self, name: str, index: int) -> bytes | None:  # noqa: ARG002
+    def start_digest(self, name: str, index: int) -> bytes | None:
         """Return a hash of the application's `state_digest`, unless a later check follows at once.
 
         Replaying a log therefore costs one digest per `Apply` task at most.
@@ -325,10 +340,13 @@ class Applier(SessionState, Generic[A_co]):
             entry = batch.payloads[position]
             if entry[:1] == CONTROL and unpack(entry[1:])[:1] == (CHECK,):
                 return None
-        return self._hashed_digest()
+        # Shoal 0.6 passes no version, so its digest may differ. Only equal labels are compared.
+        default = self._extras.get("state_digest", Extras()).default_version
+        self._digest_label = "" if default in ((), (self.control.version(name),)) else "version"
+        return self._hashed_digest(self.control)
 
-    def _hashed_digest(self) -> bytes:
-        digest = _check_bytes(cast("Any", self.application).state_digest(), "state_digest")
+    def _hashed_digest(self, control: Control) -> bytes:
+        digest = _check_bytes(self._call("state_digest", control), "state_digest")
         return blake2b(digest, digest_size=16).digest()
 
     def snapshot(self) -> bytes:
@@ -394,20 +412,19 @@ class Applier(SessionState, Generic[A_co]):
         self.adopt(control)
 
     def _restore_application(self, chunks: Iterator[bytes], control: Control) -> None:
-        time = {} if self.time_from_version == NEVER else {"now": self.clock.now}
         if self._is_chunked:
-            self._call("restore_chunks", control, chunks, **time)
+            self._call("restore_chunks", control, chunks)
         else:
-            self._call("restore", control, b"".join(chunks), **time)
+            self._call("restore", control, b"".join(chunks))
 
-    def _call(self, name: str, control: Control, *arguments: object, **offered: float) -> Any:
-        """Call the application, with the version and with `offered` if it has such parameters."""
-        method, options = getattr(self.application, name), {}
-        if self.supported:
-            offered["version"] = control.version(self.name)
-        with suppress(ValueError):  # a built-in method may have no signature
-            options = {key: offered[key] for key in offered if key in signature(method).parameters}
-        return method(*arguments, **options)
+    def _call(self, name: str, control: Control, *arguments: object) -> Any:
+        """Call a method of the application, with the version and the time if it takes them."""
+        method = getattr(self.application, name)
+        if (extras := self._extras.get(name)) is None:
+            return method(*arguments)
+        values = {"version": control.version(self.name), "now": self.clock.now}
+        named = {key: values[key] for key in extras.by_name}
+        return method(*arguments, *[values[key] for key in extras.by_position], **named)
 
     def _restore_file(self, snapshot: Snapshot) -> None:
         if self._snapshots is None:

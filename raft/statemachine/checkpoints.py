@@ -11,6 +11,7 @@ A complete checkpoint has one increment without requests, which Shoal 0.3 neithe
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any, Final
 from zlib import crc32
 
@@ -77,8 +78,10 @@ class Checkpoints:
             has no `append_checkpoint`.
     """
 
-    def __init__(self, application: Any, state: SessionState) -> None:
-        self._application = application
+    def __init__(
+        self, application: Any, state: SessionState, call: Callable[[str, Control, bytes], object]
+    ) -> None:
+        self._call = call
         self._state = state
         self._position = Position()
         self.requests: list[tuple[int, bytes, bytes | None]] | None = None
@@ -161,11 +164,11 @@ class Checkpoints:
                 if (request := entry if entry[:1] == STAMP else _without_command(entry))
             ]
             increment = msgpack.packb((*position, changes, control))
-            self._application.append_checkpoint(increment)
+            self._call("append_checkpoint", state.control, increment)
             self._room -= len(increment)
         else:
             checkpoint = state.header() + msgpack.packb((*position, (), None))
-            self._application.save_checkpoint(checkpoint)
+            self._call("save_checkpoint", state.control, checkpoint)
             self._room = max(INCREMENTS_BYTES, len(checkpoint))
         self._control = state.control
         if requests:

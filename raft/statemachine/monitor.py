@@ -105,7 +105,7 @@ class Monitor:
             reason = f"this server's {name} differs from the majority's at log index {index}"
             self.problem = Failure(FailureCode.DIVERGED, reason)
         for digested, at, digest in status.digests:
-            self.report(digested, at, "", digest, now)
+            self.report(digested, at, status.digest_label, digest, now)
 
     def _emit_mismatches(self, before: Control, control: Control) -> None:
         for name, servers in control.diverged.items():

@@ -153,6 +153,7 @@ class ReplicaStatus:
         digests: New digests: the name, the index of the check, and the digest.
         preloaded: The data that the application had at bootstrap, if it must be compared.
         deadline: The application's next deadline, as the term and the seconds of a timestamp.
+        digest_label: The label of `digests`; see `ReplicatedStateMachine.report_digest`.
     """
 
     name: str = APPLICATION
@@ -165,6 +166,7 @@ class ReplicaStatus:
     preloaded: Preloaded | None = None
     time_from_version: int = NEVER
     deadline: tuple[int, float] | None = None
+    digest_label: str = ""
 
     @property
     def awaits_time(self) -> bool:

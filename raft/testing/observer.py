@@ -90,12 +90,17 @@ class Observer:
 
     def compare(self, when: str = "") -> None:
         if answers := self.answers():
-            application, index = self.applier.application, self.applier.index
-            values = {"digest": digest_of(application)} if self.has_digest else {}
+            index = self.applier.index
+            values = {"digest": self._digest()} if self.has_digest else {}
             values["next deadline"] = self.applier._next_deadline()  # noqa: SLF001
             for what, value in values.items():
                 found = answers.state_differs(self.name, index, value, what)
                 self.fail(found and when + found)
+
+    def _digest(self) -> object:
+        if self.applier.digested:
+            return self.applier._call("state_digest", self.applier.control)  # noqa: SLF001
+        return digest_of(self.applier.application)
 
     @property
     def has_digest(self) -> bool:

@@ -13,6 +13,7 @@ from raft import Raft
 from raft.groups import Groups
 from raft.statemachine import InlineStateMachine, ReplicatedStateMachine, RequestFailed
 from raft.statemachine import MemoryStorage
+from raft import statemachine as sm
 from raft.wal import StreamingStorage, WalStorage
 
 class Plain:
@@ -24,6 +25,35 @@ class Timed:
     def apply(self, index: int, command: bytes, version: int, *, now: float) -> None: pass
     def snapshot(self, version: int) -> bytes: return b""
     def restore(self, data: bytes, version: int) -> None: pass
+
+class Booking(sm.Application, sm.SupportsDeadlines, sm.SupportsQuery, sm.SupportsDigest):
+    time_from_version = 1
+    def apply(self, index: int, command: bytes, *, now: float) -> bytes: return b""
+    def query(self, query: bytes, version: int) -> int: return 0
+    def next_deadline(self) -> None: pass
+    def expire(self, index: int, now: float) -> None: pass
+    def snapshot(self) -> bytes: return b""
+    def restore(self, data: bytes) -> None: pass
+    state_digest = snapshot
+
+class Durable(Plain, sm.SupportsIncrements, sm.SupportsUpgrade):
+    supported_versions = (1, 2)
+    def upgrade(self, version: int) -> None: pass
+    def save_checkpoint(self, checkpoint: bytes) -> None: pass
+    def append_checkpoint(self, increment: bytes, version: int) -> None: pass
+    def load_checkpoint(self) -> bytes: return b""
+
+class Mistaken(sm.Application, sm.SupportsVersions, sm.SupportsDeadlines, sm.SupportsDigest):
+    supported_versions = "1,2"  # wrong
+    time_from_version = "1"  # wrong
+    def apply(self, command: bytes) -> None: pass  # wrong
+    def expire(self, index: int) -> None: pass  # wrong
+    def state_digest(self) -> int: return 0  # wrong
+
+InlineStateMachine(Booking(), "a", rng=Random(), now=0.0).application.query(b"", 1)
+InlineStateMachine(Durable(), "a", rng=Random(), now=0.0)
+timed: sm.Application = Timed()
+queried: sm.SupportsQuery = Timed()  # wrong
 
 def calls(log: WalStorage | StreamingStorage, groups: Groups[InlineStateMachine]) -> None:
     app, rng = Plain(), Random()
