@@ -8,7 +8,7 @@ from typing import Final, NoReturn
 from attrs import evolve
 
 from kvstore.codec.codec import MESSAGE_SIZE_MAX, encode_result, read_command
-from kvstore.commands import Command, Configure, DropToken, Rebase, SetToken, Tick, Unknown
+from kvstore.commands import Command, Configure, DropToken, Noop, Rebase, SetToken, Tick, Unknown
 from kvstore.config import Config
 from kvstore.copying import NoShallowCopy
 from kvstore.refusals import Unsupported
@@ -92,6 +92,16 @@ class Replica(NoShallowCopy):
         """Expire about 1,000 of the sessions and keys that are due."""
         self._rebase(now)
         self._execute(index, Tick(), _round_down(now), None)
+
+    def backup_restored(self, index: int, now: float) -> None:
+        """Make the sessions with a TTL unrenewable. Each keeps its keys for one more TTL.
+
+        Their clients may have acquired or released locks after the backup was taken.
+        """
+        self._rebase(now)
+        self._execute(index, Noop(), _round_up(now), None)  # The TTLs restart at `now`.
+        store = self._store
+        Store.skip_to(store, max(store.applied_index, store.state.newest + 1), revoke=True)
 
     def state_digest(self) -> bytes:
         """Return `Store.digest` as bytes."""

@@ -19,6 +19,7 @@ from raft.groups.mover import INITIAL
 from raft.membership.configuration import Configuration
 from raft.raft import Raft
 from raft.statemachine.backups import BackupHeader
+from raft.statemachine.control import RESTORED_ENTRY
 from raft.statemachine.initial import InitialState
 from raft.statemachine.state import ReplicaStatus, is_command
 from raft.stored import HardState, Snapshot, Stored
@@ -134,6 +135,17 @@ class Bootstrap:
             warn(
                 f"version 1 is assumed for the state of {self.group!r}, but the application"
                 f" supports versions {low} to {high}: pass `version`, or an `Applier.backup`",
+                RuntimeWarning,
+                stacklevel=6,
+            )
+
+    def warn_if_unmarked(self, machine: object) -> None:
+        """The first entries cannot depend on the application, which is created from them."""
+        is_unmarked = self.backup is not None and self.commands[-1:] != (RESTORED_ENTRY,)
+        if is_unmarked and getattr(machine, "_marks_restores", False):
+            warn(
+                f"the backup of {self.group!r} predates the application's `backup_restored`, which"
+                " is therefore not called: restart the clients that hold locks or leases",
                 RuntimeWarning,
                 stacklevel=6,
             )

@@ -346,6 +346,7 @@ class Replicas(Generic[M]):
             machine = self._make(name, server, stored, now)
             self._check_made(machine, server, stored)
             bootstrap.warn_if_unversioned(machine)
+            bootstrap.warn_if_unmarked(machine)
             if (old := self.groups.get(name)) is not None:
                 bootstrap.warn_if_incomplete(old.raft, old.applied)
             is_accepted = True

@@ -18,9 +18,9 @@ class Application(Protocol):
     In these protocols, `*args, **kwargs` stands for that parameter and for `now`.
 
     The optional members are those of `SupportsQuery`, `SupportsDigest`, `SupportsVersions`,
-    `SupportsUpgrade`, `SupportsTime`, `SupportsDeadlines`, `SupportsCheckpoints` and
-    `SupportsIncrements`. The server finds them by name. Inherit from a protocol to have a type
-    checker verify them.
+    `SupportsUpgrade`, `SupportsTime`, `SupportsDeadlines`, `SupportsRestores`,
+    `SupportsCheckpoints` and `SupportsIncrements`. The server finds them by name. Inherit from a
+    protocol to have a type checker verify them.
 
     >>> class Total(Application, SupportsQuery):
     ...     value = 0
@@ -132,6 +132,17 @@ class SupportsDeadlines(SupportsTime, Protocol):
 
         Every server calls this at a log entry of its own, repeatedly until the deadline moves.
         Commands may precede that entry.
+        """
+
+
+class SupportsRestores(Protocol):
+    """An application that must know when its cluster has started from an `Applier.backup`."""
+
+    def backup_restored(self, index: int, /, *args: Any, **kwargs: Any) -> None:
+        """Revoke what clients may have changed since the backup, such as leases.
+
+        Every server calls this at a log entry of its own, after the backup's commands and before
+        any new command. It may have a parameter `now`. A server that lacks the method halts there.
         """
 
 

@@ -21,7 +21,15 @@ from raft.statemachine.backups import BackupHeader, write_backup
 from raft.statemachine.calls import Extras, check_time_from_version, has_methods, resolve
 from raft.statemachine.checkpoints import Checkpoints
 from raft.statemachine.clock import STAMP, STAMP_SIZE
-from raft.statemachine.control import CHECK, CONTROL, INITIAL_STATE, Control, check_range, unpack
+from raft.statemachine.control import (
+    CHECK,
+    CONTROL,
+    INITIAL_STATE,
+    RESTORED_ENTRY,
+    Control,
+    check_range,
+    unpack,
+)
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
 from raft.statemachine.preloaded import Preloaded
 from raft.statemachine.state import (
@@ -203,7 +211,7 @@ class Applier(SessionState, Generic[A_co]):
             case _:
                 raise TypeError(f"task must be a Task, not {type(task).__name__}")
 
-    def apply(self, index: int, entry: bytes) -> bytes | Outcome | None:
+    def apply(self, index: int, entry: bytes) -> bytes | Outcome | None:  # noqa: C901  # hot path
         """Apply the log entry at `index`, whose payload is `entry`.
 
         Returns:
@@ -216,6 +224,9 @@ class Applier(SessionState, Generic[A_co]):
             CannotApply: This code does not know the entry or its version.
         """
         if entry >= CONTROL:
+            if entry == RESTORED_ENTRY:
+                self._end_restore(index)
+                return None
             if entry[:1] == CONTROL:
                 self._compare_preloaded(unpack(entry[1:]))
             elif (
@@ -241,6 +252,19 @@ class Applier(SessionState, Generic[A_co]):
         if outcome is CONTROL_APPLIED:
             return None
         return outcome.response if type(outcome) is Duplicate else outcome
+
+    @property
+    def _marks_restores(self) -> bool:
+        return hasattr(self.application, "backup_restored")
+
+    def _end_restore(self, index: int) -> None:
+        if not self._marks_restores:
+            raise CannotApply(
+                f"log entry {index} ends the restore of a backup whose application has a method"
+                f" `backup_restored`: add it to {type(self.application).__name__}"
+            )
+        self.index, self._has_news = index, True
+        self._call("backup_restored", self.control, index)
 
     def _tick(self, index: int, entry: bytes) -> bytes:
         """Apply an entry's timestamp, and return the rest of the entry."""
@@ -307,6 +331,7 @@ class Applier(SessionState, Generic[A_co]):
             super().status(),
             preloaded=self._preloaded,
             deadline=self._deadline,
+            marks_restores=self._marks_restores,
             digest_label=self._digest_label,
         )
 
@@ -360,8 +385,8 @@ class Applier(SessionState, Generic[A_co]):
     def backup(self) -> bytes:
         """Return the application's state with its version, its cluster's identity and a checksum.
 
-        Pass the result as `initial_state`, or as the `state` of `raft.groups.Groups.create`. It
-        includes every command in this server's log: a restore applies those that are not applied
+        Restore it with `raft.discovery.Discovery`, `raft.groups.Groups.create` or `initial_state`.
+        It includes every command in this server's log: a restore applies those that are not applied
         yet, because they may have been acknowledged. Do not call this method while a task runs.
 
         Raises:
@@ -377,6 +402,7 @@ class Applier(SessionState, Generic[A_co]):
         later = [each.configuration.members for each in tail if each.configuration is not None]
         members = tuple(dict.fromkeys(chain(self._members, *later)))
         version, commands = self.control.version(self.name), without_sessions(self, tail)
+        commands += (RESTORED_ENTRY,) if self._marks_restores else ()
         time = self.clock.now if self.control.has_time else None
         header = BackupHeader(version, self.index, self._cluster_id, members, commands, time)
         return write_backup(header, self._application_chunks(self.control))

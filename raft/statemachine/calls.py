@@ -13,13 +13,13 @@ from raft.statemachine.state import NEVER
 _ARGUMENTS: Final = {
     "apply": 2,
     **dict.fromkeys(("query", "restore", "restore_chunks", "expire"), 1),
-    **dict.fromkeys(("save_checkpoint", "append_checkpoint"), 1),
+    **dict.fromkeys(("save_checkpoint", "append_checkpoint", "backup_restored"), 1),
     **dict.fromkeys(("snapshot", "snapshot_chunks", "state_digest"), 0),
     **dict.fromkeys(("next_deadline", "upgrade"), 0),
 }
 #: The value that a method also accepts as its next positional argument, under any name.
 _POSITIONAL: Final = {"apply": "version", "upgrade": "version", "expire": "now"}
-_WITH_TIME: Final = ("apply", "expire", "restore", "restore_chunks")
+_WITH_TIME: Final = ("apply", "expire", "restore", "restore_chunks", "backup_restored")
 
 
 class Extras(NamedTuple):

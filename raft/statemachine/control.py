@@ -8,10 +8,13 @@ A control entry is the byte `CONTROL` followed by a msgpack array:
     CHECK     name, voters
     REPORT    name, index of the CHECK entry, server, label, digest
     FORGET    servers
+    RESTORED  no fields: the end of a backup's commands; the record does not change
     INITIAL_STATE  digests of the first leader's state, and the state; see `preloaded`
 
 Shoal 0.4 skips an entry with a negative kind. The cluster's origin is a CHECK of the name `ORIGIN`
 whose only voter is the number, so that the snapshots of 0.4 keep it.
+
+Shoal 0.6 halts at RESTORED, which is written only for an application with `backup_restored`.
 
 Shoal 0.5 has no cluster time. It halts at an ACTIVATE that uses time, and at a stored record with
 time, whose version is raised by `_WITH_TIME`. To keep its leaders from activating such a version, a
@@ -35,7 +38,7 @@ import msgpack
 from attrs import evolve, field, frozen
 
 CONTROL: Final = b"\x03"
-PUBLISH, ACTIVATE, HOLD, CHECK, REPORT, FORGET = range(6)
+PUBLISH, ACTIVATE, HOLD, CHECK, REPORT, FORGET, RESTORED = range(7)
 INITIAL_STATE: Final = -1
 ORIGIN: Final = "\0origin"
 
@@ -60,6 +63,9 @@ Ranges: TypeAlias = Mapping[str, tuple[int, int]]
 def control_entry(kind: int, *fields: object) -> bytes:
     """Return a control entry."""
     return CONTROL + bytes(msgpack.packb((kind, *fields)))
+
+
+RESTORED_ENTRY: Final = control_entry(RESTORED)
 
 
 def check_range(value: Any, name: str) -> tuple[int, int]:

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 
+from attrs import evolve
+
 from raft.membership.configuration import Configuration
 from raft.statemachine.backups import BackupHeader, read_backup
-from raft.statemachine.control import UNDECLARED, Control
+from raft.statemachine.control import RESTORED_ENTRY, UNDECLARED, Control
 from raft.statemachine.state import ReplicaStatus, SessionState
 
 #: A snapshot header has seven bytes for the index; half of that range is left for the log.
@@ -49,7 +51,7 @@ class InitialState:
 
     @property
     def commands(self) -> tuple[bytes, ...]:
-        """The payloads of the entries that follow the first snapshot; known after `read`."""
+        """The payloads of the entries that follow the first snapshot; known after `snapshot`."""
         return () if self.backup is None else self.backup.commands
 
     def read(self) -> Iterator[bytes]:
@@ -88,6 +90,9 @@ class InitialState:
                 f"the backup's cluster keeps time at version {version}: set the application's"
                 " `time_from_version` as in that cluster"
             )
+        if self.backup and status.marks_restores and self.commands[-1:] != (RESTORED_ENTRY,):
+            # The backup comes from a release that did not end it with this entry.
+            self.backup = evolve(self.backup, commands=(*self.commands, RESTORED_ENTRY))
         return chain([self.header(status.name, version, has_time=has_time)], chunks)
 
 

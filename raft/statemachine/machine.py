@@ -147,15 +147,15 @@ class ReplicatedStateMachine(NoShallowCopy):
             empty, so the cluster's first members can pass the same value at every start. Leave
             `initial` empty for a server that joins later.
         initial_state: The data that a new cluster starts from: an `Applier.backup`, or a snapshot
-            of the application, as bytes or chunks. Every server restores it. Like `initial`, it is
-            read only if `stored` is empty. All first members must pass the same bytes.
+            of the application, as bytes or chunks. All first members must pass the same bytes. It
+            is read whenever the storage is empty, so pass it for one start only.
         first_index: Log indexes start above this value, and above those of a backup.
         initial_version: The version of a snapshot, if the application supports several.
         snapshot_due: A function without side effects that decides when to take a snapshot. If
             given, the function is called instead of `Settings.is_snapshot_due`, with the same
             arguments.
         status: The result of `Applier.status()`. Required if the application has
-            `supported_versions`, `time_from_version` or `state_digest`.
+            `supported_versions`, `time_from_version`, `state_digest` or `backup_restored`.
 
     Raises:
         ValueError: Both `storage` and `stored` are given.
@@ -821,6 +821,10 @@ class ReplicatedStateMachine(NoShallowCopy):
     @property
     def _dispatched(self) -> int:
         return self._log_tasks.dispatched
+
+    @property
+    def _marks_restores(self) -> bool:
+        return self._monitor.status.marks_restores
 
     def _exclusion_in(self, configuration: Configuration) -> Failure | None:
         raft = self.raft

@@ -154,6 +154,7 @@ class ReplicaStatus:
         preloaded: The data that the application had at bootstrap, if it must be compared.
         deadline: The application's next deadline, as the term and the seconds of a timestamp.
         digest_label: The label of `digests`; see `ReplicatedStateMachine.report_digest`.
+        marks_restores: Whether the application has `backup_restored`.
     """
 
     name: str = APPLICATION
@@ -167,6 +168,7 @@ class ReplicaStatus:
     time_from_version: int = NEVER
     deadline: tuple[int, float] | None = None
     digest_label: str = ""
+    marks_restores: bool = False
 
     @property
     def awaits_time(self) -> bool:

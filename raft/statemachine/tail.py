@@ -16,7 +16,7 @@ from raft.outputs import Persist
 from raft.sessions.outcomes import Execute
 from raft.sessions.table import Sessions
 from raft.statemachine.clock import STAMP, stamp
-from raft.statemachine.control import CONTROL, INITIAL_STATE, VERSION_MAX, unpack
+from raft.statemachine.control import CONTROL, INITIAL_STATE, RESTORED_ENTRY, VERSION_MAX, unpack
 from raft.statemachine.state import INTERNAL, CannotApply, SessionState
 
 
@@ -60,6 +60,9 @@ def without_sessions(state: SessionState, entries: Iterable[Entry]) -> tuple[byt
     copy.adopt(state.control)
     for entry in commands:
         before, prefix, payload = copy.control, b"", entry.payload
+        if payload == RESTORED_ENTRY:
+            found.append(payload)
+            continue
         if payload[:1] == STAMP and before.has_time:
             payload = clock.advance(payload)
             prefix = stamp(0, clock.now)  # The new cluster reuses the old one's terms.

@@ -255,6 +255,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "SupportsDigest",
         "SupportsIncrements",
         "SupportsQuery",
+        "SupportsRestores",
         "SupportsTime",
         "SupportsUpgrade",
         "SupportsVersions",
