@@ -167,8 +167,9 @@ def test_one_sender_can_fire_at_the_documented_rate():
     mix = Mix(1, 10)
 
     for number in range(17 * 45):
-        mix.fired[payload := b"%d" % number] = mix.cluster.now
+        mix.fired[payload := b"%0100d" % number] = mix.cluster.now
         mix.cluster.call("n1", "fire", "job", payload)
         mix.cluster.run(1 / 17)
 
+    assert mix.cluster.machine("n1").events.unsent < 50
     mix.check()
