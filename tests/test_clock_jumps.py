@@ -8,8 +8,9 @@ import pytest
 import memberlist
 import serfevents
 from raft import Raft
+from raft.discovery import Discovery, server_id
 from raft.groups import Groups
-from raft.statemachine import InlineStateMachine
+from raft.statemachine import InlineStateMachine, MemoryStorage
 from tests.raft.statemachine.support import Ledger
 
 UNIX, MONOTONIC, YEAR = 1_800_000_000.0, 5000.0, 365 * 86400.0
@@ -32,9 +33,10 @@ MACHINES = {
         "a", ("10.0.0.1", 7946), rng=Random(1), now=now
     ),
 }
-pytestmark = pytest.mark.parametrize("make", MACHINES.values(), ids=MACHINES)
+each_machine = pytest.mark.parametrize("make", MACHINES.values(), ids=MACHINES)
 
 
+@each_machine
 @pytest.mark.parametrize(("usual", "other"), [(MONOTONIC, UNIX), (UNIX, MONOTONIC)])
 @pytest.mark.parametrize("kind", [float, int])
 def test_a_call_with_another_clock_warns_before_the_time_changes(make, usual, other, kind):
@@ -45,6 +47,7 @@ def test_a_call_with_another_clock_warns_before_the_time_changes(make, usual, ot
         machine.handle_timeout(usual + 1)
 
 
+@each_machine
 @pytest.mark.parametrize(
     "times", [(0, UNIX, UNIX + 1), (0.0, 0.0, UNIX), (UNIX, 0.0), (MONOTONIC, 20 * YEAR)]
 )
@@ -53,3 +56,14 @@ def test_zero_and_long_pauses_do_not_warn(make, times):
     with warnings.catch_warnings(action="error"):
         for now in times[1:]:
             machine.handle_timeout(now)
+
+
+def test_discovery_warns_if_its_clock_is_not_the_servers():
+    rng, log = Random(1), MemoryStorage()
+    name = server_id("a", log, rng)
+    server = InlineStateMachine(Ledger(), name, rng=rng, now=MONOTONIC, storage=log)
+    discovery = Discovery(server, expect=3)
+    discovery.update([], MONOTONIC)
+
+    with pytest.warns(RuntimeWarning, match="pass the same clock"):
+        discovery.update([], UNIX)

@@ -7,7 +7,7 @@ from typing import Final
 
 from attrs import evolve, frozen
 
-from raft.arguments import check_time, check_type
+from raft.arguments import check_time, check_type, later_time
 from raft.copying import NoShallowCopy
 from raft.discovery.autopilot import FORGOTTEN_AFTER, Autopilot
 from raft.discovery.bootstrap import (
@@ -127,6 +127,7 @@ class Discovery(NoShallowCopy):
                 each one as soon as a majority of the remaining voters responds.
         """
         now = check_time(now)
+        later_time(self._server.now, now)  # warns of another clock
         announcements = _tagged(left, Liveness.LEFT) | _tagged(alive, Liveness.ALIVE)
         if now < self._due and announcements == self._announcements:
             return []

@@ -7,23 +7,50 @@ commands, and matches results to requests. The package also serves linearizable 
 promotes and removes servers. See `raft/README.md` for the manual.
 
 >>> from random import Random
->>> from raft.statemachine import InlineStateMachine, pump
+>>> from raft.statemachine import InlineStateMachine, MemoryStorage, RequestFailed
 >>> class Total:
 ...     value = 0
 ...     def apply(self, index, command):
+...         if not command.isdigit() or len(command) > 9:
+...             return b"bad command"
 ...         self.value += int(command)
 ...         return self.snapshot()
 ...     def snapshot(self):
 ...         return b"%d" % self.value
 ...     def restore(self, data):
 ...         self.value = int(data)
->>> server = InlineStateMachine(Total(), "n1", rng=Random(), now=0.0, initial=["n1"])
+>>> log = MemoryStorage()
+>>> server = InlineStateMachine(Total(), "n1", storage=log, initial=["n1"], rng=Random(), now=0.0)
 >>> request = server.submit(b"5", 0.0)
 >>> for now in (0.0, 2.0):  # the server elects itself after an election timeout
-...     pump(server, now, send=print, storage=None)
-[]
-[RequestCompleted(request=1, result=b'5', context=None)]
+...     for outcome in server.pump(now, send=print):
+...         print(outcome.reason if isinstance(outcome, RequestFailed) else outcome.result)
+b'5'
 """
+
+# The package has two halves. `ReplicatedStateMachine` wraps `Raft`, and never calls the
+# application. `Applier` calls the application, and never sees `Raft`. The first emits tasks and the
+# second returns their results, so they can run on different threads.
+#
+# A command passes through `machine.submit`, `commands`, `outbox`, the Raft log, `tasks`,
+# `applier.run`, `state` and `machine.finished`, and returns to `commands` for its outcome.
+#
+# The modules, in a suggested reading order. Numbers are sections of Ongaro's dissertation.
+#
+# - `application`, `outputs`, `settings`: the interface; `reasons`: why requests fail.
+# - `machine`: the inputs and `poll`, and the construction of the objects that track requests.
+# - `commands`: `submit`, in the server's own client session (6.3); `outbox`: forwarding and
+#   retries (6.2); `proposals`: `execute` and `hold_versions`; `queries`: `query` (6.4).
+# - `tasks`: the order of `Apply` and `Restore` tasks, and their backlog.
+# - `state`: the formats of entries and snapshots, and the session table; `applier`: runs the tasks;
+#   `calls`: the arguments of the application's methods; `checkpoints`: durable applications.
+# - `inline`: both halves on one thread; `draining`, `driver`: `pump`; `memory`: `MemoryStorage`.
+# - `snapshots`: when to compact the log (5.1); `membership`: adding and removing servers (4.2.1).
+# - `control`: the replicated record of versions and digests; `monitor`: the entries that change it.
+# - `clock`: the cluster's time at a replica; `timekeeper`: the leader's timestamps and deadlines.
+# - `initial`: a cluster's first configuration and snapshot; `preloaded`: data that the applications
+#   hold at bootstrap; `backups`, `tail`: a backup, and the unapplied entries that it includes.
+# - `origin`: tells apart clusters with the same ID; `inbox`: rejects the other cluster's messages.
 
 from __future__ import annotations
 

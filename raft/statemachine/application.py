@@ -25,10 +25,9 @@ class Application(Protocol):
     >>> class Total(Application, SupportsQuery):
     ...     value = 0
     ...     def apply(self, index: int, command: bytes) -> bytes:
-    ...         try:
-    ...             self.value += int(command)
-    ...         except ValueError:
-    ...             return b"not a number"
+    ...         if not command.isdigit() or len(command) > 9:
+    ...             return b"bad command"
+    ...         self.value += int(command)
     ...         return self.snapshot()
     ...     def query(self, query: bytes) -> int:
     ...         return self.value

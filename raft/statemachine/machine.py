@@ -109,10 +109,12 @@ class ReplicatedStateMachine(NoShallowCopy):
     Examples:
         >>> from random import Random
         >>> from raft import Persist
-        >>> from raft.statemachine import Applier, RequestCompleted, Task
+        >>> from raft.statemachine import Applier, RequestCompleted, RequestFailed, Task
         >>> class Total:
         ...     value = 0
         ...     def apply(self, index, command):
+        ...         if not command.isdigit() or len(command) > 9:
+        ...             return b"bad command"
         ...         self.value += int(command)
         ...         return self.snapshot()
         ...     def snapshot(self):
@@ -131,6 +133,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         ...             server.finished(output, applier.run(output), now)
         ...         elif isinstance(output, RequestCompleted):
         ...             print(output.result)
+        ...         elif isinstance(output, RequestFailed):
+        ...             print(output.code, output.reason)
         b'5'
 
     Args:

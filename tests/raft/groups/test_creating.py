@@ -48,6 +48,9 @@ def test_the_initial_state_keeps_its_version():
     class Versioned(Ledger):
         supported_versions = (1, 2)
 
+        def apply(self, index, command, _version):
+            return super().apply(index, command)
+
         def upgrade(self, _version):
             self.commands.append(b"migrated")
 
@@ -82,6 +85,7 @@ def test_an_invited_host_supplies_the_state_if_the_inviter_dies():
     hosts.do("b", "create", ABC, state=b"half")
 
     assert "restarted" in read.outcome.reason
+    assert read.outcome.code == "stopped"
     assert hosts.do("c", "query", b"") == [b"half"]
     assert hosts.lives("b") == ["+b#g1r1"]
 
@@ -167,6 +171,7 @@ def test_dropping_reaches_hosts_that_are_down_and_fails_pending_requests():
 
     assert hosts.settles_on("")
     assert "dropped" in move.outcome.reason
+    assert move.outcome.code == "group_dropped"
     assert "dropped" in hosts.ask("b", "create", ABC).reason
     assert hosts.is_silent()
     with pytest.raises(KeyError, match="no replica of generation 2"):
@@ -212,7 +217,7 @@ def test_a_bare_raft_can_be_a_managed_group():
     host.pump(5.0)
     host.groups.remove("g", 5.0)
     [failure] = of(RequestFailed, [each.output for each in of(GroupOutput, host.pump(5.0))])
-    assert failure.indeterminate
+    assert (failure.code, failure.indeterminate) == ("removed", True)
 
 
 @pytest.mark.parametrize(

@@ -239,6 +239,7 @@ def test_a_creation_fails_when_a_later_generation_replaces_it():
 
     [failure] = of(RequestFailed, [each.output for each in of(GroupOutput, outputs)])
     assert "later generation" in failure.reason
+    assert failure.code == "group_dropped"
 
 
 def test_a_waiting_move_does_not_shorten_the_move_in_progress():

@@ -80,6 +80,7 @@ def test_a_failed_move_leaves_no_learner(timeout):
     failure = hosts.ask("b", "move", "c", "d", timeout=timeout)
 
     assert (failure.reason[:11], failure.indeterminate) == ("rolled back", False)
+    assert failure.code == "change_refused"
     assert not hosts.raft("b").configuration.learners
     assert hosts.settles_on("abc")
     assert [life[0] for life in hosts.lives("d")] == ["+", "-"]
@@ -120,6 +121,7 @@ def test_a_move_without_a_leader_times_out():
     failure = hosts.ask("a", "move", "b", "d", timeout=1.0)
 
     assert (failure.reason, failure.indeterminate) == ("the membership change timed out", True)
+    assert failure.code == "timeout"
 
 
 def test_a_replica_that_cannot_apply_the_log_is_not_promoted():

@@ -79,6 +79,21 @@ def test_a_request_of_a_replaced_leader_reports_the_lost_leadership():
     assert service.outcome("n1", request).code is FailureCode.LEADERSHIP_LOST
 
 
+def test_a_request_still_times_out_after_a_later_one_was_lost():
+    service = Service(Lagging)
+    service.run(1)
+    service.server("n1").is_stalled = True
+    committed = service.call("n1", "execute", REGISTER)
+    service.run(0.5)
+    service.partition(["n1"], ["n2", "n3"])
+    lost = service.call("n1", "execute", REGISTER)
+    service.run(5)
+    service.heal()
+
+    assert service.outcome("n1", lost).code is FailureCode.LEADERSHIP_LOST
+    assert service.outcome("n1", committed).code is FailureCode.TIMEOUT
+
+
 @pytest.mark.parametrize(
     ("method", "argument"), [("query", b""), ("add_server", "n4"), ("remove_server", "n3")]
 )
