@@ -1,0 +1,521 @@
+"""`RaftDriver`: the arguments, the requests, and the start and end of a server."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
+from inspect import iscoroutinefunction
+from logging import ERROR, INFO
+from random import Random
+from threading import get_ident
+from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
+
+from raft import Config, Configuration, ProposalDropped, Stored
+from raft.discovery import Announce, Discovery, server_id
+from raft.raft import DEFAULT_CONFIG
+from raft.sessions import encode_reply
+from raft.statemachine import (
+    AnyApplication,
+    Applier,
+    FailureCode,
+    ReplicatedStateMachine,
+    RequestCompleted,
+    Settings,
+)
+from raft.statemachine.draining import LoadableStorage, load
+from raft.statemachine.initial import first_configuration
+from raft.statemachine.settings import DEFAULT_SETTINGS
+from raft.stored import NOTHING_STORED
+from shoal.drivers.raft_driver.errors import RequestError
+from shoal.drivers.raft_driver.log_messages import ServerLog
+from shoal.drivers.raft_driver.runner import Call, Runner, check_not_coroutine, not_a_plain_function
+from shoal.drivers.raft_driver.status import ServerStatus, families, stalls, status_of
+from shoal.drivers.raft_driver.watches import WatchHub
+from shoal.metrics.families import render
+
+if TYPE_CHECKING:
+    from kvstore import WatchBatch, WatchSpec
+
+_A = TypeVar("_A", bound=AnyApplication)
+_T = TypeVar("_T")
+
+#: Election timeouts after which a server logs why it is not ready.
+_REPORT_AFTER: Final = 10
+_NOT_STARTED: Final = "the server has not started"
+
+
+class RaftDriver(Generic[_A]):
+    """Runs one server of a replicated application on asyncio, over your transport.
+
+    The server runs inside `async with`. Leaving the block hands over the leadership, waits up to an
+    election timeout for the pending requests, fails the rest, and closes the storage. An exception
+    from the application, the storage or a callback stops the server and cancels the block, which
+    then raises that exception.
+
+    The application and the storage each run on a thread of their own. They delay the event loop and
+    the heartbeats only while one call holds the GIL, as `pickle.dumps` of a large state does. Call
+    the methods of this class on the loop's thread.
+
+    A request that fails raises `RequestError`. A cancelled request may still take effect.
+
+    Examples:
+        >>> import asyncio, kvstore as kv
+        >>> from raft.statemachine import MemoryStorage
+        >>> async def main():
+        ...     driver = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
+        ...     async with driver as server:
+        ...         await server.submit(kv.encode_command(kv.Put("k", b"v")))
+        ...         return await server.read(lambda replica: replica.store.get("k").value)
+        >>> asyncio.run(main())
+        b'v'
+
+    Args:
+        application: A new instance; see `raft.statemachine.Application`. Access it only with
+            `read` and `query`.
+        name: Unique in the cluster, and the same at every start.
+        storage: The durable log, such as a `shoal.disk.LogDirectory`.
+        send: Called with a server's name and a message for that server's `receive`. It must not
+            block, and may lose the message. An `OSError` counts as a loss.
+        expect: Turns on `raft.discovery`: the number of servers that form a cluster, or 0 to only
+            join one. Pass the servers' announcements to `discover`.
+        announce: With `expect`, called with this server's announcement whenever it changes.
+        initial: Without discovery, the names of a new cluster's voters. Omit it for a server that
+            `add_server` adds. A server that has lost its disk then needs a new name.
+        backup: Returns the `backup` from which a new cluster starts. Pass it to all first servers.
+            A server that restarts, or joins a cluster, does not call it.
+        config: The settings of Raft.
+        settings: The snapshot policy, timeouts and limits.
+        on_event: Called on the loop with each event, such as `raft.LeaderChanged`.
+
+    Attributes:
+        name: This server's name.
+    """
+
+    def __init__(
+        self,
+        application: _A,
+        name: str,
+        storage: LoadableStorage,
+        *,
+        send: Callable[[str, bytes], object],
+        expect: int | None = None,
+        announce: Callable[[str], object] | None = None,
+        initial: Configuration | Iterable[str] = (),
+        backup: Callable[[], bytes | Iterable[bytes]] | None = None,
+        config: Config = DEFAULT_CONFIG,
+        settings: Settings = DEFAULT_SETTINGS,
+        on_event: Callable[[Any], object] | None = None,
+    ) -> None:
+        _check_functions(send=send, announce=announce, backup=backup, on_event=on_event)
+        if storage is None or send is None:
+            raise TypeError("`storage` and `send` are required; a test can use a `MemoryStorage`")
+        self._initial = members = first_configuration(initial)
+        if (expect is None) != (announce is None):
+            raise ValueError("discovery needs both `expect` and `announce`")
+        if expect is not None and members.members:
+            raise ValueError("pass `expect` or `initial`, not both")
+        if members.members and name not in members.members:
+            raise ValueError(f"`initial` lacks {name!r}: omit it for a server that joins later")
+        if backup is not None and expect is None and not members.members:
+            raise ValueError("`backup` starts a new cluster, so it needs `expect` or `initial`")
+        self.name = name
+        self._application, self._storage, self._send = application, storage, send
+        self._expect, self._announce, self._backup = expect, announce, backup
+        self._config, self._settings, self._user_on_event = config, settings, on_event
+        self._log = ServerLog(name)
+        self._runner: Runner | None = None
+        self._announcements: tuple[list[Any], list[Any]] = [], []
+        self._hub: WatchHub | None = None
+        self._thread = 0
+        self._owner: asyncio.Task[Any] | None = None
+        self._supervisor: asyncio.Task[None] | None = None
+        self._is_open = self._is_leaving = self._has_cancelled = False
+        # The value of `Runner.restores` when the application was last seen to be up to date.
+        self._caught_up_at = -1
+
+    # --- start and end
+
+    async def __aenter__(self) -> Self:
+        """Load the log, and start the server without waiting for its cluster; see `ready`."""
+        if self._runner is not None:
+            raise RuntimeError("a driver runs once: create a new one, with a new application")
+        self._loop, self._thread = asyncio.get_running_loop(), get_ident()
+        runner = Runner(self.name, self._storage, self._send, self._on_event, self._on_failure)
+        self._runner = runner
+        try:
+            id_, stored = await runner.call(runner.disk, self._load)
+            applier = await runner.call(runner.worker, partial(self._new_applier, stored))
+            machine, discovery = await runner.call(runner.disk, partial(self._build, id_, applier))
+        except BaseException:
+            await runner.close()
+            raise
+        runner.discover(*self._announcements)
+        runner.start(machine, applier, discovery)
+        self._owner, self._is_open = asyncio.current_task(), True
+        self._supervisor = self._loop.create_task(self._supervise(runner))
+        self._log.write(INFO, f"started as {id_!r}, with a log up to {machine.raft.last_index}")
+        return self
+
+    def _load(self) -> tuple[str, Stored]:
+        storage: Any = self._storage
+        stored = load(storage, NOTHING_STORED)
+        if self._expect is not None:
+            return server_id(self.name, storage, Random()), stored
+        if hasattr(storage, "load_discovery") and storage.load_discovery():
+            raise ValueError("the storage belongs to a server with discovery: pass `expect`")
+        return self.name, stored
+
+    def _new_applier(self, stored: Stored) -> Applier[_A]:
+        files = getattr(self._storage, "snapshots", None) if stored.streaming else None
+        applier = Applier(self._application, files)
+        applier.check(stored)
+        return applier
+
+    def _build(
+        self, id_: str, applier: Applier[_A]
+    ) -> tuple[ReplicatedStateMachine, Discovery | None]:
+        is_listed = self._backup is not None and self._expect is None
+        machine = ReplicatedStateMachine(
+            id_,
+            self._config,
+            rng=Random(),
+            now=self._loop.time(),
+            storage=self._storage,
+            settings=self._settings,
+            status=applier.status(),
+            initial=self._initial,
+            initial_state=self._backup_chunks() if is_listed else None,
+        )
+        if self._expect is None:
+            return machine, None
+        return machine, Discovery(machine, expect=self._expect, backup=self._backup)
+
+    def _backup_chunks(self) -> Iterator[bytes]:
+        assert self._backup is not None
+        data = self._backup()
+        yield from [data] if isinstance(data, bytes) else data
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        """Stop the server. The transport must still be open, for the handover."""
+        runner, owner = self._runner, self._owner
+        assert runner is not None
+        assert self._supervisor is not None
+        self._is_open, self._is_leaving, self._owner = False, True, None
+        self._supervisor.cancel()
+        try:
+            if self._has_cancelled and owner is asyncio.current_task():
+                with suppress(asyncio.CancelledError):
+                    await asyncio.sleep(0)  # The block may have ended before it saw the request.
+                assert owner is not None
+                owner.uncancel()
+            await self._hand_over(runner)
+        finally:
+            runner.stop()
+            if self._hub is not None:
+                self._hub.stop()
+        await runner.close()
+        if runner.failure is not None:
+            if isinstance(error, asyncio.CancelledError) and runner.failure.__context__ is None:
+                runner.failure.__suppress_context__ = True
+            raise runner.failure
+        self._log.write(INFO, "stopped")
+
+    async def _hand_over(self, runner: Runner) -> None:
+        raft, has_led = runner.machine.raft, False
+        deadline = self._loop.time() + raft.config.election_timeout
+        while runner.is_running and self._loop.time() < deadline:
+            has_led = runner.step_down() or has_led
+            if not (has_led if raft.leader is None else runner.pending):
+                break
+            await asyncio.sleep(raft.config.heartbeat_interval / 20)
+
+    def _on_failure(self, error: BaseException) -> None:
+        self._is_open = False
+        self._log.write(ERROR, "stopped by an exception", error)
+        if self._hub is not None:
+            self._hub.stop()
+        if self._owner is not None:
+            self._has_cancelled = self._owner.cancel()
+
+    def _on_event(self, event: object) -> None:
+        if isinstance(event, Announce):
+            assert self._announce is not None
+            check_not_coroutine(self._announce(event.text), "announce")
+        self._log.event(event, self._loop.time())
+        if self._user_on_event is not None:
+            check_not_coroutine(self._user_on_event(event), "on_event")
+
+    async def _supervise(self, runner: Runner) -> None:
+        """Find out when the application has caught up, and log what no event reports."""
+        config, probe = runner.machine.raft.config, None
+        good_at = self._loop.time()
+        while runner.is_running:
+            now = self._loop.time()
+            if reason := self.why_not_ready():
+                if now - good_at > _REPORT_AFTER * config.election_timeout:
+                    self._log.recurring("ready", f"not ready: {reason}", now)
+            else:
+                good_at = now
+            self._log.problems(stalls(runner))
+            if self._caught_up_at != runner.restores and (probe is None or probe.done()):
+                probe = self._probe(runner)
+            await asyncio.sleep(config.heartbeat_interval if reason else config.election_timeout)
+
+    def _probe(self, runner: Runner) -> asyncio.Future[Any] | None:
+        """Start a linearizable read, whose success shows that the application has caught up."""
+        restores = runner.restores
+
+        def on_done(read: asyncio.Future[Any]) -> None:
+            if read.exception() is None and self._caught_up_at != restores:
+                self._caught_up_at = restores
+                self._log.write(INFO, f"caught up at index {runner.machine.applied_index}")
+
+        if runner.machine.raft.leader is None or runner.machine.problem:
+            return None
+        read = runner.request(Call(int, is_counted=False), runner.machine.query, b"")
+        read.add_done_callback(on_done)
+        return read
+
+    # --- inputs from the transport and the registry
+
+    def receive(self, data: bytes) -> None:
+        """Handle a message that another server passed to its `send`.
+
+        Malformed bytes are logged and dropped. Outside the block, every message is dropped.
+        """
+        if self._runner is not None:
+            if get_ident() != self._thread:
+                raise _wrong_thread()
+            self._runner.receive(data if type(data) is bytes else bytes(memoryview(data)))
+
+    def discover(
+        self, alive: Iterable[str | bytes | None], left: Iterable[str | bytes | None] = ()
+    ) -> None:
+        """Replace the announcements that this server knows. Call it whenever they change.
+
+        Args:
+            alive: The latest announcement of each live server. None and empty values are ignored.
+            left: The last announcements of the servers that have retired, which the leader removes.
+        """
+        if self._expect is None:
+            raise ValueError("discovery is off: pass `expect` and `announce`")
+        if self._runner is not None and get_ident() != self._thread:
+            raise _wrong_thread()
+        self._announcements = _announcements(alive), _announcements(left)
+        if self._runner is not None:
+            self._runner.discover(*self._announcements)
+
+    # --- requests
+
+    async def ready(self) -> None:
+        """Wait until this server is a member with a leader, and its application has caught up.
+
+        Under discovery, the server must also have become a voter. The call has no timeout.
+
+        Raises:
+            RequestError: The server has stopped, halted or diverged, or is a witness.
+        """
+        while self.why_not_ready():
+            runner = self._open()
+            raft = runner.machine.raft
+            if runner.machine.problem or raft.id in raft.configuration.witnesses:
+                await self.read(id)  # raises with the cause
+            await asyncio.sleep(raft.config.heartbeat_interval / 10)
+
+    async def submit(self, command: bytes) -> bytes:
+        """Execute a command on every server, at most once, and return the result of `apply`.
+
+        Any server accepts the call, and retries for up to `Settings.request_timeout`. Concurrent
+        commands may be executed in any order.
+        """
+        runner = self._open()
+        future = self._loop.create_future()
+        return await runner.request(future, runner.machine.submit, command)  # type: ignore[no-any-return]
+
+    async def query(self, query: bytes) -> Any:
+        """Return the result of the application's `query`. The read is linearizable."""
+        runner = self._open()
+        return await runner.request(self._loop.create_future(), runner.machine.query, query)
+
+    async def read(self, function: Callable[[_A], _T], *, stale: bool = False) -> _T:
+        """Return `function(application)`, called on the application's thread between two commands.
+
+        The function must not change the state, and must copy any mutable part that it returns. An
+        exception that it raises fails only this call.
+
+        Args:
+            function: For example, `lambda application: dict(application.rows)`.
+            stale: Read this server's state as it is, without a quorum. By default, the read is
+                linearizable.
+        """
+        _check_functions(function=function)
+        return await self._read(partial(function, self._application), stale=stale)
+
+    async def _read(self, function: Callable[[], _T], *, stale: bool) -> _T:
+        runner = self._open()
+        if stale:
+            return await runner.call(runner.worker, function)
+        return await runner.request(Call(function), runner.machine.query, b"")  # type: ignore[no-any-return]
+
+    def watch(self, spec: WatchSpec) -> AbstractAsyncContextManager[AsyncIterator[WatchBatch]]:
+        """Follow the changes that this server applies to a `kvstore.Replica`.
+
+        Use it as `async with server.watch(spec) as batches`, and then `async for batch in batches`.
+        The iteration ends after a batch that is `final`, and raises `RequestError` if the server
+        stops. An application that contains a replica must offer its attribute `watches`.
+        """
+        runner = self._open()
+        if self._hub is None:
+            if (watches := getattr(self._application, "watches", None)) is None:
+                raise TypeError(f"{type(self._application).__name__} has no attribute `watches`")
+            self._hub = WatchHub(runner, watches)
+        return self._hub.open(spec)
+
+    async def execute(self, request: bytes) -> bytes:
+        """Execute an attempt of a `raft.sessions.RemoteClient`, and return the reply for it.
+
+        The reply also reports a failure or a redirect, so no `RequestError` is raised.
+        """
+        outcome: RequestCompleted | RequestError | ProposalDropped
+        try:
+            runner = self._open()
+            future = self._loop.create_future()
+            result = await runner.request(future, runner.machine.execute, request)
+            outcome = RequestCompleted(0, result)
+        except RequestError as error:
+            outcome = error.__cause__ if isinstance(error.__cause__, ProposalDropped) else error
+        return encode_reply(request, outcome, self.leader)
+
+    async def backup(self, *, local: bool = False) -> bytes:
+        """Return a backup with every command that was acknowledged before the call.
+
+        This server applies no commands while the application takes the snapshot.
+
+        Args:
+            local: Back up what this server has, without a quorum. The backup may then lack
+                acknowledged commands; use it when the cluster is lost.
+
+        Raises:
+            RequestError: No quorum has confirmed that this server is up to date.
+            ValueError: The server has no state yet.
+        """
+        return await self._read(self._open().applier.backup, stale=local)
+
+    async def add_server(self, name: str) -> None:
+        """Add a running server as a learner, and return once it is a voter.
+
+        Raises:
+            ValueError: Discovery is on, and adds servers itself.
+        """
+        runner = self._open()
+        if runner.discovery is not None:
+            raise ValueError("discovery adds each server that announces itself")
+        await runner.request(self._loop.create_future(), runner.machine.add_server, name)
+
+    async def remove_server(self, name: str) -> None:
+        """Remove a member, unless that would leave no live majority of the voters.
+
+        Discovery adds a server again while its announcement is among the live ones.
+
+        Args:
+            name: The member's name or ID.
+
+        Raises:
+            ValueError: No member has this name, or two have it.
+        """
+        runner = self._open()
+        await self.read(id)  # This server's configuration may be out of date.
+        members = runner.machine.raft.configuration.members
+        found = [each for each in members if name in (each, runner.name_of(each))]
+        if len(found) != 1:
+            raise ValueError(f"{name!r} must name exactly one of the members {list(members)}")
+        await runner.request(self._loop.create_future(), runner.machine.remove_server, found[0])
+
+    async def hold_versions(self, held: bool) -> None:
+        """On the leader, hold back the activation of the application's versions, or allow it."""
+        runner = self._open()
+        await runner.request(self._loop.create_future(), runner.machine.hold_versions, held)
+
+    def _open(self) -> Runner:
+        """Return the runner, if the server accepts requests from this thread."""
+        runner = self._runner
+        if runner is not None and get_ident() != self._thread:
+            raise _wrong_thread()
+        if self._is_open:
+            assert runner is not None
+            return runner
+        if runner is not None and (runner.is_stopped or self._is_leaving):
+            raise runner.stop_error()
+        raise RequestError(f"{_NOT_STARTED}: use `async with`", FailureCode.STOPPED)
+
+    # --- monitoring
+
+    @property
+    def leader(self) -> str | None:
+        """The leader's name, or None if it is unknown. A deposed leader learns that late."""
+        runner = self._runner
+        if runner is None or not runner.is_running or runner.machine.raft.leader is None:
+            return None
+        return runner.name_of(runner.machine.raft.leader)
+
+    def why_not_ready(self) -> str:
+        """Return why this server is not `ready`, or "" if it is; for a readiness check."""
+        runner = self._runner
+        if runner is None or not self._is_open:
+            has_run = runner is not None and (runner.is_stopped or self._is_leaving)
+            return "the server has stopped" if has_run else _NOT_STARTED
+        raft, is_discovered = runner.machine.raft, runner.discovery is not None
+        members = raft.configuration
+        how = "discovery" if is_discovered else "`initial`, or `add_server` on a member"
+        for is_missing, reason in (
+            (runner.machine.problem, runner.machine.problem),
+            (raft.id not in members.members, f"this server has not joined a cluster through {how}"),
+            (raft.leader is None, "no leader is known"),
+            (self._caught_up_at != runner.restores, "the application has not caught up"),
+            (is_discovered and raft.id not in members.voters, "this server is not yet a voter"),
+        ):
+            if is_missing:
+                return reason
+        return ""
+
+    def status(self) -> ServerStatus:
+        """Return this server's role, members, log positions and problems."""
+        return status_of(self._started(), is_ready=not self.why_not_ready())
+
+    def metrics(self) -> str:
+        """Return the metrics in the Prometheus text format; see `shoal.metrics.serve`."""
+        return render(families(self._started(), self.status()))
+
+    def _started(self) -> Runner:
+        if self._runner is None or self._supervisor is None:
+            raise RuntimeError(f"{_NOT_STARTED}: use `async with`")
+        if get_ident() != self._thread:
+            raise _wrong_thread()
+        return self._runner
+
+
+def _check_functions(**functions: object) -> None:
+    for name, function in functions.items():
+        if function is not None and not callable(function):
+            raise TypeError(f"`{name}` must be a function, not {type(function).__name__}")
+        if iscoroutinefunction(function):
+            raise not_a_plain_function(name)
+
+
+def _announcements(texts: Iterable[str | bytes | None]) -> list[str | bytes]:
+    if isinstance(texts, (str, bytes, dict)):
+        raise TypeError(f"pass a list of announcements, not {type(texts).__name__}")
+    found = [text for text in texts if text]
+    for text in found:
+        if not isinstance(text, (str, bytes)):
+            raise TypeError(f"an announcement must be str or bytes, not {type(text).__name__}")
+    return found
+
+
+def _wrong_thread() -> RuntimeError:
+    return RuntimeError(
+        "call the driver on its event loop's thread, for example with `loop.call_soon_threadsafe`"
+        " or `asyncio.run_coroutine_threadsafe`"
+    )

@@ -1,0 +1,41 @@
+"""The exception of `RaftDriver`'s requests."""
+
+from __future__ import annotations
+
+from raft import Drop, ProposalDropped, ReadRefused
+from raft.statemachine import FailureCode
+from shoal.errors import ShoalError
+
+
+class RequestError(ShoalError):
+    """A request to a `RaftDriver` ended without a result.
+
+    Attributes:
+        reason: A description of the failure.
+        code: Its cause, for a program to test.
+        indeterminate: Whether the request may have taken effect, or may still take effect. If
+            false, it has no effect and can safely be repeated.
+    """
+
+    def __init__(self, reason: str, code: FailureCode, *, indeterminate: bool = False) -> None:
+        effect = "may have taken effect" if indeterminate else "had no effect"
+        super().__init__(f"{reason} (the request {effect})")
+        self.reason = reason
+        self.code = code
+        self.indeterminate = indeterminate
+
+
+_CODES = {
+    Drop.NOT_LEADER: FailureCode.NOT_LEADER,
+    Drop.NO_LEADER: FailureCode.NOT_LEADER,
+    Drop.TRANSFERRING: FailureCode.NOT_LEADER,
+    Drop.TOO_LARGE: FailureCode.TOO_LARGE,
+}
+
+
+def refusal(cause: ProposalDropped | ReadRefused) -> RequestError:
+    """Return the error for a request that the state machine did not accept."""
+    code = _CODES.get(cause.reason) if isinstance(cause, ProposalDropped) else None
+    error = RequestError(str(cause), code or FailureCode.BUSY)
+    error.__cause__ = cause
+    return error

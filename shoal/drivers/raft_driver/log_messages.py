@@ -1,0 +1,119 @@
+"""Logs the events that an operator must see."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Iterable
+from logging import ERROR, INFO, WARNING
+from typing import Final
+
+from raft import (
+    Cause,
+    ConfigurationChanged,
+    ElectionFailed,
+    FollowerRegressed,
+    LeaderChanged,
+    LogRegression,
+    MessageRejected,
+    Role,
+    RoleChanged,
+    SnapshotDamaged,
+    SnapshotInstalled,
+)
+from raft.discovery import DiscoveryProblem
+from raft.statemachine import DigestMismatch, Halted, VersionActivated
+from shoal.drivers.raft_driver.runner import SendFailed
+
+logger: Final = logging.getLogger("shoal.raft")
+
+#: Minimum seconds between two warnings about the same recurring event.
+_REPEAT_INTERVAL: Final = 60.0
+
+
+class ServerLog:
+    """Writes the messages of one server, each with the server's name."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+        self._quiet_until: dict[object, float] = {}
+        self._problems: set[str] = set()
+
+    def write(self, level: int, message: str, error: BaseException | None = None) -> None:
+        logger.log(level, "%s: %s", self._name, message, exc_info=error)
+
+    def event(self, event: object, now: float) -> None:
+        key, warning = _recurring(event)
+        if warning:
+            self.recurring(key, warning, now)
+        elif found := _routine(event) or _fault(event):
+            self.write(*found)
+
+    def recurring(self, key: object, warning: str, now: float) -> None:
+        """Log a warning, unless one with the same key was logged recently."""
+        if self._quiet_until.get(key, now) <= now:
+            self._quiet_until[key] = now + _REPEAT_INTERVAL
+            self.write(WARNING, warning)
+
+    def problems(self, current: Iterable[str]) -> None:
+        """Log the problems that have appeared or ended since the last call."""
+        before, self._problems = self._problems, set(current)
+        for problem in sorted(self._problems - before):
+            self.write(WARNING, problem)
+        for problem in sorted(before - self._problems):
+            self.write(INFO, f"resolved: {problem}")
+
+
+def _recurring(event: object) -> tuple[object, str]:
+    """Return a warning and its key, which comes from a bounded set."""
+    match event:
+        case MessageRejected(source, _, reason):
+            return reason, f"rejected a message from {source[:80]!r}: {reason}"
+        case ElectionFailed(term, _, refusals):
+            denials = "".join(f"; {id_!r} refused ({why.name.lower()})" for id_, why in refusals)
+            return ElectionFailed, f"found no quorum for term {term}{denials}"
+        case SendFailed():
+            return SendFailed, f"could not send to {event.to!r}: {event.error!r}"
+        case _:
+            return None, ""
+
+
+def _routine(event: object) -> tuple[int, str] | None:
+    level, message = INFO, ""
+    match event:
+        case RoleChanged(_, Role.LEADER, term, cause):
+            level = WARNING if cause in (Cause.QUORUM_LOST, Cause.DISK_STALLED) else INFO
+            message = f"stepped down in term {term}: {cause.value}"
+        case LeaderChanged(None):
+            message = "no leader is known"
+        case LeaderChanged(leader, term):
+            message = f"the leader is {leader!r} in term {term}"
+        case ConfigurationChanged(members):
+            message = f"the voters are {list(members.all_voters)}"
+            message += f", and the learners {list(members.learners)}" if members.learners else ""
+        case SnapshotInstalled(snapshot):
+            message = f"restoring the snapshot at index {snapshot.index}"
+        case VersionActivated(name, version):
+            message = f"{name} version {version} is active"
+    return (level, message) if message else None
+
+
+def _fault(event: object) -> tuple[int, str] | None:
+    level, message = ERROR, ""
+    match event:
+        case DiscoveryProblem(reason):
+            level, message = WARNING, reason
+        case LogRegression(last, expected):
+            message = (
+                f"the log ends at index {last}, but had reached {expected}: check the disk; this"
+                " server does not vote until it is repaired"
+            )
+        case FollowerRegressed(id_):
+            level, message = WARNING, f"{id_!r} has lost entries, and does not vote"
+        case SnapshotDamaged(index):
+            message = f"the snapshot at index {index} is damaged: check the disk"
+        case Halted(index, reason):
+            message = f"stopped applying the log at index {index}: {reason}"
+        case DigestMismatch(name, index, server):
+            where = "and no state has a majority" if server is None else f"on {server!r}"
+            message = f"the {name} has diverged at index {index} {where}"
+    return (level, message) if message else None

@@ -1,0 +1,457 @@
+"""Passes inputs to a `ReplicatedStateMachine`, and performs its outputs."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from inspect import iscoroutine
+from math import inf
+from typing import Any, Final, TypeVar
+
+from raft import (
+    Persist,
+    ProposalDropped,
+    RaftError,
+    ReadRefused,
+    SendMessage,
+    SnapshotChunkRequested,
+)
+from raft.codec import encode
+from raft.discovery import Announce, Discovery, DiscoveryProblem, server_name
+from raft.statemachine import (
+    Applier,
+    Apply,
+    FailureCode,
+    Query,
+    ReplicatedStateMachine,
+    RequestCompleted,
+    RequestFailed,
+    Restore,
+    TakeSnapshot,
+    Task,
+)
+from shoal.drivers.raft_driver.errors import RequestError, refusal
+from shoal.drivers.raft_driver.workers import Mailbox, Worker
+from shoal.metrics.recording import Distribution
+
+_T = TypeVar("_T")
+
+#: Messages that may wait while the state machine is on the disk thread. Later ones are dropped.
+_DEFERRED_MAX: Final = 256
+#: These are exported as 0 before the first failure, which an alert would otherwise miss.
+_COMMON_CODES: Final = (FailureCode.TIMEOUT, FailureCode.BUSY)
+
+
+class Call(asyncio.Future[Any]):
+    """A future whose result is that of a function, which a worker thread runs.
+
+    An exception in the function fails only the future.
+
+    Attributes:
+        is_counted: Whether a failure counts in the metrics, as the driver's own reads do not.
+    """
+
+    def __init__(self, function: Callable[[], Any], *, is_counted: bool = True) -> None:
+        super().__init__()
+        self.is_counted = is_counted
+        self._function = function
+        self._error: Exception | None = None
+
+    def run(self) -> Any:
+        try:
+            return None if self.done() else self._function()
+        except StopIteration as error:  # a future cannot carry it
+            self._error = RuntimeError("the function raised StopIteration")
+            self._error.__cause__ = error
+        except Exception as error:  # noqa: BLE001
+            self._error = error
+        return None
+
+    def finish(self, result: object) -> None:
+        if self.done():
+            return
+        if self._error is None:
+            self.set_result(result)
+        else:
+            self.set_exception(self._error)
+
+
+class Runner:
+    """Owns a state machine, its timer and its two threads. `start` supplies the state machine.
+
+    Attributes:
+        pending: The number of requests without an outcome.
+        failures: The number of failed requests, by code.
+        syncs: The durations of the storage's writes.
+        restores: The number of snapshots that the application was asked to restore.
+        after_task: Called on the application thread after each task that changes the state.
+        failure: The exception that stopped the server.
+    """
+
+    machine: ReplicatedStateMachine
+    applier: Applier[Any]
+    discovery: Discovery | None = None
+
+    def __init__(
+        self,
+        name: str,
+        storage: Any,
+        send: Callable[[str, bytes], object],
+        on_event: Callable[[object], None],
+        on_failure: Callable[[BaseException], None],
+    ) -> None:
+        self._loop = loop = asyncio.get_running_loop()
+        self._storage = storage
+        self._send, self._on_event, self._on_failure = send, on_event, on_failure
+        self.mailbox = Mailbox(loop, self._collect)
+        self.disk = Worker(f"shoal-{name}-disk", self.mailbox, self._on_worker_error)
+        self.worker = Worker(f"shoal-{name}-application", self.mailbox, self._on_worker_error)
+        self.is_running = self.is_stopped = False
+        self.pending = self.restores = 0
+        self.failures = dict.fromkeys(map(str, _COMMON_CODES), 0)
+        self.syncs = Distribution()
+        self.after_task: Callable[[], None] | None = None
+        self.failure: BaseException | None = None
+        self._calls: set[Call] = set()
+        self._closed: asyncio.Future[BaseException | None] = loop.create_future()
+        self._unwritten: list[Persist] = []
+        self._is_writing = self._is_woken = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._armed_for = self._discovery_due = inf
+        self._announcements: tuple[list[Any], list[Any]] = [], []
+        # The inputs that wait while the state machine is on the disk thread.
+        self._deferred: list[Callable[[], object]] | None = None
+
+    def start(
+        self, machine: ReplicatedStateMachine, applier: Applier[Any], discovery: Discovery | None
+    ) -> None:
+        self.machine, self.applier, self.discovery = machine, applier, discovery
+        self._discovery_due = inf if discovery is None else -inf
+        self.is_running = True
+        self.wake()
+
+    def name_of(self, server: str) -> str:
+        """Return the name of the server with this ID."""
+        return server if self.discovery is None else server_name(server)
+
+    # --- inputs
+
+    def receive(self, data: bytes) -> None:
+        if self._deferred is not None:
+            if len(self._deferred) < _DEFERRED_MAX:
+                self._deferred.append(partial(self.receive, data))
+        elif self.is_running:
+            try:
+                self.machine.receive(data, self._loop.time())
+            except Exception as error:  # noqa: BLE001
+                self.fail(error)
+            self.wake()
+
+    def discover(self, alive: list[Any], left: list[Any]) -> None:
+        if (alive, left) != self._announcements:
+            self._announcements = alive, left
+            if self.discovery is not None:
+                self._discovery_due = -inf
+                self.wake()
+
+    def request(
+        self, future: asyncio.Future[Any], method: Callable[..., int], argument: object
+    ) -> asyncio.Future[Any]:
+        """Call a request method of the state machine, and return `future` for its outcome."""
+        if self._deferred is not None:
+            self._deferred.append(partial(self.request, future, method, argument))
+        elif future.done():
+            pass  # It was cancelled while it was deferred.
+        elif self.is_stopped:
+            future.set_exception(self.stop_error())
+        else:
+            try:
+                method(argument, self._loop.time(), context=future)
+            except (ProposalDropped, ReadRefused) as error:
+                self._reject(future, refusal(error))
+            except (RaftError, TypeError, ValueError) as error:
+                future.set_exception(error)
+            else:
+                self.pending += 1
+                self.wake()
+        return future
+
+    def call(self, worker: Worker, function: Callable[[], _T]) -> asyncio.Future[_T]:
+        """Run a function on a worker thread, after the jobs that are queued there."""
+        call = Call(function)
+        if self.is_stopped:
+            call.set_exception(self.stop_error())
+        else:
+            self._calls.add(call)
+            call.add_done_callback(self._calls.discard)
+            worker.run(call.run, call.finish)
+        return call
+
+    def step_down(self) -> bool:
+        """Hand over the leadership, if this server has it and a voter can take it."""
+        raft = self.machine.raft
+        if self._deferred is not None or not any(
+            raft.configuration.is_electable(peer.id)
+            and peer.silent_for < raft.config.election_timeout
+            for peer in raft.status().peers
+        ):
+            return False
+        self.machine.step_down(self._loop.time())
+        self.wake()
+        return True
+
+    # --- outputs
+
+    def wake(self) -> None:
+        """Process the outputs soon, so that the inputs of one turn of the loop share a write."""
+        if not self._is_woken:
+            self._is_woken = True
+            self._loop.call_soon(self._on_wake)
+
+    def _on_wake(self) -> None:
+        self._is_woken = False
+        self._collect()
+
+    def _on_timer(self) -> None:
+        # The state machine must see the messages that wait in the transport, or a blocked loop
+        # would cause an election. Their callbacks run in this turn of the loop or the next.
+        self._timer, self._armed_for = None, inf
+        self.wake()
+
+    def _collect(self) -> None:
+        letters = self.mailbox.letters
+        try:
+            while letters:
+                callback, argument = letters.popleft()
+                callback(argument)
+            if self.is_running and self._deferred is None:
+                self._pump()
+        except Exception as error:  # noqa: BLE001
+            self.fail(error)
+            self.wake()  # for the remaining letters
+
+    def _pump(self) -> None:
+        machine, now = self.machine, self._loop.time()
+        if self._discovery_due <= now and self._update_discovery(now):
+            return
+        if (due := machine.next_timeout()) is not None and due <= now:
+            machine.handle_timeout(now)
+        while self.is_running and (output := machine.poll()) is not None:
+            if type(output) is SendMessage:
+                self._transmit(output)
+            elif type(output) is RequestCompleted:
+                self._complete(output)
+            elif type(output) is Persist:
+                self._unwritten.append(output)
+            else:
+                self._perform(output)
+        if self._unwritten and not self._is_writing:
+            batch, self._unwritten, self._is_writing = self._unwritten, [], True
+            self.disk.run(partial(self._write, batch), self._on_written)
+        due = machine.next_timeout()
+        self._arm(min(inf if due is None else due, self._next_discovery()))
+
+    def _arm(self, due: float) -> None:
+        """Most inputs postpone the deadline. An early timer is cheaper than a new one each time."""
+        if due < self._armed_for and self.is_running:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer, self._armed_for = self._loop.call_at(max(due, 0.0), self._on_timer), due
+
+    def _transmit(self, output: SendMessage) -> None:
+        to = self.name_of(output.to)
+        try:
+            result = self._send(to, encode(output.message))
+        except OSError as error:
+            self._on_event(SendFailed(to, error))
+        else:
+            if result is not None:
+                check_not_coroutine(result, "send")
+
+    def _complete(self, outcome: RequestCompleted | RequestFailed) -> None:
+        future = outcome.context
+        if future is None:
+            return
+        self.pending -= 1
+        if future.done():
+            return
+        if isinstance(outcome, RequestFailed):
+            error = RequestError(outcome.reason, outcome.code, indeterminate=outcome.indeterminate)
+            error.__cause__ = self.failure
+            self._reject(future, error)
+        elif type(future) is Call:
+            future.finish(outcome.result[0])
+        else:
+            future.set_result(outcome.result)
+
+    def _reject(self, future: asyncio.Future[Any], error: RequestError) -> None:
+        if getattr(future, "is_counted", True):
+            self.failures[error.code] = self.failures.get(error.code, 0) + 1
+        future.set_exception(error)
+
+    def _perform(self, output: object) -> None:
+        if isinstance(output, (Apply, Query, TakeSnapshot, Restore)):
+            self.restores += type(output) is Restore
+            self.worker.run(partial(self._run_task, output), self._on_finished)
+        elif type(output) is RequestFailed:
+            self._complete(output)
+        elif type(output) is SnapshotChunkRequested:
+            self.disk.run(partial(self._read_chunk, output), self._on_chunk)
+        else:
+            self._on_event(output)
+
+    def _write(self, batch: list[Persist]) -> int:
+        start = time.monotonic()
+        self._storage.write(batch)
+        self.syncs.observe(time.monotonic() - start)
+        return batch[-1].seq
+
+    def _on_written(self, seq: int) -> None:
+        self._is_writing = False
+        if self.is_running:
+            self.machine.persisted(seq, self._loop.time())
+
+    def _run_task(self, task: Task) -> tuple[Task, object]:
+        if type(task) is Query:
+            if type(task.context) is Call and self.applier.halted is None:
+                return task, (task.context.run(),)  # in a tuple, because it may be an exception
+            return task, self.applier.run(task)
+        result = self.applier.run(task)
+        if self.after_task is not None:
+            self.after_task()
+        return task, result
+
+    def _on_finished(self, done: tuple[Task, object]) -> None:
+        if self._deferred is not None:
+            self._deferred.append(partial(self._on_finished, done))
+        elif self.is_running:
+            self.machine.finished(*done, self._loop.time())
+
+    def _read_chunk(self, request: SnapshotChunkRequested) -> tuple[SnapshotChunkRequested, bytes]:
+        return request, self._storage.snapshots.read_chunk(request)
+
+    def _on_chunk(self, read: tuple[SnapshotChunkRequested, bytes]) -> None:
+        if self._deferred is not None:
+            self._deferred.append(partial(self._on_chunk, read))
+        elif self.is_running:
+            self.machine.snapshot_chunk_read(*read, self._loop.time())
+
+    # --- discovery
+
+    def _next_discovery(self) -> float:
+        # If the update must wait for a write, the end of that write pumps.
+        must_wait = self._is_writing and self.discovery is not None and self.discovery.may_block
+        return inf if must_wait else self._discovery_due
+
+    def _update_discovery(self, now: float) -> bool:
+        """Update the discovery, and return whether the state machine went to the disk thread.
+
+        Until the server has a cluster and a log, an update may save a promise or read a backup.
+        """
+        assert self.discovery is not None
+        alive, left = self._announcements
+        update = partial(self.discovery.update, alive, now, left=left)
+        if not self.discovery.may_block:
+            self._discovery_due = inf
+            self._on_discovered(update())
+        elif not self._is_writing:
+            self._discovery_due, self._deferred = inf, []
+            self.disk.run(update, self._on_discovered)
+            return True
+        return False
+
+    def _on_discovered(self, outputs: list[Announce | DiscoveryProblem]) -> None:
+        assert self.discovery is not None
+        self._discovery_due = min(self._discovery_due, self.discovery.next_timeout())
+        self._resume()
+        for output in outputs:
+            if self.is_running:
+                self._on_event(output)
+
+    def _resume(self) -> None:
+        deferred, self._deferred = self._deferred or [], None
+        for each in deferred:
+            each()
+
+    # --- stopping
+
+    def stop_error(self) -> RequestError:
+        reason = "the server has stopped"
+        if self.failure is not None:
+            reason += f" after {self.failure!r}"
+        error = RequestError(reason, FailureCode.STOPPED)
+        error.__cause__ = self.failure
+        return error
+
+    def _on_worker_error(self, error: BaseException) -> None:
+        # The state machine is intact, so it can spare the cluster an election timeout.
+        with suppress(Exception):
+            if self.is_running and self.step_down():
+                while (output := self.machine.poll()) is not None:
+                    if type(output) is SendMessage:
+                        self._transmit(output)
+                    elif isinstance(output, (RequestCompleted, RequestFailed)):
+                        self._complete(output)
+        self.fail(error)
+
+    def fail(self, error: BaseException) -> None:
+        """Stop because of an exception, and report it."""
+        if self.failure is None:
+            self.failure = error
+            if not self.is_stopped:
+                self.stop()
+                self._on_failure(error)
+
+    def stop(self) -> None:
+        """Fail the pending requests. The threads finish their jobs, and close the storage."""
+        if self.is_stopped:
+            return
+        was_running, self.is_running, self.is_stopped = self.is_running, False, True
+        if self._timer is not None:
+            self._timer.cancel()
+        self.worker.stop(partial(self.disk.stop, self._close_storage))
+        for call in list(self._calls):
+            if not call.done():
+                call.set_exception(self.stop_error())
+        self._resume()
+        if was_running:
+            for outcome in self.machine.abandon("the server has stopped", self._loop.time()):
+                self._complete(outcome)
+
+    def _close_storage(self) -> None:
+        error = None
+        try:
+            if hasattr(self._storage, "close"):
+                self._storage.close()
+        except Exception as raised:  # noqa: BLE001
+            error = raised
+        self.mailbox.post(self._closed.set_result, error)
+
+    async def close(self) -> None:
+        """Stop, and wait until the storage is closed."""
+        self.stop()
+        error = await asyncio.shield(self._closed)
+        self.failure = self.failure or error
+
+
+class SendFailed:
+    """An event: `send` raised an `OSError`, which counts as a lost message."""
+
+    def __init__(self, to: str, error: OSError) -> None:
+        self.to, self.error = to, error
+
+
+def check_not_coroutine(result: object, name: str) -> None:
+    if iscoroutine(result):
+        result.close()
+        raise not_a_plain_function(name)
+
+
+def not_a_plain_function(name: str) -> TypeError:
+    return TypeError(
+        f"`{name}` must be a plain function, which returns at once: let it fill a queue, or start a"
+        " task"
+    )
