@@ -79,6 +79,20 @@ class History:
     def join_ended(self) -> None:
         self._joining = False
 
+    def describe(self, state: PushPull) -> None:
+        """Remove the members that a new member knows only from gossip from its own `state`.
+
+        Another new member would conclude that their cluster has no history. An entry with Lamport
+        time 0 has no other effect.
+        """
+        if self._is_new:
+            listed = {self._core.name, *self._met, *self._known}
+            state.status_ltimes = {
+                name: ltime
+                for name, ltime in state.status_ltimes.items()
+                if ltime or name in listed
+            }
+
     def classify(self, state: PushPull, *, join: bool) -> Skip:
         """Return which events of `state` to skip, and record its members. O(members)."""
         own, met = self._core.name, self._met
@@ -99,8 +113,9 @@ class History:
             # New members may find each other before they find the existing cluster. A minority of
             # unknown members instead joined this member's cluster.
             skip = Skip.FINISHED if is_first and len(names - met) >= len(met) else Skip.NONE
-        if is_cluster and state.event_ltime > 1:
-            self._is_new = False
+        if is_first and state.event_ltime > 1:
+            # Without the cluster's first event, the peer may be new too, and have only gossip.
+            self._is_new = skip is Skip.NONE and all(event.ltime > 1 for event in state.events)
         self._met = names.union(name for name in met - names if self._roster.get(name))
         self._starting_until = -inf
         return skip

@@ -282,6 +282,7 @@ class SerfEvents:
             query_ltime=self._core.query_clock.time,
         )
         self._membership.describe(state)
+        self._history.describe(state)
         return encode_state(state)
 
     def statistics(self) -> dict[str, str]:

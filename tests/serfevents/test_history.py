@@ -101,6 +101,28 @@ def test_new_members_that_meet_first_still_skip_the_history():
     assert received(a) == []
 
 
+def test_a_new_member_does_not_vouch_for_a_cluster_that_it_knows_only_from_gossip():
+    a, b = machine(), machine("b")
+    join(b, "a")
+    for name in "cde":
+        joins(b, name, 5.0)
+
+    a.merge(b.state(), 5.0, join=False)
+    exchange(a, "abcde", [1, 2])
+
+    assert received(a) == []
+
+
+def test_new_members_that_share_a_gossiped_event_still_skip_the_history():
+    a = machine()
+    join(a, "b")
+    exchange(a, "ab", [3])
+
+    exchange(a, "abcd", [1, 2, 3])
+
+    assert received(a) == [3]
+
+
 def test_a_clusters_first_event_is_not_history_because_a_member_joined():
     a = machine()
     join(a, "bc")
