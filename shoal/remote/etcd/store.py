@@ -104,7 +104,7 @@ class EtcdStore(RemoteStore):
         """Connect to an etcd endpoint that can reach a quorum of its cluster."""
         if await self._endpoints.connect(min(self._endpoints.timeout, CONNECT_TIME)) is None:
             errors = self._endpoints.describe_errors()
-            if any(sign in errors for sign in ("closed", "reset", "Broken pipe", "TSI_")):
+            if any(sign in errors for sign in ("closed", "reset", "Broken pipe", "TSI_", "Unwrap")):
                 errors += f"; {_HANDSHAKE[self._url.scheme]}"
             raise Unreachable(f"cannot reach etcd: {errors}")
         self.spawn(self._monitor())
