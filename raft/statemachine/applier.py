@@ -13,6 +13,7 @@ from typing import Any, Final, Generic
 
 from attrs import evolve
 
+from raft.copying import NoShallowCopy
 from raft.entries import NO_ENTRIES, Entries
 from raft.membership.configuration import Configuration
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
@@ -52,7 +53,7 @@ from raft.wal.streaming import SnapshotFiles
 _SIZE_SLACK: Final = 64
 
 
-class Applier(SessionState, Generic[A_co]):
+class Applier(NoShallowCopy, SessionState, Generic[A_co]):
     """Runs the tasks of a `ReplicatedStateMachine` by calling the application's methods.
 
     A task is an `Apply`, `Query`, `TakeSnapshot` or `Restore` output. Each command is executed at
