@@ -344,7 +344,7 @@ def test_an_old_server_that_is_listed_as_alive_prevents_a_restore_until_it_is_de
 
     assert not hosts.clusters
     assert hosts.files["a"].reads == 0
-    assert "delete their announcements" in hosts.problems["a"][0]
+    assert "delete its announcements" in hosts.problems["a"][0]
 
     del hosts.registry["x"]
     hosts.assert_all_have(b"old")

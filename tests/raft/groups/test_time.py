@@ -15,11 +15,16 @@ def holders(hosts):
     )
 
 
-def test_a_quiescent_group_wakes_only_for_its_deadline():
+def test_a_quiescent_group_wakes_only_to_record_the_time_and_for_its_deadline():
     hosts = Hosts(application=Leases)
-    hosts.do("b", "submit", b"lock 121")
+    hosts.do("b", "submit", b"lock 101")
 
-    assert hosts.is_silent()
+    for _ in range(2):
+        hosts.run(20.0)
+        count = len(hosts.frames)
+        hosts.run(29.0)
+        assert len(hosts.frames) == count
+        hosts.run(1.0)
     assert holders(hosts) == "abc"
     hosts.run(1.5)
     assert not holders(hosts)
