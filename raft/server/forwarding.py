@@ -11,6 +11,8 @@ Source: Raft dissertation 6.2; etcd-io/raft (MsgProp). Unlike etcd-io/raft, this
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from raft.arguments import Time
 from raft.entries import LogIds
 from raft.errors import Drop, NotLeader, ProposalDropped
@@ -19,6 +21,7 @@ from raft.outputs import ForwardFinished, Outcome, SendMessage
 from raft.server.core import Core
 from raft.server.leading import Leader
 from raft.server.message_size import LENGTH_SIZE, proposal_room
+from raft.server.window import WINDOW_FIRST
 
 
 class _Batch:
@@ -40,29 +43,42 @@ class Forwarding:
         leader: The leader state if this server is the leader, otherwise None. `Server` sets it.
         batches: The pending batches by request number. The batches are in the order in which they
             were forwarded, which is normally also the order of their deadlines.
+        on_response: Called with each of the leader's responses, including those to `send`.
     """
 
     def __init__(self, core: Core) -> None:
         self._core = core
         self.leader: Leader | None = None
         self.batches: dict[int, _Batch] = {}
+        self.on_response: Callable[[ProposeResponse], None] | None = None
         # The payloads of the queued message that can still grow, its receiver, and its free bytes.
         self._open: list[bytes] = []
         self._open_to = ""
-        self._room = 0
+        self._room = self._open_number = 0
 
-    def send(self, leader: str, payload: bytes) -> None:
-        """Forward a proposal without tracking it. Calls before the next `poll` share messages."""
+    def send(self, leader: str, payload: bytes, size_max: int = WINDOW_FIRST) -> int:
+        """Forward a proposal without tracking it, and return its message's request number.
+
+        Calls before the next `poll` share messages of up to `size_max` bytes.
+        """
         size = len(payload) + LENGTH_SIZE
         core = self._core
         # A busy leader drops a whole message that exceeds its limits.
         is_full = size > self._room or len(self._open) >= core.config.uncommitted_entries_max
         if is_full or leader != self._open_to:
-            self._open, self._open_to = [], leader
-            self._room = proposal_room(core.config, leader, core.id)
-            core.outputs.append((self._render, (leader, core.next_number(), self._open)))
+            self._open, self._open_to, self._open_number = [], leader, core.next_number()
+            self._room = min(size_max, proposal_room(core.config, leader, core.id))
+            core.outputs.append((self._render, (leader, self._open_number, self._open)))
         self._open.append(payload)
         self._room -= size
+        return self._open_number
+
+    def probe(self, leader: str) -> int:
+        """Send an empty `Propose`, which the leader rejects; return its request number."""
+        core = self._core
+        number = core.next_number()
+        core.send(Propose(leader, core.id, 0, number, ()))
+        return number
 
     def _render(self, queued: tuple[str, int, list[bytes]]) -> SendMessage:
         leader, number, payloads = queued
@@ -131,6 +147,8 @@ class Forwarding:
         Record the batch's log indexes and term. If the leader rejected the batch, report the
         proposals as dropped.
         """
+        if self.on_response is not None:
+            self.on_response(message)
         batch = self.batches.get(message.request)
         if batch is None or batch.ids is not None or batch.leader != message.source:
             return  # A duplicate or late response.

@@ -53,6 +53,10 @@ class Window:
         if 0 < self._round <= number:
             self._heartbeat_delay = min(self._heartbeat_delay, now - self._round_at)
 
+    def observe(self, delay: float) -> None:
+        """Record the round trip of a message that is not timed."""
+        self._base_delay = min(self._base_delay, delay)
+
     def acknowledged(self, position: int, now: float, election_timeout: float) -> None:
         """Resize the window if the timed message has arrived."""
         if not 0 < self.position <= position:

@@ -117,7 +117,7 @@ class Commands:
         command.session = session
         command.entry = entry = request_entry(request, milliseconds(now))
         self._sent[entry] = command
-        self._outbox.add(entry, now)
+        self._outbox.add_command(entry, now)
         return True
 
     def on_applied(self, entries: Entries, results: Iterable[object], now: float) -> None:
@@ -139,13 +139,15 @@ class Commands:
             self.send(now)
 
     def on_restored(self) -> None:
-        """Record that this server restored a snapshot while commands were in flight.
+        """Send the commands in flight again, because this server restored a snapshot.
 
         The snapshot may already include the effects of those commands, although this server never
         saw their results.
         """
         for command in self._sent.values():
             command.maybe_skipped = True
+        if self._sent:
+            self._outbox.resend_all()
 
     def handle_timeout(self, raft: Raft, now: float) -> None:
         """Fail the commands whose deadline has passed."""

@@ -9,9 +9,11 @@ from math import inf
 
 from raft.arguments import check_payload
 from raft.errors import ProposalDropped
+from raft.messages import ProposeResponse
 from raft.raft import Raft
 from raft.server.snapshot_sending import BACKOFF_MAX
 from raft.server.window import WINDOW_FIRST
+from raft.statemachine.pipeline import Pipeline
 
 
 class Outbox:
@@ -21,7 +23,8 @@ class Outbox:
 
     Args:
         raft: The server. Call `follow_leader` when its leader or term changes.
-        batches: Whether forwarded entries share messages.
+        batches: Whether forwarded entries share messages. `add_command` requires it, and only one
+            outbox of a server may set it.
 
     Attributes:
         due: When `handle_timeout` must be called next; infinite if no retry is scheduled.
@@ -32,15 +35,22 @@ class Outbox:
         self._server = raft._server  # noqa: SLF001
         self._batches = batches
         self._retry_at: dict[bytes, float] = {}
-        self._size = 0
+        self._retry_due = inf
+        self._repeated: set[bytes] = set()  # the entries from `add`
+        self._pipeline: Pipeline | None = None
         # The leader and the term that received the entries.
         self._leadership: tuple[str | None, int] = (None, 0)
         self.due = inf
+        if batches:
+            self._server.forwarding.on_response = self._on_response
 
     def add(self, entry: bytes, now: float) -> None:
-        """Propose an entry through the leader, if one is known; retry until `discard` is called."""
-        if entry not in self._retry_at:
-            self._size += len(entry)
+        """Propose a control entry, which a follower repeats even if the leader has accepted it."""
+        self._repeated.add(entry)
+        self.add_command(entry, now)
+
+    def add_command(self, entry: bytes, now: float) -> None:
+        """Propose an entry. A follower uses flow control, and stops once the leader accepts it."""
         server = self._server
         core = server.core
         retry_at = inf  # The leader's own log loses an entry only if the leader changes.
@@ -49,41 +59,81 @@ class Outbox:
             if server.leader is not None:
                 server.leader.propose((entry,), size, now)
             elif core.leader is not None:
-                if self._batches and core.config.forwarding:
-                    server.forwarding.send(core.leader, entry)
-                else:
-                    server.forwarding.forward((entry,), size, now)
-                # Copies of large entries would fill a slow link, and the log.
-                timeouts = min(1 + self._size // WINDOW_FIRST, BACKOFF_MAX)
-                retry_at = now + timeouts * core.config.election_timeout
+                retry_at = self._forward(core.leader, entry, now)
             if core.quiescent:
                 self._raft.wake(now)
         except ProposalDropped:
             retry_at = now + core.config.heartbeat_interval
         self._retry_at[entry] = retry_at
-        if retry_at < self.due:  # noqa: PLR1730  # hot path
-            self.due = retry_at
+        if retry_at < self._retry_due:
+            self._retry_due, self.due = retry_at, min(retry_at, self.due)
+
+    def _forward(self, leader: str, entry: bytes, now: float) -> float:
+        """Forward an entry, and return when to repeat it."""
+        core, forwarding = self._server.core, self._server.forwarding
+        if not (self._batches and core.config.forwarding):
+            forwarding.forward((entry,), len(entry), now)
+        elif self._repeated and entry in self._repeated:
+            forwarding.send(leader, entry)
+        else:
+            if (pipeline := self._pipeline) is None:
+                pipeline = self._pipeline = Pipeline(
+                    core, forwarding, leader, self._retry_at, self._on_rejected, now=now
+                )
+            pipeline.add(entry, now)
+            if pipeline.due < self.due:  # noqa: PLR1730  # hot path
+                self.due = pipeline.due
+            return inf
+        return now + self._pause(entry)
+
+    def _pause(self, entry: bytes) -> float:
+        """Copies of large entries would fill a slow link, and the log."""
+        timeouts = min(1 + len(entry) // WINDOW_FIRST, BACKOFF_MAX)
+        return timeouts * self._server.core.config.election_timeout
 
     def discard(self, entry: bytes) -> None:
         """Stop resending `entry` to the leader. A copy that was already sent may still commit."""
-        if self._retry_at.pop(entry, None) is not None:
-            self._size -= len(entry)
+        self._retry_at.pop(entry, None)
+        if self._repeated:
+            self._repeated.discard(entry)
+        if self._pipeline is not None and self._pipeline.queued:
+            self._pipeline.queued.pop(entry, None)
         if not self._retry_at:
-            self.due = inf
+            self.due = self._retry_due = inf
 
     def follow_leader(self, now: float) -> None:
         """Resend the pending proposals if the leader or term has changed since the last call."""
         leadership = (self._raft.leader, self._raft.term)
         if leadership != self._leadership:
             self._leadership = leadership
+            self._pipeline = None
             self._resend(inf, now)
+
+    def resend_all(self) -> None:
+        """Send every pending entry again, even if the leader has accepted it."""
+        self._pipeline = None
+        self._resend(inf, self._server.core.now)
 
     def handle_timeout(self, now: float) -> None:
         """Send the entries whose retry is due."""
         if self.due <= now:
+            if self._pipeline is not None and self._pipeline.due <= now:
+                self._pipeline.probe(now)
             self._resend(now, now)
 
     def _resend(self, until: float, now: float) -> None:
         for entry in [entry for entry, at in self._retry_at.items() if at <= until]:
-            self.add(entry, now)
-        self.due = min(self._retry_at.values(), default=inf)
+            self.add_command(entry, now)
+        self._retry_due = min(self._retry_at.values(), default=inf)
+        self.due = min(self._retry_due, inf if self._pipeline is None else self._pipeline.due)
+
+    def _on_response(self, response: ProposeResponse) -> None:
+        if self._pipeline is not None:
+            self._pipeline.on_response(response)
+            self.due = min(self._retry_due, self._pipeline.due) if self._retry_at else inf
+
+    def _on_rejected(self, entries: list[bytes]) -> None:
+        for entry in entries:
+            if entry in self._retry_at:
+                self._retry_at[entry] = at = self._server.core.now + self._pause(entry)
+                self._retry_due = min(self._retry_due, at)

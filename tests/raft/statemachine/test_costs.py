@@ -59,7 +59,8 @@ def test_forwarded_commands_respect_the_size_limits(limit):
 
 def forwarded(server):
     sent = [each.message for each in iter(server.poll, None) if type(each) is SendMessage]
-    return [(each.to, len(each.payloads)) for each in sent if type(each) is Propose]
+    proposals = [each for each in sent if type(each) is Propose and each.payloads]
+    return [(each.to, len(each.payloads)) for each in proposals]
 
 
 def test_a_message_has_no_more_commands_than_a_leader_accepts():

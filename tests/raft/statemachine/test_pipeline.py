@@ -1,0 +1,171 @@
+"""A follower forwards commands as fast as the link allows, without copies and elections."""
+
+from __future__ import annotations
+
+import pytest
+
+from raft import Config
+from raft.codec import decode
+from raft.messages import AppendEntries, Propose, ProposeResponse
+from tests.raft.statemachine.links import Load
+
+pytestmark = pytest.mark.slow
+
+
+def completed(at, callers, size, *link, **faults):
+    load = Load(*link, **faults)
+    load.call(getattr(load, at), callers, size)
+    load.run(12.0)
+    assert (load.elections, sum(load.failed.values())) == (0, 0)
+    return sum(load.completed.values())
+
+
+@pytest.mark.parametrize(
+    ("case", "faults"),
+    [
+        ((100, 4000, 1e6, 0.005), {}),
+        ((100, 4000, 1e6, 0.005), {"ids": "ab"}),
+        ((100, 4000, 1e6, 0.005), {"shared": True}),
+        ((100, 4000, 1e6, 0.1), {}),
+        ((100, 4000, 1e6, 0.02), {"loss": 0.05}),
+        ((100, 4000, 1e6, 0.02), {"jitter": 0.05}),
+        ((100, 400, 1e5, 0.005), {}),
+        ((10, 40_000, 1e6, 0.005), {}),
+        ((30, 100_000, 1e7, 0.05), {}),
+    ],
+    ids=str,
+)
+def test_a_follower_gets_half_of_the_leaders_rate(case, faults):
+    assert completed("follower", *case, **faults) >= completed("leader", *case, **faults) / 2
+
+
+def test_callers_at_the_leader_do_not_starve_a_follower():
+    load = Load(1e6, 0.02)
+    load.call(load.leader, 50, 4000)
+    load.call(load.follower, 50, 4000)
+
+    load.run(12.0)
+
+    assert load.completed[load.follower] > load.completed[load.leader] / 3
+
+
+class Filtered(Load):
+    """Records forwarded commands, and delays a message by `delay(message)`; None drops it."""
+
+    def __init__(self):
+        self.forwarded, self.delay = [], lambda _: 0.0
+        super().__init__(1e9, 0.005)
+        self.submit(b"opens the session")
+        self.run(0.5)
+        self.forwarded.clear()
+
+    def submit(self, command):
+        self.servers[self.follower].submit(command, self.now)
+        self.pump(self.follower)
+
+    def send(self, source, to, data):
+        message = decode(data)
+        if isinstance(message, Propose):
+            self.forwarded += message.payloads
+        if (delay := self.delay(message)) is not None:
+            self.latency = 0.005 + delay
+            super().send(source, to, data)
+
+
+def test_a_lost_command_is_sent_again_within_two_heartbeats():
+    load = Filtered()
+    load.delay = lambda _: None
+    load.submit(b"x")
+    load.delay = lambda _: 0.0
+
+    load.run(0.2)
+
+    assert (len(load.forwarded), load.completed[load.follower]) == (2, 2)
+
+
+def test_a_lost_response_does_not_repeat_a_finished_command():
+    load = Filtered()
+    load.delay = lambda message: None if isinstance(message, ProposeResponse) else 0.0
+    load.submit(b"x")
+    load.run(0.5)
+    load.delay = lambda _: 0.0
+
+    load.submit(b"y")
+    load.run(0.5)
+
+    assert (len(load.forwarded), load.completed[load.follower]) == (2, 3)
+
+
+def test_a_large_command_that_probes_overtake_is_sent_once():
+    load = Filtered()
+    load.delay = lambda message: 3.0 if isinstance(message, Propose) and message.payloads else 0.0
+
+    load.submit(bytes(400_000))
+    load.run(4.0)
+
+    assert (len(load.forwarded), load.completed[load.follower]) == (1, 2)
+
+
+def test_an_accepted_command_is_not_sent_again():
+    load = Filtered()
+    load.delay = lambda message: None if isinstance(message, AppendEntries) else 0.0
+
+    load.submit(b"x")
+    load.run(5.0)
+
+    assert (len(load.forwarded), load.completed[load.follower]) == (1, 1)
+
+
+def test_a_rejected_command_is_repeated_slowly_and_delays_no_other():
+    load = Filtered()
+    load.servers[load.leader].reload(Config(payload_size_max=1000), load.now)
+
+    load.submit(bytes(2000))
+    load.submit(b"x")
+    load.run(2.5)
+
+    assert (len(load.forwarded), load.completed[load.follower]) == (4, 2)
+
+
+def test_a_rejected_command_that_has_timed_out_is_not_repeated():
+    load = Filtered()
+    load.servers[load.leader].reload(Config(payload_size_max=1000), load.now)
+    load.delay = lambda message: 11.0 if isinstance(message, ProposeResponse) else 0.0
+
+    load.submit(bytes(2000))
+    load.run(14.0)
+
+    assert (len(load.forwarded), load.failed[load.follower]) == (1, 1)
+
+
+def test_a_response_from_another_server_is_ignored():
+    load = Filtered()
+    (other,) = load.servers.keys() - {load.leader, load.follower}
+    lost = []
+    load.delay = lost.append
+    load.submit(b"x")
+    load.delay = lambda _: 0.0
+    response = ProposeResponse(load.follower, other, load.term, lost[0].request)
+    response.cluster_id = lost[0].cluster_id
+
+    load.servers[load.follower].receive(response, load.now)
+    load.run(0.5)
+
+    assert load.completed[load.follower] == 2
+
+
+def test_a_command_inside_a_snapshot_gets_its_result():
+    load = Filtered()
+    leader = load.servers[load.leader]
+    leader.reload(Config(trailing_entries=0, trailing_bytes=0), load.now)
+    load.delay = lambda m: None if isinstance(m, AppendEntries) and m.to == load.follower else 0.0
+    load.submit(b"x")
+    load.run(0.1)
+    leader.take_snapshot(load.now)
+    load.run(0.5)
+    load.delay = lambda _: 0.0
+
+    load.run(3.0)
+
+    assert load.servers[load.follower].raft.snapshot is not None
+    assert load.completed[load.follower] == 2
