@@ -28,18 +28,19 @@ class Timekeeper:
 
     Attributes:
         due: When `handle_timeout` must be called next.
+        deadline: When the application's deadline is due; `due` may be earlier.
     """
 
     def __init__(self, raft: Raft) -> None:
         self._raft = raft
-        self.due = self._refresh_at = inf
+        self.due = self.deadline = self._refresh_at = inf
         self._term = self._proposed_index = 0
         self._started_at = self._earliest = -inf
 
     def update(self, status: ReplicaStatus, applied: int, now: float) -> None:
         """Follow a change of the replica's status or of the leader."""
         raft = self._raft
-        leader, self.due = raft._server.leader, inf  # noqa: SLF001
+        leader, self.due, self.deadline = raft._server.leader, inf, inf  # noqa: SLF001
         if leader is None or not status.control.has_time:
             return
         if self._term != raft.term:
@@ -53,7 +54,8 @@ class Timekeeper:
             self._refresh_at = min(self._refresh_at, now + pause)
             # The wait is unknown until the replica has applied a timestamp of this term.
             due = self._started_at + elapsed + _MARGIN if term == self._term else now
-            self.due = max(min(due, self._refresh_at), self._earliest, now)
+            self.deadline = max(due, self._earliest, now)
+            self.due = min(self.deadline, max(self._refresh_at, self._earliest, now))
 
     def handle_timeout(self, now: float) -> None:
         """Propose the entry that is due. Applying it changes the replica's status."""
@@ -61,7 +63,7 @@ class Timekeeper:
         with suppress(ProposalDropped):
             entry = stamp(self._term, now - self._started_at)
             self._proposed_index = self._raft.propose(entry, now).index
-            self.due = self._refresh_at = inf
+            self.due = self.deadline = self._refresh_at = inf
 
     def _stamp(self, entries: tuple[bytes, ...], now: float) -> tuple[bytes, ...]:
         prefix = stamp(self._term, now - self._started_at)

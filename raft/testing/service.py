@@ -83,7 +83,7 @@ class Service(InlineStateMachine):
     @property
     def deadline(self) -> float:
         """The local time of the application's next deadline; infinity on a follower."""
-        return self._timekeeper.due
+        return self._timekeeper.deadline
 
     def reach_deadline(self, now: float) -> None:
         """Fire the deadline's timer alone, before an overdue quorum check ends the term."""
