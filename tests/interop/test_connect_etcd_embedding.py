@@ -116,13 +116,11 @@ def test_a_forked_child_connects_and_its_parent_keeps_working(etcd):
     assert fork(etcd, "open") == (0 if version >= (1, 81) else 3)
 
 
-@pytest.mark.parametrize(
-    "setup",
-    [
-        "import grpc; grpc.__version__ = '1.80.0'",
-        "import os; os.environ['GRPC_ENABLE_FORK_SUPPORT'] = 'false'",
-    ],
-)
 @pytest.mark.parametrize(("state", "code"), [("open", 3), ("closed", 0)])
-def test_without_fork_support_only_an_inherited_channel_is_refused(etcd, setup, state, code):
-    assert fork(etcd, state, setup) == code
+def test_an_old_grpcio_refuses_only_after_inheriting_a_channel(etcd, state, code):
+    assert fork(etcd, state, "import grpc; grpc.__version__ = '1.80.0'") == code
+
+
+@pytest.mark.parametrize("state", ["open", "closed"])
+def test_a_child_is_refused_if_grpcs_fork_support_is_disabled(etcd, state):
+    assert fork(etcd, state, "import os; os.environ['GRPC_ENABLE_FORK_SUPPORT'] = 'false'") == 3
