@@ -12,6 +12,7 @@ import ipaddress
 import re
 from collections.abc import Mapping
 from functools import lru_cache
+from types import MappingProxyType
 from typing import Final
 
 from attrs import field, frozen
@@ -67,7 +68,13 @@ class Member:
 
     def __reduce__(self) -> tuple[object, ...]:
         # The read-only view of the tags cannot be pickled.
-        return Member, (self.name, self.address, dict(self.tags), self.status, self.versions)
+        return _unpickle, (self.name, self.address, dict(self.tags), self.status, self.versions)
+
+
+def _unpickle(
+    name: str, address: Address, tags: dict[str, str], status: Status, versions: bytes
+) -> Member:
+    return Member(name, address, MappingProxyType(tags), status, versions)
 
 
 def is_valid_name(name: str) -> bool:
