@@ -21,7 +21,7 @@ any of the packages under test. A state machine needs only a few lines to use th
     def test_the_trace_is_the_same_under_any_hash_seed() -> None:
         assert_same_under_hash_seeds(trace)
 
-The tests divide the ten rules of docs/concepts/contract.md into seventeen:
+The tests divide the eleven rules of docs/concepts/contract.md into eighteen:
 
     C1  Inputs take `now` as their last argument, and queries change nothing.
     C2  `poll` only pops an output, regardless of when it is called.
@@ -40,6 +40,7 @@ The tests divide the ten rules of docs/concepts/contract.md into seventeen:
     C15 All queues and outputs are bounded.
     C16 Outputs are immutable.
     C17 A stopped state machine stays stopped.
+    C18 A copy is independent of the original, or copying raises TypeError.
 
 Most checks are metamorphic. They replay a log with additions that must have no effect (queries,
 early timeouts, misuse or late polls), and compare the traces.
@@ -47,16 +48,24 @@ early timeouts, misuse or late polls), and compare the traces.
 
 from __future__ import annotations
 
+import copy
+import enum
 import functools
+import gc
 import hashlib
 import inspect
+import io
 import itertools
 import math
 import os
+import pickle
 import random
 import re
 import subprocess
 import sys
+import types
+import weakref
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Protocol
@@ -220,6 +229,12 @@ class Run:
         self.calls: list[Call] = []
         self.steps: list[Step] = []
         self.record("start", "")
+
+    def with_machine(self, machine: Machine) -> Run:
+        """Return a run that continues this one with another state machine."""
+        run = copy.copy(self)
+        run.machine, run.calls, run.steps = machine, [*self.calls], [*self.steps]
+        return run
 
     def replay(self, log: Iterable[Call]) -> None:
         """Apply each input of `log`, and record its effects."""
@@ -530,6 +545,23 @@ def check_over_is_over(battery: Battery, log: Sequence[Call], _: list[Step]) -> 
     require_same("C17", all_outputs(run.steps), polled, "after the end outputs were lost")
 
 
+def check_copies(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
+    """C18: a copy with unpolled outputs behaves like the original, and does not affect it."""
+    at = len(log) // 2
+    original = Run(battery)
+    original.replay(log[:at])
+    for each in log[at : at + 1]:
+        result, refused = original.give(each)
+    runs = [original.with_machine(each) for each in copies(original.machine)]
+    for run in [*runs, original] if runs else ():
+        for each in log[at : at + 1]:
+            run.record(each.method, result, refused=refused)
+        run.replay(log[at + 1 :])
+        run.fire(ROUNDS)
+        why = "a copy changed the original" if run is original else "a copy behaves differently"
+        require_same("C18", expected, run.steps, why)
+
+
 RULES = (
     check_deterministic,
     check_queries_are_pure,
@@ -541,6 +573,7 @@ RULES = (
     check_misuse_is_atomic,
     check_refusals_are_atomic,
     check_over_is_over,
+    check_copies,
 )
 
 
@@ -598,6 +631,66 @@ def has_mutable_field(output: object) -> bool:
     if not attrs.has(kind):
         return False
     return any(has_mutable_field(getattr(output, field.name)) for field in attrs.fields(kind))
+
+
+# --- copies
+
+
+def pickled(machine: Machine) -> Machine:
+    """Pickle and unpickle a machine. The tests' own hooks, often lambdas, pass by reference."""
+    hooks, file = [], io.BytesIO()
+
+    class Pickler(pickle.Pickler):
+        def persistent_id(self, each: object) -> int | None:
+            if isinstance(each, types.FunctionType) and each.__module__.startswith("tests."):
+                hooks.append(each)
+                return len(hooks) - 1
+            return None
+
+    class Unpickler(pickle.Unpickler):
+        def persistent_load(self, number: int) -> object:
+            return hooks[number]
+
+    Pickler(file).dump(machine)
+    file.seek(0)
+    return Unpickler(file).load()
+
+
+COPIERS = {"copy.copy": copy.copy, "copy.deepcopy": copy.deepcopy, "pickle": pickled}
+
+
+def copies(machine: Machine) -> list[Machine]:
+    """Copy a machine in each way that it allows, and require that no mutable state is shared."""
+    found = []
+    for name, copier in COPIERS.items():
+        try:
+            found.append(copier(machine))
+        except TypeError:
+            continue
+        except Exception as error:
+            raise ContractBroken(f"C18: {name} raised {error!r}") from error
+        ours, theirs = containers(machine), containers(found[-1])
+        shared = sorted({type(ours[key]).__name__ for key in ours.keys() & theirs.keys()})
+        require("C18", not shared, f"after {name}, the copy and the original share {shared}")
+    return found
+
+
+def containers(root: object) -> dict[int, object]:
+    """Return the mutable containers that are reachable from `root` without a global name, by ID."""
+    seen, waiting = {}, [root]
+    while waiting:
+        each = waiting.pop()
+        if id(each) in seen or isinstance(each, type | types.ModuleType | enum.Enum):
+            continue
+        seen[id(each)] = each
+        if isinstance(each, types.FunctionType):
+            waiting += [*(each.__closure__ or ()), each.__defaults__]
+        elif isinstance(each, weakref.ref):
+            waiting.append(each())
+        elif not isinstance(each, types.MappingProxyType) and not hasattr(each, "cache_info"):
+            waiting += gc.get_referents(each)
+    mutable = list | dict | set | deque | bytearray | random.Random
+    return {key: each for key, each in seen.items() if isinstance(each, mutable)}
 
 
 # --- several processes

@@ -78,6 +78,9 @@ class Beacon:
         self.over = False
         self.beat_at = now + self._jitter()
 
+    def __copy__(self) -> Beacon:
+        raise TypeError("a shallow copy would share its state")
+
     # queries
 
     @property
@@ -481,6 +484,24 @@ class LosesItsLastWords(Beacon):
         super().receive(data, source, now)
 
 
+# --- C18
+
+
+class CopiesShallowly(Beacon):
+    __copy__ = None
+
+
+class BindsItsQueue(Beacon):
+    def __init__(self, rng: random.Random, now: float) -> None:
+        super().__init__(rng, now)
+        self.emit = self.outputs.append
+
+
+class CopyLosesOutputs(Beacon):
+    def __getstate__(self) -> object:
+        return vars(self) | {"outputs": deque(), "next_id": 0}
+
+
 FAULTS: dict[str, tuple[Make, ...]] = {
     "C1": (
         QueryDraws,
@@ -516,6 +537,7 @@ FAULTS: dict[str, tuple[Make, ...]] = {
         DrawsAfterTheEnd,
         LosesItsLastWords,
     ),
+    "C18": (CopiesShallowly, BindsItsQueue, CopyLosesOutputs),
 }
 
 
