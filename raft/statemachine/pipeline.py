@@ -63,8 +63,7 @@ class Pipeline:
         self._on_rejected = on_rejected
         self.queued: OrderedDict[bytes, None] = OrderedDict()
         self.due = inf
-        self._window = Window()
-        self._window.size = WINDOW_FIRST
+        self._window = Window()  # It starts small, because many groups may share the link.
         self._in_flight: dict[int, _Message] = {}  # by request number, which increases
         self._size = 0
         self._piece = self._window.piece(4)  # the size up to which entries share a message

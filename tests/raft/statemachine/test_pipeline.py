@@ -7,6 +7,7 @@ import pytest
 from raft import Config
 from raft.codec import decode
 from raft.messages import AppendEntries, Propose, ProposeResponse
+from raft.testing import GroupCluster
 from tests.raft.statemachine.links import Load
 
 pytestmark = pytest.mark.slow
@@ -47,6 +48,27 @@ def test_callers_at_the_leader_do_not_starve_a_follower():
     load.run(12.0)
 
     assert load.completed[load.follower] > load.completed[load.leader] / 3
+
+
+def test_groups_that_share_a_link_forward_without_elections():
+    cluster, groups = GroupCluster(1), [f"g{n}" for n in range(10)]
+    for group in groups:
+        cluster.wait(cluster.request("a", "create", group, list("abc")))
+    cluster.run(4.0)
+    rafts = [cluster.replicas(group)["a"].raft for group in groups]
+    for group, raft in zip(groups, rafts, strict=True):
+        if (host := cluster.machines["a"].leader(group)) != "a":
+            cluster.machines[host][group].transfer(raft.id, cluster.now)
+            cluster.pump(host)
+    cluster.run(3.0)
+    terms = [raft.term for raft in rafts]
+    for host in "abc":
+        cluster.throttle(host, 125_000)
+
+    calls = [cluster.request("b", "submit", groups[n % 10], b"%04d" % n * 1000) for n in range(60)]
+
+    assert all(cluster.wait(call).succeeded for call in calls)
+    assert [raft.term for raft in rafts] == terms
 
 
 class Filtered(Load):
