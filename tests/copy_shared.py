@@ -16,10 +16,15 @@ FIVE = ("memberlist", "serfevents", "vivaldi", "raft", "kvstore")
 #: File name -> the comments around its shared section; None if the whole file is shared.
 SHARED = {
     "claims.py": None,
+    "clients.py": None,
     "saved_text.py": None,
     "tracer.py": None,
     "network.py": ("\n# --- network kernel", "\n# --- end of the network kernel"),
     "steps.py": ("\n# --- steps of all simulators", "\n# --- end of the steps of all simulators"),
+    "strategies.py": (
+        "\n# --- outages of all simulators",
+        "\n# --- end of the outages of all simulators",
+    ),
 }
 
 

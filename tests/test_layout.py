@@ -64,7 +64,6 @@ EXTRAS = {
     "kvstore.testing.strategies": frozenset({"hypothesis"}),
     "memberlist.testing.strategies": frozenset({"hypothesis"}),
     "raft.testing.strategies": frozenset({"hypothesis"}),
-    "raft.testing.tla": frozenset({"json"}),
     # A package loads its names when they are first used.
     **dict.fromkeys(FIVE, frozenset({"importlib"})),
 }
@@ -543,19 +542,19 @@ def test_the_copies_of_the_network_kernel_are_the_same() -> None:
     assert len(set(copies.values())) <= 1, sorted(copies)
 
 
-def test_the_steps_of_all_simulators_are_the_same() -> None:
-    begin, end = "\n# --- steps of all simulators\n", "\n# --- end of the steps of all simulators\n"
-    sources = [
-        (ROOT / name / "testing" / "steps.py").read_text() for name in ("memberlist", "raft")
-    ]
+@pytest.mark.parametrize(("file", "part"), [("steps.py", "steps"), ("strategies.py", "outages")])
+def test_the_steps_of_all_simulators_are_the_same(file: str, part: str) -> None:
+    begin, end = f"\n# --- {part} of all simulators\n", f"\n# --- end of the {part} of all"
+    sources = [(ROOT / name / "testing" / file).read_text() for name in ("memberlist", "raft")]
     first, second = (source.partition(begin)[2].partition(end)[0] for source in sources)
 
     assert first
     assert first == second
 
 
-def test_all_simulators_write_one_format() -> None:
-    copies = {(ROOT / path).read_text() for path in ROOT.glob("*/testing/tracer.py")}
+@pytest.mark.parametrize("file", ["tracer.py", "clients.py"])
+def test_the_simulators_shared_files_are_the_same(file: str) -> None:
+    copies = {(ROOT / path).read_text() for path in ROOT.glob(f"*/testing/{file}")}
 
     assert len(copies) == 1
 

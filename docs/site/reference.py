@@ -172,6 +172,7 @@ PLUMBING = (
     "introduce",
     "until_crash",
     "compact_all",
+    "settle",
 )
 
 #: A fenced block, a heading, a link, or a code span that is a name and perhaps a call.

@@ -11,6 +11,7 @@ from __future__ import annotations
 import hashlib
 import zlib
 from collections.abc import Callable, Iterable, Sequence
+from math import inf
 from random import Random
 from typing import Any
 
@@ -18,7 +19,7 @@ from attrs import define, evolve, field, frozen
 
 from memberlist.config import Config
 from memberlist.memberlist import Memberlist
-from memberlist.node import DEAD, Address, Node
+from memberlist.node import ALIVE, DEAD, Address, Node
 from memberlist.outputs import (
     CloseStream,
     MemberFailed,
@@ -36,6 +37,9 @@ from memberlist.testing.hosts import Disk, Hosts
 from memberlist.testing.invariants import InvariantBroken, Invariants
 from memberlist.testing.network import check_kind
 
+#: Seconds after which `Cluster.settle` makes allowance for members that keep changing.
+_SETTLING = 5.0
+
 
 @frozen(kw_only=True)
 class Birth:
@@ -51,6 +55,7 @@ class Birth:
             caller used `restart(remembered=True)` or `add(incarnation=...)`.
         known: The members to consider alive at startup, which may include this member.
         disk: The host's disk, if the cluster was given `disk=`.
+        upgraded: Whether a `Redeploy` step has moved the host to the new release.
     """
 
     name: str
@@ -61,6 +66,7 @@ class Birth:
     incarnation: int = 0
     known: tuple[Node, ...] = ()
     disk: Any = None
+    upgraded: bool = False
 
 
 @define
@@ -125,6 +131,7 @@ class Cluster(Hosts):
         detections: For each crashed member, how the crash was detected.
         disturbed: Members that ever crashed, paused, left, moved, were slowed, or were at either
             end of a cut link. A network partition marks all running members as disturbed.
+        upgraded: The hosts that start with `Birth.upgraded`.
     """
 
     def __init__(
@@ -183,6 +190,8 @@ class Cluster(Hosts):
         self.false_verdicts = self.false_verdicts_at_healthy = 0
         self.detections: dict[str, Detection] = {}
         self.disturbed: dict[str, None] = {}
+        self.upgraded: set[str] = set()
+        self._fuses: dict[str, int] = {}  # The outputs that remain until a scheduled crash.
         self.invariants = (
             Invariants(self.config.datagram_size, view=view, every=check_every) if check else None
         )
@@ -260,11 +269,21 @@ class Cluster(Hosts):
         """
         if not self._births:
             raise ValueError("there are no members yet: call `start(5)`")
-        group = list(self.machines if among is None else among)
+        return self._disagreement(self.machines if among is None else among, {})
+
+    def _disagreement(self, group: Iterable[str], earlier: dict[str, int]) -> str:
+        """Also accept an outdated record whose incarnation is above the one in `earlier`."""
+
+        def latest(node: Node) -> Node:
+            own = truth.get(node.name)
+            if own is None or node.state is not ALIVE:
+                return node
+            return own if earlier.get(node.name, inf) < node.incarnation < own.incarnation else node
+
         views = {name: self.view(self.machines[name]) for name in group}
         truth = {view.node.name: view.node for view in views.values() if view.node.state < DEAD}
         for name, view in views.items():
-            seen = {node.name: node for node in view.members}
+            seen = {node.name: latest(node) if earlier else node for node in view.members}
             if seen == truth or view.node.state >= DEAD:
                 continue
             names = seen.keys() | truth.keys()
@@ -330,9 +349,29 @@ class Cluster(Hosts):
         if not warm:
             for name in names[1:]:
                 self.join(name, names[0])
-            if not self.run_until(self.converged, within):
-                self.check_convergence()
+            self.settle(within, every=0.1)
         return names
+
+    def settle(self, within: float, *, every: float = 1.0) -> None:
+        """Run until the member lists have converged, checking `every` seconds.
+
+        A member that keeps changing its record, as by updating its tags, is never up to date
+        everywhere. For such a member, it is enough that all peers receive recent changes.
+
+        Raises:
+            InvariantBroken: The lists have not converged after `within` seconds.
+        """
+        end = self.now + within
+
+        def is_settled() -> bool:
+            return not self._disagreement(self.machines, earlier)
+
+        earlier: dict[str, int] = {}
+        while not self.run_until(is_settled, min(_SETTLING, end - self.now), every=every):
+            if self.now >= end:
+                self.check_convergence()
+            views = map(self.view, self.machines.values())
+            earlier = {view.node.name: view.incarnation for view in views}
 
     def introduce(self, *, wait: bool = True) -> None:
         """Join the members of a warm start whose `make` function ignored `Birth.known`.
@@ -389,6 +428,7 @@ class Cluster(Hosts):
             incarnation=incarnation,
             known=known,
             disk=self.disks.get(name),
+            upgraded=name in self.upgraded,
         )
         self._births[name] = birth
         self._labels.setdefault(birth.name, name)
@@ -432,11 +472,41 @@ class Cluster(Hosts):
         self._births[name] = evolve(self._births[name], incarnation=incarnation)
         self.disturb(name)
         self.detections[name] = Detection(self.now)
+        self._fuses.pop(name, None)
         self.connections.close_all(name)
         super().crash(name)
         for subject, detection in self.detections.items():
             if subject not in self.machines:
                 self._check_complete(detection)
+
+    def crash_after(self, name: str, outputs: int) -> None:
+        """Crash a member after `outputs` more outputs; 0 cancels the crash."""
+        self.expect(name, running=True)
+        self._fuses.pop(name, None)
+        if outputs > 0:
+            self._fuses[name] = outputs
+
+    def _burn_fuse(self, name: str) -> bool:
+        """Count an output, and return whether it precedes the crash."""
+        if not self._fuses[name]:
+            return False
+        self._fuses[name] -= 1
+        if not self._fuses[name]:  # The member is still being polled.
+            self.at(self.now, self._crash_if_burnt, name)
+        return True
+
+    def _crash_if_burnt(self, name: str, *_: None) -> None:
+        if self._fuses.get(name) == 0:
+            self.crash(name)
+
+    def fast_forward(self, seconds: float, slack: float = 0.4) -> None:
+        """Run at a lower cost, with late timers and a sixteenth of the expensive checks."""
+        checks = self.invariants or Invariants(0, view=self.view, every=0)
+        checks.stride = 16
+        try:
+            super().fast_forward(seconds, slack)
+        finally:
+            checks.stride = 1
 
     def restart(
         self,
@@ -478,6 +548,24 @@ class Cluster(Hosts):
         if self.disks and (others := [other for other in self._births if other != name]):
             self.join(name, *others)
 
+    def end_faults(self) -> None:
+        """End all faults: restart and resume the members, and join those that have not left."""
+        self.heal()
+        self.conditions(loss=0.0, duplication=0.0, reordering=0.0)
+        for name in self.names:
+            self._crash_if_burnt(name)
+            if name not in self.machines:
+                self.restart(name, remembered=True)
+            if name in self.disks:
+                self.crash_on_write(name, None)
+            self.crash_after(name, 0)
+            self.slow(name, 0.0)
+            self.throttle(name, None)
+            self.resume(name)
+        here = [name for name in self.names if not self.has_left(name)]
+        for name in here[1:]:
+            self.join(name, here[0])
+
     def move(self, name: str, address: Address) -> None:
         """Change the address of a running member's host, without notifying the member."""
         self.disturb(name)
@@ -495,6 +583,8 @@ class Cluster(Hosts):
         An I/O request is performed on the simulated network. Any other output is an event, which is
         recorded and passed to `on_event`.
         """
+        if name in self._fuses and not self._burn_fuse(name):
+            return
         if type(output) is SendDatagram:
             data = output.data
             self.messages += 1
@@ -536,7 +626,8 @@ class Cluster(Hosts):
     def stepped(self, name: str, machine: Any) -> None:
         """Check the invariants of the state machine `name` after it has handled an input."""
         assert self.invariants is not None
-        self.invariants.stepped(name, machine, self.clock(name), may_be_overdue=bool(self.disks))
+        may_be_overdue = bool(self.disks or self._slack)
+        self.invariants.stepped(name, machine, self.clock(name), may_be_overdue=may_be_overdue)
 
     def _event(self, name: str, event: Any) -> None:
         kind = type(event)

@@ -50,11 +50,13 @@ class Hosts(Network):
 
     Attributes:
         disks: Each host's disk; empty if the hosts have none.
+        crashes: Each crash, as `(time, name)`.
     """
 
     def __init__(self, seed: int, *, latency: tuple[float, float], buffer: int) -> None:
         super().__init__(seed, latency=latency, buffer=buffer)
         self.disks: dict[str, Disk] = {}
+        self.crashes: list[tuple[float, str]] = []
         self._clocks: dict[str, _Clock] = {}  # A host without an entry takes `Network`'s fast path.
         self._failing: set[str] = set()
 
@@ -80,6 +82,7 @@ class Hosts(Network):
     def crash(self, name: str) -> None:
         """Kill a host's process. Its disk loses unsynced data."""
         self.remove(name)
+        self.crashes.append((self.now, name))
         if name in self.disks:
             self.disks[name].crash()
 
@@ -128,6 +131,8 @@ class Hosts(Network):
             Network._arm(self, name, machine)  # noqa: SLF001
         elif (due := machine.next_timeout()) is not None:
             due = self._clocks[name].when(due)
+            if self._slack:
+                due = max(due, self._ready.get(name, due))
             if due < self._armed.get(name, -inf):
                 self._armed[name] = due = max(due, self.now)
                 self.at(due, self._expire, name, due)
@@ -139,6 +144,7 @@ class Hosts(Network):
         self._armed[name] = inf
         due = self.machines[name].next_timeout()
         if due is not None and due <= self.clock(name):
+            self._ready[name] = at + self._slack
             self._input(name, "handle_timeout", (), {})
         else:
             self._arm(name, self.machines[name])

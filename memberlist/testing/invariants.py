@@ -20,6 +20,7 @@ from memberlist.outputs import (
     MemberForgotten,
     MemberJoined,
     MemberLeft,
+    MemberlistLeft,
     MemberRefuted,
     MemberSuspected,
     MemberUpdated,
@@ -95,6 +96,8 @@ class Invariants:
         self._datagram_size = datagram_size
         self._view = view
         self._every = every
+        #: Only one in this many of the expensive checks is made.
+        self.stride = 1
         self._steps = 0
         self._outputs = 0
         self._spins: dict[str, int] = {}
@@ -140,7 +143,11 @@ class Invariants:
             self._check_record(name, output)
         elif type(output) is MemberForgotten:
             self._records.get(name, {}).pop(output.node.name, None)
-        self._watched.append((output, _print_of(output)))
+        elif type(output) is MemberlistLeft:  # It forgets its dead peers without an event.
+            records = self._records.get(name, {}).items()
+            self._records[name] = {peer: each for peer, each in records if each[1] < DEAD}
+        if self._steps % self.stride == 0:
+            self._watched.append((output, _print_of(output)))
         if len(self._watched) > WATCHED_MAX:
             self._check_watched(*self._watched.popleft())
 
@@ -174,7 +181,7 @@ class Invariants:
             )
         self._own[name] = own
         self._steps += 1
-        if self._every and self._steps % self._every == 0:
+        if self._every and self._steps % (self._every * self.stride) == 0:
             if hasattr(machine, "check_invariants"):
                 machine.check_invariants()
             if len(view.members) > len(self._names):

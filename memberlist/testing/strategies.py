@@ -9,6 +9,7 @@ imports this module, so `hypothesis` is an optional dependency.
 
 A property test for a state machine that wraps a `Memberlist`:
 
+    @fast_settings()
     @given(scenarios(calls("fire", st.binary())))
     def test_my_member(scenario):
         play(scenario, Cluster(MyMember, seed=1, view=lambda member: member.membership))
@@ -23,17 +24,24 @@ A property test for a state machine that wraps a `Memberlist`:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
+from itertools import chain
+from math import inf
+from typing import Any, cast
 
-from hypothesis import currently_in_test_context, event
+from attrs import evolve
+from hypothesis import HealthCheck, Phase, currently_in_test_context, event, note, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from hypothesis.strategies import SearchStrategy
 
 from memberlist.errors import MemberlistError
+from memberlist.outputs import MemberFailed
+from memberlist.testing.clients import CallFailed, Client
 from memberlist.testing.cluster import Cluster
 from memberlist.testing.steps import (
+    PACE,
     REPAIR_TIME,
     Asked,
     Call,
@@ -41,8 +49,11 @@ from memberlist.testing.steps import (
     Crash,
     CrashAll,
     CrashOnWrite,
+    CrashSoon,
     Cut,
+    FastForward,
     Heal,
+    History,
     Isolate,
     Join,
     LoseDisk,
@@ -51,10 +62,12 @@ from memberlist.testing.steps import (
     Pause,
     Reboot,
     Recover,
+    Redeploy,
     Restart,
     Resume,
     Run,
     Start,
+    StartClient,
     Step,
     Throttle,
     Wait,
@@ -63,13 +76,18 @@ from memberlist.testing.steps import (
 __all__ = [
     "Asked",
     "Call",
+    "CallFailed",
+    "Client",
     "ClusterMachine",
     "Conditions",
     "Crash",
     "CrashAll",
     "CrashOnWrite",
+    "CrashSoon",
     "Cut",
+    "FastForward",
     "Heal",
+    "History",
     "Isolate",
     "Join",
     "LoseDisk",
@@ -78,15 +96,20 @@ __all__ = [
     "Pause",
     "Reboot",
     "Recover",
+    "Redeploy",
     "Restart",
     "Resume",
     "Start",
+    "StartClient",
     "Step",
     "Throttle",
     "Wait",
     "calls",
+    "clients",
+    "fast_settings",
     "faults",
     "play",
+    "redeploys",
     "scenarios",
 ]
 
@@ -100,6 +123,192 @@ _CONDITIONS = st.builds(
     Conditions, *(st.sampled_from([0.0, low, 3 * low]) for low in (0.0625, 0.125, 0.25))
 )
 _GAPS = st.sampled_from([0.0, 0.001, 0.003, 0.05])
+
+
+# --- outages of all simulators
+
+#: The default for the longest generated fault, in seconds. It outlasts a timer of five minutes.
+DURATION_MAX = 400.0
+#: Seconds between two steps: from simultaneous, by way of a few round trips, to the usual pace.
+_INTERRUPTIONS = st.sampled_from([PACE, 0.0, 0.001, 0.003, 0.006, 0.012, 0.05])
+_IS_KEPT = st.sampled_from([False, *[True] * 49])
+_WAITS = st.builds(Wait, st.sampled_from([1.0, 0.002, 0.03, 0.2, 2.5, 5.0, 10.0]))
+
+
+def fast_settings(**options: Any) -> settings:
+    """Return Hypothesis's `settings(**options)`, with defaults that suit simulations.
+
+    There is no deadline, and the test stops at its first failure. The phase `explain` is omitted,
+    because it takes ten times as long as the others and points into the simulator.
+    """
+    usual = settings()
+    defaults: dict[str, Any] = {
+        "deadline": None,
+        "report_multiple_bugs": False,
+        "phases": [phase for phase in usual.phases if phase is not Phase.explain],
+        "suppress_health_check": {*usual.suppress_health_check, HealthCheck.too_slow},
+    }
+    return settings(**defaults | options)
+
+
+def _one_of(*groups: SearchStrategy[Any]) -> SearchStrategy[Any]:
+    """Return a strategy that chooses one of the strategies in `groups`, with equal probability.
+
+    `st.one_of` would flatten nested alternatives, and so favour the groups that have more of them.
+    """
+    if len(groups) == 1:
+        return groups[0]
+    return st.integers(0, len(groups) - 1).flatmap(groups.__getitem__)
+
+
+@st.composite
+def _independent(draw: st.DrawFn) -> None:
+    """Make Hypothesis generate each scenario afresh. This must be a scenario's first draw.
+
+    Hypothesis follows each example with about six mutations, which would repeat nearly all of its
+    faults. It does not run the mutations of an example that begins with a discarded value.
+    """
+    verdicts = iter([False, True])
+
+    def is_second(_: bytes) -> bool:
+        return next(verdicts)
+
+    draw(st.binary(min_size=4, max_size=4).filter(is_second))
+
+
+def _clients(
+    names: SearchStrategy[str], function: Callable[..., Any], args: Sequence[SearchStrategy[Any]]
+) -> SearchStrategy[Step]:
+    pauses = st.sampled_from([0.0, 0.0, 0.0, 0.02, 0.7, 3.0])
+    return st.builds(
+        StartClient, names, st.just(function), st.tuples(*args), pauses, st.integers(1, 4)
+    )
+
+
+def _durations(longest: float) -> SearchStrategy[float]:
+    """Return a strategy for a millisecond to `longest` seconds. It shrinks towards short ones."""
+    if not 0 < longest < inf:
+        raise ValueError(f"duration_max must be a positive number of seconds, not {longest}")
+    ladder = [longest]
+    while ladder[-1] > 0.003:
+        ladder.append(round(ladder[-1] / (1.8 if ladder[-1] > 5 else 4), 3))
+    # A fault outlasts every shorter timer, so the longest finds the most.
+    long = [each for each in ladder if each > 10]
+    return st.sampled_from(sorted(ladder + 2 * long + [longest] * (1 + len(long) // 2)))
+
+
+def _call_at(draw: st.DrawFn, use: SearchStrategy[Step], name: str) -> Step:
+    """Draw a step at `name` if `use` has one. Moving a step could violate the user's strategy."""
+    for _ in range(8):
+        step: Any = draw(use)
+        if getattr(step, "name", name) == name:
+            break
+        if step.name == "leader":  # which may be any server
+            return cast("Step", evolve(step, name=name))
+    return cast("Step", step)
+
+
+@st.composite
+def _outage(
+    draw: st.DrawFn,
+    use: SearchStrategy[Step] | None,
+    fault: SearchStrategy[Step],
+    names: Sequence[str],
+    durations: SearchStrategy[float],
+    repairs: Callable[[str], SearchStrategy[list[Step]]],
+) -> list[Step]:
+    """Draw one fault of any duration, with calls before, during and after it.
+
+    `repairs` gives the steps that bring a node back after the fault.
+    """
+
+    def some(*places: str | None) -> list[Step]:
+        return [
+            _call_at(draw, use, at) if at else draw(use)
+            for at in places
+            if use is not None and draw(st.integers(0, 4))
+        ]
+
+    name, seconds = draw(st.sampled_from(names)), draw(durations)
+    begin, end = draw(st.sampled_from(_outage_kinds(name, names)))
+    before = some(None, name, name)
+    if before and isinstance(last := before[-1], StartClient) and draw(st.booleans()):
+        before[-1], begin, end = evolve(last, pause=seconds + 3.0), [], []
+    # The fault may interrupt the last call, and the next call may precede any news.
+    if before and begin and (gap := draw(_INTERRUPTIONS)) != PACE:
+        before.insert(-1, Overlap(1 + len(begin), gap))
+    if seconds < PACE:
+        during: list[Step] = [Wait(seconds)]
+        before = [step for step in before if not isinstance(step, Overlap)]
+        before.insert(0, Overlap(len(before) + len(begin) + 2, 0.0))
+    else:
+        during = [*some(None, name), FastForward(seconds), *some(None, None)]
+    if draw(st.integers(0, 3)) == 3:
+        during.insert(draw(st.integers(0, len(during))), draw(fault))
+    end = [*end, *draw(repairs(name))] if end else []
+    is_hasty = draw(st.booleans())
+    if end and is_hasty:
+        end.insert(0, Overlap(len(end) + 1, 0.0))
+    after = some(name, None)
+    if draw(st.booleans()):
+        after += [FastForward(min(draw(durations), 70.0)), *some(name)]
+    # A rare omission lets Hypothesis remove any step from a failing scenario.
+    return [step for step in (*before, *begin, *during, *end, *after) if draw(_IS_KEPT)]
+
+
+def _outage_kinds(name: str, names: Sequence[str]) -> list[tuple[list[Step], list[Step]]]:
+    """Return the steps that begin and end each kind of fault of the node `name`."""
+    peers = [peer for peer in names if peer != name]
+    usual: list[tuple[list[Step], list[Step]]] = [
+        ([Crash(name)], [Restart(name)]),
+        ([Pause(name)], [Resume(name)]),
+        ([Isolate(name)], [Heal()]),
+    ]
+    return [
+        ([], []),
+        *usual,
+        *usual,
+        ([Cut(peer, name) for peer in peers], [Heal()]),
+        ([Cut(name, peer) for peer in peers], [Heal()]),
+        ([Cut(name, peer) for peer in peers[:1]], [Heal()]),
+        ([Partition((name, *peers[:1]))], [Heal()]),
+        ([CrashAll()], [Recover(3.0)]),
+    ]
+
+
+def _joined(
+    opening: Sequence[Step], others: Sequence[Step], outage: Sequence[Step], place: int, limit: int
+) -> list[Step]:
+    """Return a scenario of at most `limit` steps, with the outage before or after `others`.
+
+    The outage comes first at `place` 0, last at 1, and last after a recovery at 2.
+    """
+    if outage and others and place == 2:
+        outage = [Recover(3.0), *outage]
+    others = others[: max(0, limit - len(opening) - len(outage))]
+    parts = (outage, others) if place == 0 else (others, outage)
+    steps = [*opening, *chain(*parts)][:limit]
+    # No `Overlap` may reach the steps that a test appends.
+    for at, step in reversed(list(enumerate(steps))):
+        if isinstance(step, Overlap) and step.steps > (left := len(steps) - at - 1):
+            steps[at : at + 1] = [Overlap(left, step.gap)] if left > 1 else []
+    return steps
+
+
+@contextmanager
+def _reported(run: Run) -> Iterator[None]:
+    """End a run, and have Hypothesis print its timeline if the test fails."""
+    try:
+        yield
+    finally:
+        run.hear()
+        run.stop_clients()
+        run.asked.timeline = run.timeline()
+        if currently_in_test_context():
+            note(run.asked.timeline)
+
+
+# --- end of the outages of all simulators
 
 
 def _names(members: int) -> SearchStrategy[str]:
@@ -117,6 +326,24 @@ def calls(method: str, *args: SearchStrategy[Any], members: int = MEMBERS) -> Se
     return st.builds(Call, _names(members), st.just(method), st.tuples(*args))
 
 
+def clients(
+    function: Callable[..., Any], *args: SearchStrategy[Any], members: int = MEMBERS
+) -> SearchStrategy[Step]:
+    """Return a strategy for `StartClient` steps. Some clients pause between two of their calls.
+
+    Args:
+        function: An `async` function, which is called with a `Client` and the arguments.
+        args: A strategy for each argument.
+        members: The number of members.
+    """
+    return _clients(_names(members), function, args)
+
+
+def redeploys(members: int = MEMBERS) -> SearchStrategy[Step]:
+    """Return a strategy for `Redeploy` steps, which move one member to the new release."""
+    return st.builds(Redeploy, _names(members))
+
+
 def faults(members: int = MEMBERS) -> SearchStrategy[Step]:
     """Return a Hypothesis strategy for one simulation step: a fault, a recovery, a join or a wait.
 
@@ -132,20 +359,12 @@ def faults(members: int = MEMBERS) -> SearchStrategy[Step]:
         | st.builds(Partition, st.tuples(names, names))
         | st.builds(Throttle, names, st.sampled_from([None, 4000, 125_000])),
         st.builds(Heal),
-        st.builds(Wait, st.sampled_from([1.0, 10.0])),
+        _WAITS,
         st.builds(Reboot, names, st.sampled_from(_CLOCKS)),
-        st.builds(CrashOnWrite, names, st.integers(1, 6)),
+        st.builds(CrashOnWrite, names, st.integers(1, 6))
+        | st.builds(CrashSoon, names, st.integers(1, 8)),
         _CONDITIONS | st.builds(Overlap, st.integers(2, 4), _GAPS),
     )
-
-
-def _one_of(*groups: SearchStrategy[Any]) -> SearchStrategy[Any]:
-    """Return a strategy that chooses each strategy in `groups` with equal probability.
-
-    `st.one_of` flattens nested alternatives, so it would favour the strategies that have more
-    alternatives.
-    """
-    return st.integers(0, len(groups) - 1).flatmap(groups.__getitem__)
 
 
 def scenarios(
@@ -153,10 +372,12 @@ def scenarios(
     members: int = MEMBERS,
     steps_max: int = 30,
     repair_time: float | None = REPAIR_TIME,
+    duration_max: float = DURATION_MAX,
 ) -> SearchStrategy[list[Step]]:
     """Return a strategy for lists of steps: method calls on members, mixed with faults.
 
     Calls overlap, hosts have their own clocks, and messages are lost, duplicated and reordered.
+    Most scenarios have one fault of up to `duration_max`, with calls before, during and after it.
 
     Args:
         uses: Strategies for the steps that use a member's API, such as the strategies that `calls`
@@ -166,6 +387,7 @@ def scenarios(
         repair_time: The seconds without faults that servers need to form a cluster, or to replace
             one that lost its disk. Such a period comes before each `LoseDisk`, so only one disk is
             lost at a time. With None, no disk is lost.
+        duration_max: The longest fault, in seconds. It should exceed your longest timer.
     """
     fault, names = faults(members), _names(members)
     use = _one_of(*uses) if uses else fault
@@ -196,9 +418,20 @@ def scenarios(
     # Concatenate several lists. A single `st.lists` would generate five groups on average, which is
     # too few to trigger most failures.
     parts = [st.lists(group, max_size=min(10, steps_max - at)) for at in range(0, steps_max, 10)]
-    return st.tuples(opening, *parts).map(
-        lambda drawn: [step for part in drawn for steps in part for step in steps][:steps_max]
-    )
+    everyone = [f"n{number}" for number in range(1, members + 1)]
+
+    def rejoins(name: str) -> SearchStrategy[list[Step]]:
+        joins: list[list[Step]] = [[Join(name, seed)] for seed in everyone if seed != name]
+        return st.sampled_from([[], *joins])
+
+    outage = _outage(use if uses else None, fault, everyone, _durations(duration_max), rejoins)
+
+    def join(drawn: tuple[Any, ...]) -> list[Step]:
+        _, first, steps, place, *rest = drawn
+        return _joined([*chain(*first)], [*chain(*chain(*rest))], steps, place, steps_max)
+
+    maybe = _one_of(nothing, outage, outage)
+    return st.tuples(_independent(), opening, maybe, st.integers(0, 2), *parts).map(join)
 
 
 def play(
@@ -208,9 +441,11 @@ def play(
     members: int = MEMBERS,
     heals: bool = True,
     refusals: Iterable[type[Exception]] = (),
-) -> list[Asked]:
+    include_refused: bool = False,
+) -> History:
     """Run a scenario on a cluster, and return the client calls with their responses.
 
+    If the test fails, Hypothesis prints the run's timeline.
     `pytest --hypothesis-show-statistics` shows how many scenarios had each kind of fault.
 
     Args:
@@ -220,17 +455,20 @@ def play(
         heals: Whether to remove all faults after the last step and check that the cluster
             converges.
         refusals: The exceptions with which a member may refuse a call, besides `MemberlistError`.
+        include_refused: Whether the result includes the calls that raised a refusal.
 
     Raises:
         InvariantBroken: A rule of `Invariants` is violated, or the cluster does not converge after
             all faults were removed.
     """
     first = scenario[0] if isinstance(scenario, Sequence) and scenario else None
-    run = _Run(cluster, members, first if isinstance(first, Start) else Start(), refusals)
-    for step in scenario:
-        run.take(step)
-    if heals:
-        run.recover()
+    start = first if isinstance(first, Start) else Start()
+    run = _Run(cluster, members, start, refusals, include_refused=include_refused)
+    with _reported(run):
+        for step in scenario:
+            run.take(step)
+        if heals:
+            run.recover()
     return run.asked
 
 
@@ -238,12 +476,20 @@ class _Run(Run):
     """A run that starts its cluster, and reports to Hypothesis's statistics."""
 
     def __init__(
-        self, cluster: Cluster, members: int, start: Start, refusals: Iterable[type[Exception]]
+        self,
+        cluster: Cluster,
+        members: int,
+        start: Start,
+        refusals: Iterable[type[Exception]],
+        *,
+        include_refused: bool = False,
     ) -> None:
         if not cluster.names:
             cluster.start(members, clocks=start.clocks)
         cluster.introduce(wait=start.wait or not cluster.disks)
-        super().__init__(cluster, refusals=[MemberlistError, *refusals])
+        super().__init__(
+            cluster, refusals=[MemberlistError, *refusals], include_refused=include_refused
+        )
 
     def take(self, step: Step) -> None:
         cluster = self.cluster
@@ -262,24 +508,20 @@ class _Run(Run):
             "the network was partitioned": isinstance(step, Cut | Isolate | Partition),
             "a member crashed": has_crashed or isinstance(step, Restart),
             "a member crashed in a write": has_crashed and not isinstance(step, Crash | CrashAll),
+            "a minute passed": isinstance(step, Wait) and step.seconds >= 60,
             "a disk was lost": cluster.disks and isinstance(step, LoseDisk),
         }
         for text in filter(happened.get, happened):
             event(text)
 
-    def hear(self) -> None:
-        super().hear()
-        # A member's next process reuses the request numbers.
-        running = self.cluster.machines
-        self._waiting = {key: each for key, each in self._waiting.items() if key[0] in running}
+    def describe_event(self, name: str, event: Any) -> str:
+        is_verdict = type(event) is MemberFailed and event.declared_by == name
+        return f"{name} declares {event.node.name} dead" if is_verdict else ""
 
     def recover(self) -> None:
-        cluster = self.cluster
-        Recover(0.0).happen(cluster)
-        here = [name for name in cluster.names if not cluster.has_left(name)]
-        if not cluster.run_until(lambda: cluster.converged(here), RECOVERY, every=1.0):
-            cluster.check_convergence(here)
-        self.hear()
+        Recover(0.0).happen(self.cluster)
+        self.await_responses()
+        self.cluster.settle(RECOVERY)
 
 
 class ClusterMachine(RuleBasedStateMachine):
@@ -336,4 +578,5 @@ class ClusterMachine(RuleBasedStateMachine):
     def teardown(self) -> None:
         """End all faults, and check that the cluster converges."""
         if self._run is not None:
-            self._run.recover()
+            with _reported(self._run):
+                self._run.recover()

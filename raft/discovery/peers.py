@@ -81,4 +81,4 @@ def server_name(server: str) -> str:
     >>> server_name("10.0.0.1:7000.8f03c1d2e4a5")
     '10.0.0.1:7000'
     """
-    return server.rpartition(".")[0]
+    return server.rpartition(".")[0] or server

@@ -36,8 +36,9 @@ from raft.outputs import (
 from raft.raft import Raft
 from raft.statemachine.applier import Applier
 from raft.statemachine.machine import ReplicatedStateMachine
-from raft.stored import Snapshot
+from raft.stored import Snapshot, Stored
 from raft.testing.answers import Answers, ask_for_digest, digest_of
+from raft.testing.birth_storage import BirthStorage
 from raft.testing.describe import describe
 from raft.testing.disk import Disk
 from raft.testing.host import Application, Birth, Clock, Host, Journal
@@ -75,6 +76,8 @@ class Cluster(Network):
         invariants: The invariant checker, or None if `check` is false.
         counts: How often each condition occurred, such as "lost messages".
         withheld_versions: See `withhold_versions`.
+        upgraded: The servers that start with `Birth.upgraded`.
+        crashes: Each crash, as `(time, name)`.
     """
 
     def __init__(
@@ -142,7 +145,7 @@ class Cluster(Network):
         # its removal from the cluster.
         self._witnesses: set[str] = set()
         self.trace: list[tuple[float, str, Any]] = []
-        self.steps = self.messages = 0
+        self.steps = self.messages = self.withheld_versions = self._lives = 0
         self.invariants = Invariants(every=check_every) if check else None
         if self.invariants is not None and (make, application) != (make_raft, Journal):
             self.invariants.on_unequal_snapshots = self._on_unequal_snapshots
@@ -151,7 +154,9 @@ class Cluster(Network):
         self._observers: dict[str, Observer] = {}
         # The processes whose next snapshot keeps no trailing entries.
         self._trimming: set[int] = set()
-        self.withheld_versions = 0
+        self.upgraded: set[str] = set()
+        self.crashes: list[tuple[float, str]] = []
+        self._storages: dict[str, BirthStorage] = {}
         self.watched = False
         self.sync = sync
         self.poll_delay = poll_delay
@@ -165,9 +170,7 @@ class Cluster(Network):
         self._configs: dict[str, Config] = {}
         self._reloaded: dict[str, Config] = {}
         self._clocks: dict[str, Clock] = {}
-        self._lives = 0
-        self._wire = wire
-        self._streaming = streaming
+        self._wire, self._streaming = wire, streaming
         self.fifo = fifo
         self._arrivals: dict[tuple[str, str], float] = {}
         self._latest: dict[tuple[str, str], float] = {}
@@ -192,6 +195,11 @@ class Cluster(Network):
         """
         self.expect(name)
         return self._reloaded.get(name, self._configs[name])
+
+    def clock(self, name: str) -> float:
+        """Return the time on a server's clock, which its state machine gets as `now`."""
+        self.expect(name)
+        return self._clocks[name].local(self.now)
 
     def has_input(self, name: str, method: str) -> bool:
         """Return whether a server's state machine has the input method named `method`."""
@@ -303,21 +311,27 @@ class Cluster(Network):
         learners: Iterable[str] = (),
         witnesses: Iterable[str] = (),
         configs: dict[str, Config] | None = None,
+        clocks: Sequence[float] = (),
     ) -> list[str]:
         """Start servers named `n1`, `n2` and so on, bootstrap a cluster, and return the names.
+
+        Servers that were constructed with `initial` bootstrap the cluster themselves.
 
         Args:
             count: The number of servers.
             learners: Names of the servers that are learners.
             witnesses: Names of the voters that are witnesses, which store no payloads.
             configs: Settings of individual servers, by name.
+            clocks: The times that the first servers' clocks show. The others show `now`.
         """
         names = [f"n{number}" for number in range(1, count + 1)]
         learners = list(learners)
+        origins = {name: clock - self.now for name, clock in zip(names, clocks, strict=False)}
         for name in names:
-            self.add(name, config=(configs or {}).get(name))
-        voters = [name for name in names if name not in learners]
-        self.found(voters, learners=learners, witnesses=witnesses)
+            self.add(name, config=(configs or {}).get(name), origin=origins.get(name, 0.0))
+        if not any(self.machine(name).last_index for name in names):
+            voters = [name for name in names if name not in learners]
+            self.found(voters, learners=learners, witnesses=witnesses)
         return names
 
     def found(
@@ -351,6 +365,7 @@ class Cluster(Network):
         self.disks[name] = self._make_disk(Random(self.rng.getrandbits(64)))
         if self._streaming:
             self.disks[name].snapshots = SnapshotFiles(SimulatedDisk(Random(0)))
+        self._storages[name] = BirthStorage(name, self.disks[name].snapshots)
         self._clocks[name] = Clock(origin)
         self._configs[name] = config or self.config
         self._begin(name)
@@ -361,6 +376,7 @@ class Cluster(Network):
         self.expect(name, running=True)
         host = self.remove(name)
         host.is_over = True
+        self.crashes.append((self.now, name))
         self._reloaded.pop(name, None)
         self.disturb(name)
         self.disks[name].crash(self.rng)
@@ -377,6 +393,32 @@ class Cluster(Network):
         """
         self.expect(name, running=True)
         self.machines[name].fuse = outputs
+
+    def crash_on_write(self, name: str, operations: int | None) -> None:
+        """Crash a server before it syncs its `operations`-th next `Persist`; None cancels this."""
+        self.expect(name, running=True)
+        self.machines[name].write_fuse = operations or 0
+
+    def end_faults(self) -> None:
+        """End all network and clock faults, resume paused servers, and restart crashed ones."""
+        self.heal()
+        self.conditions(loss=0.0, duplication=0.0, reordering=0.0)
+        for name in self.names:
+            self.slow(name, 0.0)
+            self.throttle(name, None)
+            self.set_clock(name, 1.0)
+            if name not in self.machines:
+                self.restart(name)
+            self.machines[name].fuse = self.machines[name].write_fuse = 0
+            self.resume(name)
+
+    def fast_forward(self, seconds: float, slack: float | None = None) -> None:
+        """Run for `seconds` at a lower cost: a server's timers fire at least `slack` seconds apart.
+
+        By default, `slack` is 40 % of the election timeout, so a leader keeps its followers.
+        """
+        timeout = min((self.config_of(name).election_timeout for name in self.names), default=1.0)
+        super().fast_forward(seconds, 0.4 * timeout if slack is None else slack)
 
     def restart(
         self, name: str, *, config: Config | None = None, clock: float | None = None
@@ -568,6 +610,7 @@ class Cluster(Network):
         if disk.snapshots is not None:
             stored = evolve(stored, streaming=True)
             disk.snapshots.delete_all_but([disk.snapshots.verify(stored)])
+        self._storages[name].stored = stored
         machine = build(
             self._make,
             Birth(
@@ -577,8 +620,11 @@ class Cluster(Network):
                 now=clock.local(self.now),
                 stored=stored,
                 snapshots=disk.snapshots,
+                storage=self._storages[name],
+                upgraded=name in self.upgraded,
             ),
         )
+        self._inspect(name, machine, stored)
         self._lives += 1
         host = Host(name, self._lives, machine, self._make_application(), clock)
         snapshot = disk.snapshot
@@ -596,6 +642,25 @@ class Cluster(Network):
             self.counts["restarts from a snapshot"] += 1
             self._compare(host, host.applied)
         self.enter(name, host)
+
+    def _inspect(self, name: str, machine: Any, stored: Stored) -> None:
+        """Take account of the storage, settings and first members that `make` has chosen."""
+        raft, server = self.view(machine), find_part(machine, ReplicatedStateMachine)
+        if not isinstance(raft, Raft):
+            return
+        storage = server and server._own_storage  # noqa: SLF001
+        last = max(stored.entries.last_index, stored.snapshot.index if stored.snapshot else 0)
+        is_behind = raft.term < stored.hard_state.term or raft.last_index < last
+        if is_behind and storage not in (None, self._storages[name]):
+            raise ValueError(
+                f"{name} restarted from a storage that lacks its writes, because the simulator"
+                " writes to its own disk: pass `storage=birth.storage`"
+            )
+        given = self._configs[name]
+        if evolve(raft.config, forwarding=given.forwarding) != given:
+            self._reloaded[name] = raft.config
+        if self.invariants is not None and raft.commit_index and not stored.hard_state.term:
+            self.invariants.bootstrapped(raft)
 
     def _observe(self, host: Host) -> None:
         """Compare the server's own application, unless the test has chosen another to compare."""
@@ -743,6 +808,10 @@ class Cluster(Network):
         self.disks[host.name].write(persist)
         if not host.is_writing:
             self._begin_sync(host)
+        if host.write_fuse:
+            host.write_fuse -= 1
+            if not host.write_fuse:
+                self.crash(host.name)
 
     def _begin_sync(self, host: Host) -> None:
         """Start a simulated fsync of the pending writes; it completes after a random delay."""

@@ -30,6 +30,9 @@ class Birth:
         now: The current time on the server's clock.
         stored: The state on the server's disk.
         snapshots: The server's snapshot files, if the cluster streams snapshots.
+        storage: The server's disk as a storage, to pass as `storage=` and to `server_id`. The
+            simulator writes the `Persist`s that `poll` returns, so the server must not call `pump`.
+        upgraded: Whether a `Redeploy` step has moved the server to the new release.
     """
 
     name: str
@@ -38,6 +41,8 @@ class Birth:
     now: float
     stored: Stored
     snapshots: SnapshotFiles | None = None
+    storage: Any = None
+    upgraded: bool = False
 
 
 class Application(Protocol):
@@ -166,6 +171,7 @@ class Host:
             rule `busy`.
         fuse: A countdown to a scheduled crash, in outputs of the state machine; 0 if no crash is
             scheduled.
+        write_fuse: The same countdown, in `Persist`s.
     """
 
     def __init__(
@@ -178,7 +184,7 @@ class Host:
         self.applied = self.restored = 0
         self.clock = clock
         self.is_over = self.is_busy = self.is_writing = self.is_late = False
-        self.fuse = 0
+        self.fuse = self.write_fuse = 0
 
     def poll(self) -> Any:
         """Return the state machine's next output; None if there is none or the process crashed."""

@@ -153,6 +153,14 @@ class Invariants:
         self.committed.setdefault(1, 1)
         self.commit = max(self.commit, 1)
 
+    def bootstrapped(self, machine: Any) -> None:
+        """Record the committed log of a server that its constructor has bootstrapped."""
+        self._witnesses.update(machine.configuration.witnesses)
+        first = machine.snapshot.index if machine.snapshot else 1
+        for index in range(first, machine.commit_index + 1):
+            self.committed.setdefault(index, machine.term_at(index))
+        self.commit = max(self.commit, machine.commit_index)
+
     def born(self, name: str, machine: Any, disk: Disk, applied: int) -> None:
         """Record that a server has started from the state on its disk.
 

@@ -30,6 +30,8 @@ ROUND_TRIP = 0.05
 #: many times.
 SLOWDOWN_MAX = 2
 WASTE_MAX = 2
+#: The number of new entries that all members must apply if the log never stops growing.
+_GROWTH = 20
 
 
 class Traffic:
@@ -56,33 +58,31 @@ class Traffic:
             raise InvariantBroken("waste", f"{self._sent} bytes were sent to copy {useful} bytes")
 
 
-def end_faults(cluster: Cluster) -> None:
-    """Remove all network and clock faults, resume paused servers, and restart crashed servers."""
-    cluster.heal()
-    cluster.conditions(loss=0.0, duplication=0.0, reordering=0.0)
-    for name in cluster.names:
-        cluster.slow(name, 0.0)
-        cluster.throttle(name, None)
-        cluster.set_clock(name, 1.0)
-        if name not in cluster.machines:
-            cluster.restart(name)
-        cluster.machines[name].fuse = 0
-        cluster.resume(name)
-
-
 def check_agreement(cluster: Cluster, is_settled: Callable[[], bool] | None = None) -> None:
     """Run a cluster without faults until all running members have caught up with one leader.
 
     Args:
         cluster: A cluster whose links, disks and clocks work.
-        is_settled: The condition to wait for; `Cluster.agreed` if None.
+        is_settled: The condition to wait for; if None, `Cluster.agreed`, or that all members
+            follow a log that keeps growing.
 
     Raises:
         InvariantBroken: The wait timed out: no leader is elected, or a server never catches up.
     """
     timeout = max(cluster.config_of(name).election_timeout_limit for name in cluster.names)
     limit = LIVENESS_TIMEOUTS * timeout + ROUND_TRIP * _missing(cluster) + _copy_time(cluster)
-    if not cluster.run_until(is_settled or cluster.agreed, limit, every=0.2):
+    marks: dict[tuple[str, int], int] = {}  # Each leader's last index when it was first seen.
+
+    def keeps_up() -> bool:
+        if (leader := cluster.leader) is None or not cluster.leads(leader):
+            return False
+        raft = cluster.machine(leader)
+        mark = marks.setdefault((leader, raft.term), raft.last_index) + _GROWTH
+        members = raft.configuration.members
+        hosts = [host for name, host in cluster.machines.items() if name in members]
+        return cluster.agreed() or all(host.applied >= mark for host in hosts)
+
+    if not cluster.run_until(is_settled or keeps_up, limit, every=0.2):
         raise InvariantBroken(
             "liveness", f"the servers did not converge in time: {standing(cluster)}"
         )

@@ -34,7 +34,12 @@ def build(make: Callable[..., Any], birth: Birth) -> Any:
             f"{kind.__name__} needs arguments: pass `lambda birth: {kind.__name__}(...)`"
         )
     made = make() if is_application or not _accepts(make, birth) else make(birth)
-    return Service(made, birth) if _is_application(made) else made
+    if _is_application(made):
+        options = {"rng": birth.rng, "now": birth.now, "storage": birth.storage}
+        made = InlineStateMachine(made, birth.name, birth.config, **options)
+    if type(made) is InlineStateMachine and made.storage is birth.storage:
+        return Service.adopt(made)
+    return made
 
 
 def _is_application(made: object) -> bool:
@@ -52,20 +57,17 @@ def _accepts(make: Callable[..., Any], *arguments: object) -> bool:
 
 
 class Service(InlineStateMachine):
-    """A server with the default settings, which can crash in a task and run earlier versions."""
+    """A server that can crash in a task and run earlier versions."""
 
-    def __init__(self, application: Any, birth: Birth) -> None:
-        super().__init__(
-            application,
-            birth.name,
-            birth.config,
-            rng=birth.rng,
-            now=birth.now,
-            stored=birth.stored,
-            snapshots=birth.snapshots,
-        )
-        self._declared = dict(self.applier.supported)
-        self._is_interrupted = False
+    _declared: dict[str, tuple[int, int]]
+    _is_interrupted = False
+
+    @classmethod
+    def adopt(cls, server: Any) -> Any:
+        """Turn a new `InlineStateMachine` into a `Service`."""
+        server.__class__ = cls
+        server._declared = dict(server.applier.supported)  # noqa: SLF001
+        return server
 
     def poll(self) -> Output | Any:
         try:

@@ -17,18 +17,27 @@ this file that is marked "steps of all simulators" is duplicated in `memberlist.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, ClassVar, Protocol
 
-from attrs import define, frozen
+from attrs import define, field, frozen
 
+from raft.testing.clients import CallFailed, Task
 from raft.testing.service import Service
 
 # --- steps of all simulators
 
 #: The default virtual time, in seconds, for which the simulation runs after each step.
 PACE = 0.5
+#: The default time, in seconds, for servers to form a cluster or to replace one of them.
+REPAIR_TIME = 10.0
+#: Seconds after a call for which the end of a scenario awaits its response.
+_CALL_TIME = 5.0
+#: Seconds for which the end of a scenario awaits the clients.
+_CLIENT_TIME = 30.0
+#: The maximum number of lines of a timeline, and of characters of a value in it.
+_LINES_MAX, _WIDTH = 60, 100
 
 
 class Step(Protocol):
@@ -73,6 +82,90 @@ class Reboot(Restart):
         """Restart the process with the new clock."""
         cluster.set_clock(self.name, self.rate)
         cluster.restart(self.name, clock=self.clock)
+
+
+@frozen
+class Redeploy(Restart):
+    """A step that restarts `name` with the new release: `Birth.upgraded` is true from now on."""
+
+    def happen(self, cluster: Any) -> None:
+        """Restart the process with the new release."""
+        cluster.expect(self.name)
+        cluster.upgraded.add(self.name)
+        cluster.restart(self.name)
+
+
+@frozen
+class CrashAll:
+    """A step that crashes all nodes at once, as a power failure does."""
+
+    def happen(self, cluster: Any) -> None:
+        """Crash the running nodes."""
+        for name in list(cluster.machines):
+            cluster.crash(name)
+
+
+@frozen
+class CrashSoon:
+    """A step that schedules a crash of `name` after `outputs` (at least 1) more outputs."""
+
+    name: str
+    outputs: int
+    pace: ClassVar[float] = 0.0
+
+    def happen(self, cluster: Any) -> None:
+        """Schedule the crash, if the node is running."""
+        if self.name in cluster.machines:
+            cluster.crash_after(self.name, self.outputs)
+
+
+@frozen
+class CrashOnWrite:
+    """A step that schedules a crash of `name` after `operations` more disk operations."""
+
+    name: str
+    operations: int = 1
+    pace: ClassVar[float] = 0.0
+
+    def happen(self, cluster: Any) -> None:
+        """Schedule the crash, if the node is running and has a disk."""
+        cluster.expect(self.name)
+        if self.name in cluster.machines and self.name in cluster.disks:
+            cluster.crash_on_write(self.name, self.operations)
+
+
+@frozen
+class Start:
+    """The first step of a scenario, which tells `play` how to start an empty cluster.
+
+    Attributes:
+        clocks: The times that the clocks of `n1`, `n2`, ... show.
+        wait: Whether the next step waits until the cluster has formed. Gossip members without
+            disks always wait.
+    """
+
+    clocks: tuple[float, ...] = ()
+    wait: bool = True
+    pace: ClassVar[float] = 0.0
+
+    def happen(self, cluster: Any) -> None:
+        """Do nothing, because the nodes have started."""
+
+
+@frozen
+class Recover:
+    """A step that ends all faults, and waits for `seconds`.
+
+    Crashed nodes restart, and gossip members that have not left join each other.
+    """
+
+    seconds: float = REPAIR_TIME
+    pace: ClassVar[float] = 0.0
+
+    def happen(self, cluster: Any) -> None:
+        """End the faults and wait."""
+        cluster.end_faults()
+        cluster.run(self.seconds)
 
 
 @frozen
@@ -122,6 +215,17 @@ class Isolate:
     def happen(self, cluster: Any) -> None:
         """Partition the node from all other nodes, replacing any earlier partition."""
         cluster.partition([self.name])
+
+
+@frozen
+class Partition:
+    """A step that partitions the nodes `names` from the others."""
+
+    names: tuple[str, ...]
+
+    def happen(self, cluster: Any) -> None:
+        """Replace any earlier partition."""
+        cluster.partition(self.names)
 
 
 @frozen
@@ -181,6 +285,15 @@ class Wait:
 
 
 @frozen
+class FastForward(Wait):
+    """A `Wait` that costs less, because timers may fire late; see `Cluster.fast_forward`."""
+
+    def happen(self, cluster: Any) -> None:
+        """Run the simulation for `seconds` of virtual time."""
+        cluster.fast_forward(self.seconds)
+
+
+@frozen
 class Call:
     """A step that calls the input method `method` of the node `name`.
 
@@ -199,6 +312,38 @@ class Call:
         return None
 
 
+@frozen(repr=False)
+class StartClient:
+    """A step that starts the `async` function `function(client, *args)` on the node `name`.
+
+    The function gets a `Client`, and runs during the following steps. Its result is the step's
+    response. An uncaught `CallFailed` is the step's failure; any other exception fails the test.
+
+    Attributes:
+        pause: Seconds for which the client, but not its node, pauses just before one call.
+        pause_after: The number of calls before that call.
+    """
+
+    name: str
+    function: Callable[..., Any]
+    args: tuple[Any, ...] = ()
+    pause: float = 0.0
+    pause_after: int = 1
+
+    @property
+    def method(self) -> str:
+        """The name of the function."""
+        return getattr(self.function, "__name__", None) or repr(self.function)
+
+    def __repr__(self) -> str:
+        pause = f", pause={self.pause}, pause_after={self.pause_after}" if self.pause else ""
+        return f"StartClient({self.name!r}, {self.method}, {self.args!r}{pause})"
+
+    def happen(self, cluster: Any) -> None:
+        """Check the name. `Run` starts the client."""
+        cluster.expect(self.name)
+
+
 @define
 class Asked:
     """A client call and its response.
@@ -207,16 +352,23 @@ class Asked:
     checker.
 
     Attributes:
-        call: The `Call` step.
+        call: The `Call` or `StartClient` step.
         called: The virtual time of the call.
         returned: The virtual time of the response; None if no response has arrived.
         answer: The response.
+        failure: Why the call ended without a response; None if it has one or is still pending.
     """
 
-    call: Call
+    call: Any
     called: float
     returned: float | None = None
     answer: Any = None
+    failure: CallFailed | None = field(default=None, eq=False, kw_only=True)
+
+    @property
+    def indeterminate(self) -> bool:
+        """Whether the call has no response, but may have taken effect."""
+        return self.returned is None and (self.failure is None or self.failure.indeterminate)
 
     def __iter__(self) -> Iterator[Any]:
         """Yield the arguments with which to build a `kvstore.testing.Operation`.
@@ -230,35 +382,56 @@ class Asked:
             yield from (self.returned, self.answer)
 
 
+class History(list[Asked]):
+    """The calls of a scenario, in order.
+
+    Attributes:
+        timeline: The run's last steps, calls, outcomes and changes of leader, one on each line.
+    """
+
+    timeline = ""
+
+
 class Run:
     """Runs a scenario's steps on a cluster, and records the responses to client calls.
 
     An event with the attributes `request` and either `answer` or `result` is a response. It
     matches a call if both are on the same node and the response's `request` equals the request
-    number that the call returned. A call that returns None gets no response. Responses are read
-    from `cluster.trace`, so do not create the cluster with `trace=False`.
+    number that the call returned. An event with `request` and `indeterminate` is a failure. A call
+    that returns None gets no response. Responses are read from `cluster.trace`, so do not create
+    the cluster with `trace=False`.
 
     Args:
         cluster: A simulated cluster whose nodes have been started.
         refusals: Exception types to suppress when a step raises them. A call that raises such an
-            exception is not recorded.
+            exception is recorded only with `include_refused`.
         pace: The virtual time, in seconds, for which the simulation runs after each step. A step's
             own `pace` attribute overrides this value.
+        include_refused: Whether `asked` includes the calls that raised one of `refusals`.
 
     Attributes:
         asked: The client calls and their responses, in the order of the calls.
     """
 
     def __init__(
-        self, cluster: Any, *, refusals: Iterable[type[Exception]] = (), pace: float = PACE
+        self,
+        cluster: Any,
+        *,
+        refusals: Iterable[type[Exception]] = (),
+        pace: float = PACE,
+        include_refused: bool = False,
     ) -> None:
         self.cluster = cluster
-        self.asked: list[Asked] = []
+        self.asked = History()
         self._refusals = tuple(refusals)
+        self._includes_refused = include_refused
         self._pace = pace
         self._gaps: list[float] = []
         self._seen = len(cluster.trace)
+        self._crashes_seen = len(cluster.crashes)
         self._waiting: dict[tuple[str, Any], Asked] = {}
+        self._tasks: list[Task] = []
+        self._log: list[tuple[float, Step | Asked | str]] = []
 
     def take(self, step: Step) -> None:
         """Perform a step of the scenario, then run the simulation for `pace` seconds."""
@@ -267,36 +440,123 @@ class Run:
                 f"expected a step, such as Crash('n1') or a step generated by `calls`, not {step!r}"
             )
         self.hear()
-        # A restarted server reuses request numbers, so discard the server's pending calls.
-        if isinstance(step, Crash | Restart):
-            for key in [key for key in self._waiting if key[0] == step.name]:
-                del self._waiting[key]
-        began = self.cluster.now
-        with suppress(*self._refusals):
-            number = step.happen(self.cluster)
-            if isinstance(step, Call):
-                asked = Asked(step, began)
-                self.asked.append(asked)
-                if number is not None:
-                    self._waiting[step.name, number] = asked
+        if isinstance(step, Call | StartClient):
+            self._ask(step)
+        else:
+            self._log.append((self.cluster.now, step))
+            with suppress(*self._refusals):
+                step.happen(self.cluster)
         self.cluster.run(getattr(step, "pace", self._gaps.pop() if self._gaps else self._pace))
         if isinstance(step, Overlap):
             self._gaps = [step.gap] * (step.steps - 1)
         self.hear()
 
-    def hear(self) -> None:
-        """Match new responses in the cluster's event trace with the calls that await them.
+    def _ask(self, step: Call | StartClient, *, by_client: bool = False) -> Asked:
+        cluster, name = self.cluster, step.name
+        asked = Asked(step, cluster.now)
+        self._log.append((cluster.now, asked))
+        is_running = name in cluster.machines and not cluster.is_paused(name)
+        try:
+            number = step.happen(cluster)
+        except self._refusals as error:
+            asked.failure = CallFailed(str(error), indeterminate=False, cause=error)
+            if self._includes_refused and not by_client:
+                self.asked.append(asked)
+            return asked
+        if not by_client:
+            self.asked.append(asked)
+        if not is_running:
+            asked.failure = CallFailed(f"{name} is crashed or paused", indeterminate=False)
+        elif isinstance(step, StartClient):
+            self._tasks.append(task := Task(cluster, asked, self._call_for_client, self.hear))
+            task.advance()
+        elif number is not None:
+            self._waiting[name, number] = asked
+        elif by_client:
+            asked.returned = cluster.now
+        return asked
 
-        Each matched call records the response and the time of the response.
-        """
-        trace = self.cluster.trace
+    def _call_for_client(self, name: str, method: str, args: tuple[Any, ...]) -> Asked:
+        self.hear()
+        return self._ask(Call(name, method, args), by_client=True)
+
+    def hear(self) -> None:
+        """Match new responses and failures in the trace with the calls that await them."""
+        trace, crashes = self.cluster.trace, self.cluster.crashes[self._crashes_seen :]
+        # A node's next process reuses the request numbers.
+        ended = {name: time for time, name in reversed(crashes)}
         for time, name, event in trace[self._seen :]:
-            field = "answer" if hasattr(event, "answer") else "result"
-            if hasattr(event, "request") and hasattr(event, field):
-                asked = self._waiting.pop((name, event.request), None)
-                if asked is not None:
-                    asked.returned, asked.answer = time, getattr(event, field)
+            if hasattr(event, "request") and time <= ended.get(name, time):
+                self._match(time, name, event)
+            elif text := self.describe_event(name, event):
+                self._log.append((time, text))
         self._seen = len(trace)
+        self._crashes_seen += len(crashes)
+        self._log += [(time, f"{name} crashes") for time, name in crashes]
+        for key in [key for key in self._waiting if key[0] in ended] if ended else ():
+            asked = self._waiting.pop(key)
+            asked.failure = asked.failure or CallFailed(f"{key[0]} crashed", indeterminate=True)
+        for task in self._tasks:
+            if task.has_crashed and not task.is_over:
+                task.stop(CallFailed("the client crashed", indeterminate=True))
+        self._tasks = [task for task in self._tasks if not task.is_over]
+
+    def _match(self, time: float, name: str, event: Any) -> None:
+        result = "answer" if hasattr(event, "answer") else "result"
+        if hasattr(event, result):
+            if (asked := self._waiting.pop((name, event.request), None)) is not None:
+                asked.returned, asked.answer, asked.failure = time, getattr(event, result), None
+        elif hasattr(event, "indeterminate") and (
+            asked := self._waiting.get((name, event.request))
+        ):
+            # The call keeps waiting, because a server may retry it.
+            reason = str(getattr(event, "reason", event))
+            asked.failure = CallFailed(reason, indeterminate=event.indeterminate, cause=event)
+
+    def describe_event(self, name: str, event: Any) -> str:  # noqa: ARG002
+        """Return the timeline's line for an event of the node `name`, or "" to omit the event."""
+        return ""
+
+    def await_responses(self) -> None:
+        """End the clients' pauses, and give the clients and the latest calls time to finish."""
+
+        def is_done() -> bool:
+            self.hear()
+            recent = self.cluster.now - _CALL_TIME
+            calls = self._waiting.values()
+            return not self._tasks and all(each.failure or each.called < recent for each in calls)
+
+        for task in self._tasks:
+            task.end_pause()
+        self.cluster.run_until(is_done, _CLIENT_TIME)
+        self.stop_clients()
+
+    def stop_clients(self) -> None:
+        """End the clients that are still running."""
+        while self._tasks:
+            self._tasks.pop().stop()
+
+    def timeline(self) -> str:
+        """Return the last steps, calls and notable events, each with its virtual time."""
+        log = sorted(self._log, key=lambda each: each[0])
+        lines = [f"{time:9.3f}  {_line(item)}" for time, item in log[-_LINES_MAX:]]
+        omitted = [f"{len(log) - len(lines)} earlier lines omitted"] if log[_LINES_MAX:] else []
+        return "\n".join([f"Timeline, until {self.cluster.now:.3f} s:", *omitted, *lines])
+
+
+def _line(item: Step | Asked | str) -> str:
+    if not isinstance(item, Asked):
+        return item if isinstance(item, str) else repr(item)[:_WIDTH]
+    call, failure = item.call, item.failure
+    if item.returned is not None:
+        outcome = f"returned {repr(item.answer)[:_WIDTH]} at {item.returned:.3f}"
+    elif failure is not None:
+        outcome = f"failed ({'indeterminate' if failure.indeterminate else 'no effect'}): {failure}"
+    else:
+        outcome = "got no response"
+    arguments = ", ".join(map(repr, call.args))[:_WIDTH]
+    kind = "client " if isinstance(call, StartClient) else ""
+    return f"{call.name}: {kind}{call.method}({arguments}) {outcome}"
 
 
 # --- end of the steps of all simulators
@@ -402,21 +662,3 @@ class SkipToDeadline:
         for name in running:
             cluster.resume(name)
         cluster.run(3.0)
-
-
-@frozen
-class CrashSoon:
-    """A step that schedules a crash of the server `name`.
-
-    `outputs` (at least 1) is the number of outputs that the server emits before it crashes. The
-    step does not wait for the crash or advance the virtual clock.
-    """
-
-    name: str
-    outputs: int
-    pace: ClassVar[float] = 0.0
-
-    def happen(self, cluster: Any) -> None:
-        """If the server is running, make it crash after it has produced `outputs` more outputs."""
-        if self.name in cluster.machines:
-            cluster.crash_after(self.name, self.outputs)

@@ -6,7 +6,7 @@ the package that needs `hypothesis`, and no other module of the package imports 
 
 To test a property of your own application:
 
-    @settings(deadline=None)
+    @fast_settings()
     @given(scenarios(calls("submit", st.sampled_from([b"add", b"remove"]))))
     def test_my_application(scenario):
         play(scenario, Cluster(MyApplication, seed=1))
@@ -23,39 +23,53 @@ To test a property of your own application:
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from itertools import chain, product
-from typing import Any
+from math import inf
+from typing import Any, cast
 
 from attrs import evolve, frozen
-from hypothesis import currently_in_test_context, event
+from hypothesis import HealthCheck, Phase, currently_in_test_context, event, note, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from hypothesis.strategies import SearchStrategy
 
 from raft.errors import RaftError
+from raft.outputs import Role, RoleChanged
+from raft.testing.clients import CallFailed, Client
 from raft.testing.cluster import Cluster
-from raft.testing.progress import check_agreement, check_rest, check_serving, end_faults
+from raft.testing.progress import check_agreement, check_rest, check_serving
 from raft.testing.steps import (
+    PACE,
     Asked,
     Call,
     Compact,
     Conditions,
     Crash,
+    CrashAll,
+    CrashOnWrite,
     CrashSoon,
     Cut,
+    FastForward,
     Heal,
+    History,
     Isolate,
     IsolateDuringTransfer,
     Overlap,
+    Partition,
     Pause,
     Propose,
     Reboot,
+    Recover,
+    Redeploy,
     Restart,
     Resume,
     Run,
     SendSnapshot,
     SkipToDeadline,
+    Start,
+    StartClient,
     Step,
     Throttle,
     Upgrade,
@@ -65,31 +79,45 @@ from raft.testing.steps import (
 __all__ = [
     "Asked",
     "Call",
+    "CallFailed",
+    "Client",
     "ClusterMachine",
     "Compact",
     "Conditions",
     "Crash",
+    "CrashAll",
+    "CrashOnWrite",
     "CrashSoon",
     "Cut",
+    "FastForward",
     "Heal",
+    "History",
     "Isolate",
     "IsolateDuringTransfer",
     "Overlap",
+    "Partition",
     "Pause",
     "Propose",
     "Reboot",
+    "Recover",
+    "Redeploy",
     "Restart",
     "Resume",
     "SendSnapshot",
     "SkipToDeadline",
+    "Start",
+    "StartClient",
     "Step",
     "Throttle",
     "Upgrade",
     "Wait",
     "calls",
+    "clients",
+    "fast_settings",
     "faults",
     "play",
     "proposals",
+    "redeploys",
     "scenarios",
 ]
 
@@ -108,6 +136,192 @@ _OVERLAPS = st.builds(Overlap, st.integers(3, 8), st.sampled_from([0.0, 0.001, 0
 #: A placeholder for a server name in a step. When the step is performed, the placeholder is
 #: replaced by the name of the leader, or of the first server if there is no leader.
 LEADER = "leader"
+
+
+# --- outages of all simulators
+
+#: The default for the longest generated fault, in seconds. It outlasts a timer of five minutes.
+DURATION_MAX = 400.0
+#: Seconds between two steps: from simultaneous, by way of a few round trips, to the usual pace.
+_INTERRUPTIONS = st.sampled_from([PACE, 0.0, 0.001, 0.003, 0.006, 0.012, 0.05])
+_IS_KEPT = st.sampled_from([False, *[True] * 49])
+_WAITS = st.builds(Wait, st.sampled_from([1.0, 0.002, 0.03, 0.2, 2.5, 5.0, 10.0]))
+
+
+def fast_settings(**options: Any) -> settings:
+    """Return Hypothesis's `settings(**options)`, with defaults that suit simulations.
+
+    There is no deadline, and the test stops at its first failure. The phase `explain` is omitted,
+    because it takes ten times as long as the others and points into the simulator.
+    """
+    usual = settings()
+    defaults: dict[str, Any] = {
+        "deadline": None,
+        "report_multiple_bugs": False,
+        "phases": [phase for phase in usual.phases if phase is not Phase.explain],
+        "suppress_health_check": {*usual.suppress_health_check, HealthCheck.too_slow},
+    }
+    return settings(**defaults | options)
+
+
+def _one_of(*groups: SearchStrategy[Any]) -> SearchStrategy[Any]:
+    """Return a strategy that chooses one of the strategies in `groups`, with equal probability.
+
+    `st.one_of` would flatten nested alternatives, and so favour the groups that have more of them.
+    """
+    if len(groups) == 1:
+        return groups[0]
+    return st.integers(0, len(groups) - 1).flatmap(groups.__getitem__)
+
+
+@st.composite
+def _independent(draw: st.DrawFn) -> None:
+    """Make Hypothesis generate each scenario afresh. This must be a scenario's first draw.
+
+    Hypothesis follows each example with about six mutations, which would repeat nearly all of its
+    faults. It does not run the mutations of an example that begins with a discarded value.
+    """
+    verdicts = iter([False, True])
+
+    def is_second(_: bytes) -> bool:
+        return next(verdicts)
+
+    draw(st.binary(min_size=4, max_size=4).filter(is_second))
+
+
+def _clients(
+    names: SearchStrategy[str], function: Callable[..., Any], args: Sequence[SearchStrategy[Any]]
+) -> SearchStrategy[Step]:
+    pauses = st.sampled_from([0.0, 0.0, 0.0, 0.02, 0.7, 3.0])
+    return st.builds(
+        StartClient, names, st.just(function), st.tuples(*args), pauses, st.integers(1, 4)
+    )
+
+
+def _durations(longest: float) -> SearchStrategy[float]:
+    """Return a strategy for a millisecond to `longest` seconds. It shrinks towards short ones."""
+    if not 0 < longest < inf:
+        raise ValueError(f"duration_max must be a positive number of seconds, not {longest}")
+    ladder = [longest]
+    while ladder[-1] > 0.003:
+        ladder.append(round(ladder[-1] / (1.8 if ladder[-1] > 5 else 4), 3))
+    # A fault outlasts every shorter timer, so the longest finds the most.
+    long = [each for each in ladder if each > 10]
+    return st.sampled_from(sorted(ladder + 2 * long + [longest] * (1 + len(long) // 2)))
+
+
+def _call_at(draw: st.DrawFn, use: SearchStrategy[Step], name: str) -> Step:
+    """Draw a step at `name` if `use` has one. Moving a step could violate the user's strategy."""
+    for _ in range(8):
+        step: Any = draw(use)
+        if getattr(step, "name", name) == name:
+            break
+        if step.name == "leader":  # which may be any server
+            return cast("Step", evolve(step, name=name))
+    return cast("Step", step)
+
+
+@st.composite
+def _outage(
+    draw: st.DrawFn,
+    use: SearchStrategy[Step] | None,
+    fault: SearchStrategy[Step],
+    names: Sequence[str],
+    durations: SearchStrategy[float],
+    repairs: Callable[[str], SearchStrategy[list[Step]]],
+) -> list[Step]:
+    """Draw one fault of any duration, with calls before, during and after it.
+
+    `repairs` gives the steps that bring a node back after the fault.
+    """
+
+    def some(*places: str | None) -> list[Step]:
+        return [
+            _call_at(draw, use, at) if at else draw(use)
+            for at in places
+            if use is not None and draw(st.integers(0, 4))
+        ]
+
+    name, seconds = draw(st.sampled_from(names)), draw(durations)
+    begin, end = draw(st.sampled_from(_outage_kinds(name, names)))
+    before = some(None, name, name)
+    if before and isinstance(last := before[-1], StartClient) and draw(st.booleans()):
+        before[-1], begin, end = evolve(last, pause=seconds + 3.0), [], []
+    # The fault may interrupt the last call, and the next call may precede any news.
+    if before and begin and (gap := draw(_INTERRUPTIONS)) != PACE:
+        before.insert(-1, Overlap(1 + len(begin), gap))
+    if seconds < PACE:
+        during: list[Step] = [Wait(seconds)]
+        before = [step for step in before if not isinstance(step, Overlap)]
+        before.insert(0, Overlap(len(before) + len(begin) + 2, 0.0))
+    else:
+        during = [*some(None, name), FastForward(seconds), *some(None, None)]
+    if draw(st.integers(0, 3)) == 3:
+        during.insert(draw(st.integers(0, len(during))), draw(fault))
+    end = [*end, *draw(repairs(name))] if end else []
+    is_hasty = draw(st.booleans())
+    if end and is_hasty:
+        end.insert(0, Overlap(len(end) + 1, 0.0))
+    after = some(name, None)
+    if draw(st.booleans()):
+        after += [FastForward(min(draw(durations), 70.0)), *some(name)]
+    # A rare omission lets Hypothesis remove any step from a failing scenario.
+    return [step for step in (*before, *begin, *during, *end, *after) if draw(_IS_KEPT)]
+
+
+def _outage_kinds(name: str, names: Sequence[str]) -> list[tuple[list[Step], list[Step]]]:
+    """Return the steps that begin and end each kind of fault of the node `name`."""
+    peers = [peer for peer in names if peer != name]
+    usual: list[tuple[list[Step], list[Step]]] = [
+        ([Crash(name)], [Restart(name)]),
+        ([Pause(name)], [Resume(name)]),
+        ([Isolate(name)], [Heal()]),
+    ]
+    return [
+        ([], []),
+        *usual,
+        *usual,
+        ([Cut(peer, name) for peer in peers], [Heal()]),
+        ([Cut(name, peer) for peer in peers], [Heal()]),
+        ([Cut(name, peer) for peer in peers[:1]], [Heal()]),
+        ([Partition((name, *peers[:1]))], [Heal()]),
+        ([CrashAll()], [Recover(3.0)]),
+    ]
+
+
+def _joined(
+    opening: Sequence[Step], others: Sequence[Step], outage: Sequence[Step], place: int, limit: int
+) -> list[Step]:
+    """Return a scenario of at most `limit` steps, with the outage before or after `others`.
+
+    The outage comes first at `place` 0, last at 1, and last after a recovery at 2.
+    """
+    if outage and others and place == 2:
+        outage = [Recover(3.0), *outage]
+    others = others[: max(0, limit - len(opening) - len(outage))]
+    parts = (outage, others) if place == 0 else (others, outage)
+    steps = [*opening, *chain(*parts)][:limit]
+    # No `Overlap` may reach the steps that a test appends.
+    for at, step in reversed(list(enumerate(steps))):
+        if isinstance(step, Overlap) and step.steps > (left := len(steps) - at - 1):
+            steps[at : at + 1] = [Overlap(left, step.gap)] if left > 1 else []
+    return steps
+
+
+@contextmanager
+def _reported(run: Run) -> Iterator[None]:
+    """End a run, and have Hypothesis print its timeline if the test fails."""
+    try:
+        yield
+    finally:
+        run.hear()
+        run.stop_clients()
+        run.asked.timeline = run.timeline()
+        if currently_in_test_context():
+            note(run.asked.timeline)
+
+
+# --- end of the outages of all simulators
 
 
 def _names(servers: int) -> SearchStrategy[str]:
@@ -131,18 +345,30 @@ class _Run(Run):
         there is no leader, the first server's name is substituted.
         """
         server = self.cluster.leader or self.cluster.names[0]
-        found = {
+        found: dict[str, Any] = {
             key: server for key in ("name", "source", "to") if getattr(step, key, None) == LEADER
         }
-        is_client = isinstance(step, Call | Propose)
+        if isinstance(step, Partition):
+            found["names"] = tuple(server if name == LEADER else name for name in step.names)
+        self.cluster.counts["waits of a minute"] += isinstance(step, Wait) and step.seconds >= 60
+        is_client = isinstance(step, Call | Propose | StartClient)
         self.cluster.counts["overlapping calls"] += is_client and self._is_overlapping
         self._is_overlapping = is_client and bool(self._gaps)
         super().take(evolve(step, **found) if found else step)  # type: ignore[misc]
 
+    def describe_event(self, name: str, event: Any) -> str:
+        if type(event) is not RoleChanged or Role.LEADER not in (event.role, event.previous):
+            return ""
+        return (
+            f"{name} leads term {event.term}" if event.role is Role.LEADER else f"{name} steps down"
+        )
+
     def finish(self, *, heals: bool = True) -> None:
         cluster = self.cluster
         if heals:
-            end_faults(cluster)
+            cluster.end_faults()
+            if self._tasks:
+                self.await_responses()
             check_agreement(cluster)
             check_rest(cluster, REST)
             check_serving(cluster)
@@ -172,6 +398,24 @@ def calls(method: str, *args: SearchStrategy[Any], servers: int = SERVERS) -> Se
     return st.builds(Call, _names(servers), st.just(method), st.tuples(*args))
 
 
+def clients(
+    function: Callable[..., Any], *args: SearchStrategy[Any], servers: int = SERVERS
+) -> SearchStrategy[Step]:
+    """Return a strategy for `StartClient` steps. Some clients pause between two of their calls.
+
+    Args:
+        function: An `async` function, which is called with a `Client` and the arguments.
+        args: A strategy for each argument.
+        servers: The number of servers.
+    """
+    return _clients(_names(servers), function, args)
+
+
+def redeploys(servers: int = SERVERS) -> SearchStrategy[Step]:
+    """Return a strategy for `Redeploy` steps, which move one server to the new release."""
+    return st.builds(Redeploy, _names(servers))
+
+
 def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
     """Return a strategy for steps that inject a fault, end a fault, compact the logs, or wait."""
     names = _names(servers)
@@ -179,27 +423,20 @@ def faults(servers: int = SERVERS) -> SearchStrategy[Step]:
         st.builds(Restart, names)
         | st.builds(Reboot, names, st.sampled_from(_CLOCKS), st.sampled_from(_RATES)),
         st.builds(Compact) | st.builds(SendSnapshot),
-        st.builds(Isolate, names),
+        st.builds(Isolate, names)
+        if servers <= 3
+        else st.builds(Partition, st.tuples(names, names)),
         st.builds(Crash, names)
         | st.builds(CrashSoon, names, st.integers(1, 8))
+        | st.builds(CrashOnWrite, names, st.integers(1, 3))
         | st.builds(Pause, names),
         st.builds(Heal)
         | st.builds(Cut, names, names)
         | st.builds(Resume, names)
         | st.builds(Throttle, names, st.sampled_from([None, 4000, 125_000])),
-        st.builds(Wait, st.sampled_from([1.0, 5.0])),
+        _WAITS,
         st.sampled_from([Conditions(), *_CONDITIONS]) | _OVERLAPS,
     )
-
-
-def _one_of(*groups: SearchStrategy[Any]) -> SearchStrategy[Any]:
-    """Return a strategy that chooses one of the strategies in `groups`, with equal probability.
-
-    `st.one_of` would flatten nested alternatives, and so favour the groups that have more of them.
-    """
-    if len(groups) == 1:
-        return groups[0]
-    return st.integers(0, len(groups) - 1).flatmap(groups.__getitem__)
 
 
 @frozen
@@ -240,7 +477,7 @@ def _episodes(servers: int) -> SearchStrategy[Step | _Episode]:
         for name in names
     ]
     two_leaders = [_Episode([Overlap(12, 0.02), IsolateDuringTransfer()], 10, [SendSnapshot()])]
-    others = [Upgrade(), power_cut, *timeouts, _Episode([SkipToDeadline(), Wait(65.0)])]
+    others = [Upgrade(), power_cut, *timeouts, _Episode([SkipToDeadline(), FastForward(65.0)])]
     groups: list[Any] = [restarts, lags, lags, lags, crashes, crashes, others, two_leaders]
     fault = faults(servers)
     return _one_of(fault, _OVERLAPS, *map(st.sampled_from, groups), _OVERLAPS, fault)
@@ -268,36 +505,57 @@ def _setup(servers: int) -> SearchStrategy[Any]:
 
 
 def scenarios(
-    *uses: SearchStrategy[Step], servers: int = SERVERS, steps_max: int = 60
+    *uses: SearchStrategy[Step],
+    servers: int = SERVERS,
+    steps_max: int = 60,
+    duration_max: float = DURATION_MAX,
 ) -> SearchStrategy[list[Step]]:
     """Return a strategy for lists of steps that interleave client calls with faults.
 
     Most scenarios give each host its own clock, and lose, duplicate and reorder messages. Many
-    overlap calls, and send a snapshot to a replica that has state.
+    overlap calls, and send a snapshot to a replica that has state. Most have one fault of up to
+    `duration_max`, with calls before, during and after it.
 
     Args:
         uses: Strategies for client steps, which are about half of all steps: the results of
             `proposals` or `calls`, or custom strategies.
         servers: The number of servers.
         steps_max: Maximum number of steps.
+        duration_max: The longest fault, in seconds. It should exceed your longest timer.
     """
-    items = _episodes(servers)
-    if uses:
-        use = _one_of(*uses)
+    items, use = _episodes(servers), _one_of(*uses) if uses else None
+    if use is not None:
         items = _one_of(use, items, use)
     # A single list would have five items on average, which is too few for most faults.
     parts = [st.lists(items, max_size=min(12, steps_max)) for _ in range(0, steps_max, 10)]
-    setup = [_setup(servers)] if steps_max >= 3 * (servers + 1) else []
-    return st.tuples(*setup, *parts).map(lambda drawn: _expanded(chain(*drawn))[:steps_max])
+    nothing = st.just(())
+    setup = _setup(servers) if steps_max >= 3 * (servers + 1) else nothing
+    names = [f"n{number}" for number in range(1, servers + 1)]
+    repairs: SearchStrategy[list[Step]] = st.sampled_from([[], [SendSnapshot()]])
+    outage = _outage(use, faults(servers), names, _durations(duration_max), lambda _: repairs)
+
+    def join(drawn: tuple[Any, ...]) -> list[Step]:
+        _, first, steps, place, *rest = drawn
+        opening = _expanded(first[:2])
+        return _joined(opening, _expanded(chain(first[2:], *rest)), steps, place, steps_max)
+
+    outages = _one_of(nothing, outage, outage)
+    return st.tuples(_independent(), setup, outages, st.integers(0, 2), *parts).map(join)
 
 
 def play(
-    scenario: Iterable[Step], cluster: Cluster, *, servers: int = SERVERS, heals: bool = True
-) -> list[Asked]:
+    scenario: Iterable[Step],
+    cluster: Cluster,
+    *,
+    servers: int = SERVERS,
+    heals: bool = True,
+    refusals: Iterable[type[Exception]] = (),
+    include_refused: bool = False,
+) -> History:
     """Run a scenario on a cluster, and return the client calls (`Call` steps) and responses.
 
-    The result omits `Propose` steps, and calls that raised a `RaftError`. Responses are recorded
-    for `raft.statemachine` requests, but not for `Raft.read`.
+    The result omits `Propose` steps. Responses are recorded for `raft.statemachine` requests, but
+    not for `Raft.read`. If the test fails, Hypothesis prints the run's timeline.
 
     Args:
         scenario: The steps.
@@ -305,6 +563,8 @@ def play(
             servers.
         servers: Number of servers with which to bootstrap an empty cluster.
         heals: Whether to remove all faults after the last step and check that the cluster recovers.
+        refusals: The exceptions with which a server may refuse a call, besides `RaftError`.
+        include_refused: Whether the result includes the calls that raised a refusal.
 
     Raises:
         InvariantBroken: An invariant is broken, the replicas differ, or the cluster does not
@@ -312,19 +572,22 @@ def play(
     """
     if isinstance(scenario, Sequence) and not cluster.names:
         cluster.withheld_versions += scenario.count(Upgrade())
-    run = _begun(cluster, servers)
-    for step in scenario:
-        run.take(step)
-    run.finish(heals=heals)
+    first = scenario[0] if isinstance(scenario, Sequence) and scenario else None
+    run = _Run(cluster, refusals=[RaftError, *refusals], include_refused=include_refused)
+    with _reported(run):
+        _start(cluster, servers, first if isinstance(first, Start) else Start())
+        for step in scenario:
+            run.take(step)
+        run.finish(heals=heals)
     return run.asked
 
 
-def _begun(cluster: Cluster, servers: int) -> _Run:
-    """Bootstrap `cluster` if it has no servers; return a `Run`, which applies test steps to it."""
+def _start(cluster: Cluster, servers: int, start: Start) -> None:
+    """Bootstrap `cluster` if it has no servers."""
     if not cluster.names:
-        cluster.start(servers)
-        cluster.elect()
-    return _Run(cluster, refusals=[RaftError])
+        names = cluster.start(servers, clocks=start.clocks)
+        if start.wait:
+            cluster.elect(within=30 * max(1.0, cluster.config_of(names[0]).election_timeout))
 
 
 class ClusterMachine(RuleBasedStateMachine):
@@ -372,7 +635,8 @@ class ClusterMachine(RuleBasedStateMachine):
     def found(self) -> None:
         """Bootstrap the cluster."""
         self.cluster = self.make_cluster()
-        self._run = _begun(self.cluster, self.servers)
+        self._run = _Run(self.cluster, refusals=[RaftError])
+        _start(self.cluster, self.servers, Start())
 
     @rule(fault=st.runner().flatmap(lambda machine: faults(machine.servers)))
     def suffer(self, fault: Step) -> None:
@@ -382,4 +646,5 @@ class ClusterMachine(RuleBasedStateMachine):
     def teardown(self) -> None:
         """End all faults, and check that the cluster recovers."""
         if self._run is not None:
-            self._run.finish()
+            with _reported(self._run):
+                self._run.finish()

@@ -110,6 +110,9 @@ class Network:
         self._count = 0
         # The time of each state machine's current timeout entry in the queue; `inf` if it has none.
         self._armed: dict[str, float] = {}
+        # For `fast_forward`: the least time between timers, and when each node's next may fire.
+        self._slack = 0.0
+        self._ready: dict[str, float] = {}
         self._held: dict[str, deque[tuple[Action, tuple[Any, ...]]]] = {}
         self._stopped: set[str] = set()
         # The name of every state machine that was ever started, in order.
@@ -445,6 +448,8 @@ class Network:
 
     def _arm(self, name: str, machine: Any) -> None:
         due = machine.next_timeout()
+        if due is not None and self._slack:
+            due = max(due, self._ready.get(name, due))
         if due is not None and due < self._armed.get(name, -inf):
             self._armed[name] = due = max(due, self.now)
             self._count += 1
@@ -460,6 +465,21 @@ class Network:
             self.now, _, action, name, what, args = heappop(queue)
             action(name, what, args)
         self.now = end
+
+    def fast_forward(self, seconds: float, slack: float = 0.4) -> None:
+        """Run for `seconds` at a lower cost: a node's timers fire at least `slack` seconds apart.
+
+        A timer is thus at most `slack` late, as on a busy host, and fewer heartbeats are sent.
+        """
+        self._slack = slack
+        try:
+            self.run(seconds)
+        finally:
+            self._slack = 0.0
+            self._ready.clear()
+        for name, machine in self.machines.items():
+            self._arm(name, machine)
+        self.run(0.0)
 
     def run_until(
         self, condition: Callable[[], bool], within: float, *, every: float = 0.1
@@ -484,6 +504,7 @@ class Network:
         machine = self.machines[name]
         due = machine.next_timeout()
         if due is not None and due <= at:
+            self._ready[name] = at + self._slack
             machine.handle_timeout(at)
             self.pump(name)
         else:  # The deadline moved since it was armed.

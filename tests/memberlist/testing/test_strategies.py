@@ -6,11 +6,11 @@ from random import Random
 from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, find, given, settings
+from hypothesis import HealthCheck, Phase, find, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import rule, run_state_machine_as_test
 
-from memberlist import Config, Memberlist
+from memberlist import Config, MemberFailed, MemberJoined, Memberlist, PingCompleted
 from memberlist.testing import Birth, Cluster, InvariantBroken, make_memberlist
 from memberlist.testing.steps import Run
 from memberlist.testing.strategies import (
@@ -22,7 +22,9 @@ from memberlist.testing.strategies import (
     Heal,
     Isolate,
     Join,
+    Overlap,
     Pause,
+    Recover,
     Restart,
     Resume,
     Step,
@@ -168,3 +170,83 @@ def test_teardown_of_an_uninitialised_machine_does_nothing() -> None:
 
     with pytest.raises(AssertionError):
         machine.take(Heal())
+
+
+class Reporter(Memberlist):
+    """Changes its metadata ten times a second."""
+
+    due = 0.0
+
+    def next_timeout(self):
+        return min(self.due, super().next_timeout())
+
+    def handle_timeout(self, now):
+        if now >= self.due:
+            self.due = now + 0.1
+            self.update_meta(b"%f" % now, now)
+        super().handle_timeout(now)
+
+
+def by_name(kind):
+    def make(birth):
+        return kind(birth.name, None, rng=birth.rng, now=birth.now)
+
+    return Cluster(make, seed=1, by_name=True)
+
+
+@pytest.mark.slow
+def test_members_that_keep_changing_converge_unless_their_changes_do_not_spread():
+    cluster = by_name(Reporter)
+    cluster.start(3, warm=False)
+    play([Wait(1.0)], cluster)
+
+    cluster.partition(["n1"])
+    with pytest.raises(InvariantBroken, match="convergence"):
+        cluster.settle(12.0)
+
+
+def test_a_member_forgets_the_departed_when_it_leaves():
+    leaves = [Call("n3", "leave"), Call("n1", "leave"), Call("n1", "rejoin")]
+
+    play([*leaves, Restart("n3"), Wait(1.0)], Cluster(seed=1, by_name=True))
+
+
+def test_the_last_call_gets_its_response_despite_an_overlap():
+    class Pinger(Memberlist):
+        def poll(self):
+            output = super().poll()
+            is_response = isinstance(output, PingCompleted) and output.ping is not None
+            return Answer(output.ping) if is_response else output
+
+    (asked,) = play([Overlap(4, 0.0), Recover(), Call("n1", "ping", ("n2",))], by_name(Pinger))
+
+    assert asked.answer == "yes"
+
+
+@pytest.mark.slow
+def test_a_bug_that_needs_an_outage_of_a_minute_is_found():
+    def has_long_outage(scenario):
+        play(scenario, cluster := Cluster(seed=1), heals=False)
+        failed, longest = {}, 0
+        for time, name, event in cluster.trace:
+            if isinstance(event, MemberFailed):
+                failed[name, event.node.name] = time
+            elif isinstance(event, MemberJoined):
+                longest = max(longest, time - failed.pop((name, event.node.name), time))
+        return longest > 60
+
+    limits = settings(FEW, max_examples=100, phases=[Phase.generate], database=None)
+    assert find(scenarios(), has_long_outage, settings=limits, random=Random(1))
+
+
+def test_a_scheduled_crash_loses_the_later_outputs():
+    cluster = Cluster(seed=1)
+    cluster.start(4)
+    cluster.crash_after("n1", 1)
+
+    cluster.join("n1", "n2")
+    opened = cluster.connections.opened
+    cluster.call("n1", "ping", "n2")
+    cluster.run(0.0)
+
+    assert (opened, cluster.messages, cluster.crashes) == (1, 0, [(0.0, "n1")])

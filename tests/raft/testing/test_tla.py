@@ -9,7 +9,7 @@ import pytest
 
 from raft import AddLearner, AddVoter, Config, DemoteVoter, PromoteLearner, RemoveMember, Role
 from raft.testing import Cluster
-from raft.testing.tla import TlaTrace
+from tests.raft.testing.tla import TlaTrace
 
 #: Every event of etcd-io/raft state_trace.go that this trace may show.
 NAMES = {

@@ -1,0 +1,343 @@
+"""What the scenarios of `raft.testing` and `memberlist.testing` have in common."""
+
+import re
+import sys
+from pathlib import Path
+from random import Random
+
+import pytest
+from hypothesis import HealthCheck, Phase, find, given, seed, settings
+from hypothesis import strategies as st
+
+import memberlist.testing
+import memberlist.testing.strategies as gossip
+import raft.statemachine
+import raft.testing
+import raft.testing.strategies as consensus
+
+ROOT = Path(__file__).parent.parent
+both = pytest.mark.parametrize("s", [gossip, consensus], ids=["gossip", "raft"])
+
+
+class Ticker:
+    """Mixed into a node: adds a timer, and requests whose outcomes the caller chooses."""
+
+    def prepare(self, birth):
+        self.birth, self.ticks, self.events, self.asked_at = birth, [birth.now], [], []
+        return self
+
+    def ask(self, outcome, now):
+        self.asked_at.append(now)
+        number = len(self.asked_at)
+        if outcome == "refuse":
+            raise KeyError("refused")
+        if outcome in ("maybe", "no"):
+            self.events.append(raft.statemachine.RequestFailed(number, "lost", outcome == "maybe"))
+        elif outcome != "hang":
+            self.events.append(raft.statemachine.RequestCompleted(number, outcome))
+        return number
+
+    def tell(self, now):
+        pass
+
+    def poll(self):
+        return self.events.pop(0) if self.events else super().poll()
+
+    def next_timeout(self):
+        return min(self.ticks[-1] + 0.1, super().next_timeout() or float("inf"))
+
+    def handle_timeout(self, now):
+        if now >= self.ticks[-1] + 0.1:
+            self.ticks.append(now)
+        super().handle_timeout(now)
+
+
+class Member(Ticker, memberlist.Memberlist):
+    pass
+
+
+class Server(Ticker, raft.statemachine.InlineStateMachine):
+    pass
+
+
+def new_cluster(s):
+    def member(birth):
+        return Member(birth.name, None, rng=birth.rng, now=birth.now).prepare(birth)
+
+    def server(birth):
+        options = {"rng": birth.rng, "now": birth.now, "storage": birth.storage}
+        return Server(raft.testing.Journal(), birth.name, **options).prepare(birth)
+
+    if s is gossip:
+        return memberlist.testing.Cluster(member, seed=1, by_name=True)
+    return raft.testing.Cluster(server, seed=1)
+
+
+def node(cluster, name):
+    found = cluster.machines[name]
+    return getattr(found, "machine", found)
+
+
+def test_only_the_protocols_own_steps_differ():
+    assert {*gossip.__all__} - {*consensus.__all__} == {"Join", "LoseDisk"}
+    assert {*consensus.__all__} - {*gossip.__all__} == {
+        *("Compact", "IsolateDuringTransfer", "Propose", "SendSnapshot", "SkipToDeadline"),
+        *("Upgrade", "proposals"),
+    }
+
+
+@both
+def test_the_shared_steps_take_effect_and_recover_ends_them(s):
+    cluster = new_cluster(s)
+    steps = [s.Start(clocks=(0.0, 500.0)), s.Redeploy("n3"), s.Partition(("n1", "n2"))]
+    s.play([*steps, s.CrashSoon("n2", 2), s.Wait(3.0)], cluster, heals=False)
+
+    assert cluster.clock("n2") == pytest.approx(cluster.now + 500)
+    assert [node(cluster, name).birth.upgraded for name in ("n1", "n3")] == [False, True]
+    assert "n2" not in cluster.machines
+    assert not cluster.reaches("n1", "n3")
+
+    s.play([s.CrashAll()], cluster, heals=False)
+    assert not cluster.machines
+    s.play([s.Recover(0.0), s.CrashSoon("n1", 5), s.Recover(3.0)], cluster, heals=False)
+    assert sorted(cluster.machines) == cluster.names
+    assert cluster.reaches("n1", "n3")
+
+
+@both
+@pytest.mark.parametrize("clocks", [(), (7.0,)])
+def test_fast_forward_delays_timers_by_at_most_the_slack(s, clocks):
+    cluster = new_cluster(s)
+    s.play([s.Start(clocks)], cluster, heals=False)
+    ticks = node(cluster, "n1").ticks
+    del ticks[:-1]
+
+    s.play([s.FastForward(8.0), s.Wait(1.0)], cluster, heals=False)
+
+    gaps = [round(later - earlier, 6) for earlier, later in zip(ticks, ticks[1:], strict=False)]  # noqa: RUF007
+    assert max(gaps) <= 0.1 + 0.4
+    assert gaps.count(0.4) >= 15
+    assert set(gaps[-10:]) == {0.1}
+
+
+@both
+def test_a_test_sees_how_each_call_ended(s):
+    steps = [s.Call("n1", "ask", (each,)) for each in ("yes", "no", "maybe", "refuse", "hang")]
+    steps += [s.Call("n2", "ask", ("hang",)), s.Crash("n2"), s.Call("n2", "ask", ("yes",))]
+
+    history = s.play(steps, new_cluster(s), heals=False, refusals=[KeyError], include_refused=True)
+
+    assert [
+        (each.answer, each.failure and str(each.failure), each.indeterminate) for each in history
+    ] == [
+        ("yes", None, False),
+        (None, "lost", False),
+        (None, "lost", True),
+        (None, "'refused'", False),
+        (None, None, True),
+        (None, "n2 crashed", True),
+        (None, "n2 is crashed or paused", False),
+    ]
+    assert history[1].failure.cause.request == 2
+    for line in (
+        r"n1: ask\('yes'\) returned 'yes' at \d",
+        r"n1: ask\('no'\) failed \(no effect\): lost",
+        r"n1: ask\('maybe'\) failed \(indeterminate\): lost",
+        r"n1: ask\('hang'\) got no response",
+        r"Crash\(name='n2'\)\n.* n2 crashes",
+    ):
+        assert re.search(line, history.timeline)
+
+
+@both
+def test_a_long_timeline_keeps_its_end(s):
+    steps = [s.Overlap(99), *(s.Call("n1", "ask", (number,)) for number in range(80))]
+
+    lines = s.play(steps, new_cluster(s), heals=False).timeline.splitlines()
+
+    assert len(lines) == 62
+    assert "earlier lines omitted" in lines[1]
+    assert "ask(79)" in lines[-1]
+
+
+@both
+@pytest.mark.slow
+def test_a_failed_assertion_prints_the_timeline_without_an_explain_phase(s):
+    @s.fast_settings(database=None, derandomize=True)
+    @given(s.scenarios(s.calls("ask", st.just("yes")), steps_max=3))
+    def test(scenario):
+        assert not s.play(scenario, new_cluster(s), heals=False)
+
+    with pytest.raises(AssertionError) as caught:
+        test()
+
+    notes = "\n".join(caught.value.__notes__)
+    assert notes.count("Timeline") == 1
+    assert "ask('yes') returned 'yes'" in notes
+    assert ("leads term" in notes) == (s is consensus)
+    assert Phase.explain not in s.fast_settings().phases
+
+
+async def asks(client, *outcomes):
+    results = []
+    for outcome in outcomes:
+        results.append(await client.call("ask", outcome))  # noqa: PERF401
+    return results
+
+
+@both
+def test_a_client_returns_or_fails(s):
+    async def recovers(client):
+        began = client.now
+        with pytest.raises(s.CallFailed, match="refused"):
+            await client.call("ask", "refuse")
+        await client.sleep(2.0)
+        return await client.call("tell"), round(client.now - began)
+
+    outcomes = [(1, 2), ("no",), (1, "no"), ("maybe",)]
+    steps = [s.StartClient("n1", asks, each) for each in outcomes]
+
+    history = s.play([*steps, s.StartClient("n1", recovers)], new_cluster(s), refusals=[KeyError])
+
+    assert [each.answer for each in history] == [[1, 2], None, None, None, (None, 2)]
+    assert [each.indeterminate for each in history] == [False, False, True, True, False]
+    assert repr(steps[0]) == "StartClient('n1', asks, (1, 2))"
+
+
+@both
+def test_a_client_pauses_between_two_calls_and_with_its_node(s):
+    cluster = new_cluster(s)
+    steps = [s.StartClient("n1", asks, (1, 2, 3), pause=1.0, pause_after=2), s.Wait(1.0)]
+    steps += [s.Overlap(), s.StartClient("n2", asks, (1, 2)), s.Pause("n2"), s.Resume("n2")]
+    steps += [s.StartClient("n3", asks, (1, 2), pause=900.0)]
+
+    history = s.play(steps, cluster)
+
+    first, second, third = (node(cluster, name).asked_at for name in ("n1", "n2", "n3"))
+    assert [round(at - first[0], 1) for at in first] == [0, 0, 1]
+    assert second[1] - second[0] == pytest.approx(0.5)
+    assert third[1] - third[0] == pytest.approx(0.5)  # The scenario's end ends the pause.
+    assert all(each.returned for each in history)
+
+
+@both
+def test_a_client_crashes_with_its_node_and_makes_no_further_call(s):
+    async def holds(client):
+        try:
+            await client.call("ask", "hang")
+        finally:
+            await client.call("ask", "release")
+
+    cluster = new_cluster(s)
+    steps = [s.StartClient("n1", holds), s.Restart("n1"), s.StartClient("n2", holds)]
+
+    crashed, unfinished = s.play(steps, cluster, heals=False)
+
+    assert (str(crashed.failure), crashed.indeterminate) == ("the client crashed", True)
+    assert (unfinished.failure, unfinished.indeterminate) == (None, True)
+    assert [len(node(cluster, name).asked_at) for name in ("n1", "n2")] == [0, 1]
+
+
+class Foreign:
+    def __await__(self):
+        yield
+
+
+async def awaits_another_loop(client):
+    await Foreign()
+
+
+async def forgets_to_await(client):
+    client.call("ask", 1)
+
+
+async def sleeps_backwards(client):
+    await client.sleep(-1)
+
+
+@both
+@pytest.mark.parametrize(
+    ("function", "message"),
+    [
+        (lambda client: None, "must be an `async def`"),
+        (awaits_another_loop, "may await only"),
+        (forgets_to_await, "was not awaited"),
+        (sleeps_backwards, "not negative"),
+    ],
+)
+def test_a_mistake_in_a_client_is_named(s, function, message):
+    with pytest.raises((TypeError, ValueError), match=message):
+        s.play([s.StartClient("n1", function)], new_cluster(s))
+
+
+def generated(strategy, count):
+    found = []
+    options = settings(max_examples=count, database=None, suppress_health_check=list(HealthCheck))
+    seed(1)(options(given(strategy)(lambda scenario: found.append(scenario))))()  # noqa: PLW0108
+    return found
+
+
+@both
+@pytest.mark.slow
+def test_generated_faults_last_from_milliseconds_to_the_longest_duration(s):
+    uses = s.calls("ask", st.just(1)), s.clients(asks), s.redeploys()
+    found = generated(s.scenarios(*uses, duration_max=3600.0), 150)
+    steps = [step for scenario in found for step in scenario]
+
+    waits = {step.seconds for step in steps if isinstance(step, s.Wait)}
+    assert min(waits) < 0.01
+    assert max(waits) == 3600
+    assert any(isinstance(step, s.StartClient) and step.pause > 60 for step in steps)
+    assert any(isinstance(step, s.Redeploy) for step in steps)
+    for scenario in found:  # Appended steps keep their pace.
+        overlaps = [(at, step) for at, step in enumerate(scenario) if isinstance(step, s.Overlap)]
+        assert all(at + step.steps < len(scenario) for at, step in overlaps)
+    with pytest.raises(ValueError, match="duration_max"):
+        s.scenarios(duration_max=0)
+
+
+@both
+@pytest.mark.slow
+@pytest.mark.parametrize("fault", ["Crash", "Pause", "Isolate", "Cut"])
+def test_calls_surround_a_fault_of_five_minutes(s, fault):
+    def matches(scenario):
+        kinds = [
+            "Long" if isinstance(step, s.Wait) and step.seconds > 300 else type(step).__name__
+            for step in scenario
+        ]
+        pattern = rf"Call ({fault} )+(Call )+Long (Call )+.*(Restart|Resume|Heal) .*Call"
+        return re.search(pattern, " ".join(kinds))
+
+    limits = settings(max_examples=1500, database=None, phases=[Phase.generate])
+    assert find(s.scenarios(s.calls("ask")), matches, settings=limits, random=Random(1))
+
+
+@both
+@pytest.mark.slow
+def test_calls_stay_at_the_nodes_that_the_strategy_allows(s):
+    found = generated(s.scenarios(st.just(s.Call("n2", "ask"))), 30)
+
+    assert {step.name for steps in found for step in steps if isinstance(step, s.Call)} == {"n2"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("place", "correct", "wrong"),
+    [(0, ", cas=revision", ""), (1, "version >= 2 and ", "")],
+    ids=["client", "upgrade"],
+)
+def test_an_example_of_the_guide_passes_and_finds_its_bug(place, correct, wrong, monkeypatch):
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    monkeypatch.setitem(sys.modules, "total", total := type(sys)("total"))
+    exec(re.search(r"(?ms)^class Total.*?\n\n\n", readme)[0], vars(total))
+    guide = (ROOT / "docs/how-to/simulators.md").read_text(encoding="utf-8")
+    example = re.findall(r"(?ms)^```python\n(.*?)^```", guide)[place]
+
+    def run(source, examples):
+        options = f"max_examples={examples}, derandomize=True, phases=['generate']"
+        exec(source.replace("fast_settings()", f"fast_settings({options})"), names := {})
+        next(test for name, test in names.items() if name.startswith("test_"))()
+
+    run(example, 20)
+    with pytest.raises(AssertionError):
+        run(example.replace(correct, wrong), 100)
