@@ -82,6 +82,7 @@ def _parts(each):
     if (
         isinstance(each, types.ModuleType | enum.Enum)
         or type(each) is object
+        or each is sys.modules
         or type(each).__module__ in _ANNOTATIONS
         or isinstance(each, types.GenericAlias | types.UnionType)
         or hasattr(each, "cache_info")  # `functools` caches are thread-safe
