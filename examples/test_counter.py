@@ -14,12 +14,12 @@ from random import Random
 from typing import Any
 
 from counter import Tally
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 
 from kvstore.testing import UNKNOWN, Model, Operation, Verdict, check
 from raft.testing import Cluster, check_crashes
-from raft.testing.strategies import calls, play, scenarios
+from raft.testing.strategies import calls, fast_settings, play, scenarios
 from raft.wal import WalStorage
 
 AMOUNTS = st.integers(1, 9).map(lambda amount: b"%d" % amount)
@@ -38,7 +38,7 @@ class OneServer(Model[int, Any, Any]):
         return output in (b"%d" % total, UNKNOWN), total
 
 
-@settings(deadline=None)
+@fast_settings()
 @given(scenarios(calls("submit", AMOUNTS), calls("query", st.just(b""))))
 def test_my_service(scenario: Any) -> None:
     """The clients' history is linearizable under any faults."""

@@ -2,14 +2,14 @@
 
 from typing import Any
 
-from hypothesis import given, settings
+from hypothesis import given
 from hypothesis import strategies as st
 from toolkit import Agent
 
 import kvstore as kv
 from kvstore.testing import UNKNOWN, Operation, Read, Registers, Write, check
 from memberlist.testing import Birth, Cluster
-from memberlist.testing.strategies import Call, Recover, calls, play, scenarios
+from memberlist.testing.strategies import Call, Recover, calls, fast_settings, play, scenarios
 from raft.testing import SimulatedDisk
 from raft.wal import WalStorage
 
@@ -27,7 +27,7 @@ def operation(name: str, call: Call, start: float, end: Any = None, got: Any = N
     return Operation(name, request, start, end, value)
 
 
-@settings(deadline=None, max_examples=50)
+@fast_settings(max_examples=50)
 @given(scenarios(calls("write", PUTS), calls("read", st.just(kv.Get("key")))))
 def test_the_servers_act_as_one_store(scenario: list[Any]) -> None:
     cluster = Cluster(

@@ -499,8 +499,14 @@ class Cluster(Hosts):
         if self._fuses.get(name) == 0:
             self.crash(name)
 
-    def fast_forward(self, seconds: float, slack: float = 0.4) -> None:
-        """Run at a lower cost, with late timers and a sixteenth of the expensive checks."""
+    def fast_forward(self, seconds: float, slack: float | None = None) -> None:
+        """Run at a lower cost, with late timers and a sixteenth of the expensive checks.
+
+        A member's timers fire at least `slack` seconds apart. The default is 2 for a run of over
+        30 seconds, and 0.4 for a shorter one or for members with disks, which may run Raft.
+        """
+        if slack is None:
+            slack = 0.4 if self.disks or seconds <= 30 else 2.0
         checks = self.invariants or Invariants(0, view=self.view, every=0)
         checks.stride = 16
         try:
