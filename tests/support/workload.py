@@ -77,8 +77,6 @@ def _parts(each):
         return [each.func]
     if isinstance(each, array.array):
         return [sys.intern(repr(each))]
-    if isinstance(each, dict):
-        return [*each, *each.values()]
     if (
         isinstance(each, types.ModuleType | enum.Enum)
         or type(each) is object
@@ -90,6 +88,8 @@ def _parts(each):
         or type(each).__name__ == "_tuplegetter"
     ):
         return []
+    if isinstance(each, dict):
+        return [*each, *each.values()]
     if _is_ours(type(each)) and hasattr(each, "__dict__"):
         return [vars(each)]
     if isinstance(each, (list, set, *_STATELESS)) or _is_ours(type(each)):
