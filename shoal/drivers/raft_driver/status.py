@@ -94,7 +94,7 @@ def stalls(runner: Runner) -> Iterator[str]:
         if (since := worker.busy_since) is not None and time.monotonic() - since > limit:
             yield f"a call of {what} has not returned for over {limit:g} s"
     for peer in () if raft.is_quiescent else raft.status().peers:
-        if peer.silent_for > limit:
+        if peer.silent_for > limit and runner.discovery is None:  # which says more
             yield f"{peer.id!r} has not responded for over {limit:g} s"
         elif peer.stalled_for > limit and "rejected" in peer.waiting_for:
             yield f"{peer.id!r} cannot catch up: {peer.waiting_for}"

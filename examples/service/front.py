@@ -1,0 +1,104 @@
+"""The HTTP front: keys for `curl`, `/execute` for `client.py`, and the operator's pages."""
+
+import json
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
+
+from aiohttp import web
+from aiohttp.typedefs import Handler
+from attrs import asdict
+
+import kvstore as kv
+from shoal.drivers import RaftDriver, RequestError
+
+WATCH: dict[str, Any] = {"may_lag": True, "progress_interval": 1.0, "actor": None}
+
+
+def accepted(data: bytes) -> Any:
+    """Decode the store's result, and report a refusal to the client."""
+    if isinstance(result := kv.decode_result(data), kv.Refusal):
+        raise web.HTTPBadRequest(text=str(result))
+    return result
+
+
+def row(event: kv.Event) -> tuple[int, str, str | None]:
+    """Return a change's revision, key and value, which is None for a deletion."""
+    value = event.entry.value.decode(errors="replace") if event.entry else None
+    return event.revision, event.key, value if event.kind == "put" else None
+
+
+@web.middleware
+async def report_failures(request: web.Request, handler: Handler) -> web.StreamResponse:
+    try:
+        return await handler(request)
+    except RequestError as error:  # Only a 503 is safe to retry.
+        return web.Response(status=504 if error.indeterminate else 503, text=str(error))
+
+
+def store_routes(server: RaftDriver[kv.Replica]) -> web.RouteTableDef:
+    """Return the routes for clients."""
+    routes = web.RouteTableDef()
+
+    @routes.get("/keys/{key:.+}")
+    async def get(request: web.Request) -> web.Response:
+        query = kv.encode_command(kv.Get(request.match_info["key"]))
+        if (entry := accepted(await server.query(query)).entry) is None:
+            raise web.HTTPNotFound
+        return web.Response(body=entry.value, headers={"Revision": str(entry.mod_revision)})
+
+    @routes.post("/keys/{key:.+}")  # Clients and proxies repeat a PUT, so it could apply twice.
+    async def put(request: web.Request) -> web.Response:
+        command = kv.Put(request.match_info["key"], await request.read())
+        accepted(await server.submit(kv.encode_command(command)))
+        return web.Response()
+
+    @routes.get("/watch/{prefix:.*}")
+    async def watch(request: web.Request) -> web.StreamResponse:
+        try:
+            first = int(request.query["from"]) if "from" in request.query else None
+            spec = kv.WatchSpec(prefix=request.match_info["prefix"], from_revision=first, **WATCH)
+        except ValueError as error:
+            raise web.HTTPBadRequest(text=str(error)) from None
+        async with server.watch(spec) as batches:
+            await (response := web.StreamResponse()).prepare(request)
+            with suppress(RequestError, ConnectionError):  # The client resumes at another server.
+                async for batch in batches:
+                    line = json.dumps([batch.kind, batch.revision, list(map(row, batch.events))])
+                    await response.write(f"{line}\n".encode())
+        return response
+
+    @routes.post("/execute")
+    async def execute(request: web.Request) -> web.Response:
+        return web.Response(body=await server.execute(await request.read()))
+
+    return routes
+
+
+def operator_routes(server: RaftDriver[Any], retire: Callable[[], object]) -> web.RouteTableDef:
+    """Return the routes for operators."""
+    routes = web.RouteTableDef()
+
+    @routes.get("/backup")
+    async def backup(request: web.Request) -> web.Response:
+        return web.Response(body=await server.backup(local="local" in request.query))
+
+    @routes.get("/status")
+    async def status(_: web.Request) -> web.Response:
+        return web.json_response(asdict(server.status()))
+
+    @routes.get("/ready")
+    async def ready(_: web.Request) -> web.Response:
+        reason = server.why_not_ready()
+        return web.Response(status=503 if reason else 200, text=reason)
+
+    @routes.get("/metrics")
+    async def metrics(_: web.Request) -> web.Response:
+        return web.Response(text=server.metrics())
+
+    @routes.post("/retire")
+    async def leave(_: web.Request) -> web.Response:
+        retire()
+        return web.Response(status=202)
+
+    return routes

@@ -1,0 +1,81 @@
+"""One server: gossip on PORT, Raft on PORT + 1, and HTTPS on PORT + 2."""
+
+import argparse
+import asyncio
+import logging
+import signal
+from contextlib import AsyncExitStack
+from pathlib import Path
+
+from aiohttp import web
+
+import kvstore as kv
+from shoal.disk import LogDirectory
+from shoal.drivers import RaftDriver
+
+from .front import operator_routes, report_failures, store_routes
+from .gossip import Gossip
+from .tls import context
+from .transport import Address, Transport
+
+
+async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
+    """Run until `stop` is set."""
+    (host, port), secrets = options.address, options.secrets
+    peers = [context(secrets, "server", "server", listens=listens) for listens in (True, False)]
+    transport = Transport((host, port + 1), *peers)
+    gossip = Gossip(transport, on_conflict=stop.set)
+    server = RaftDriver(
+        kv.Replica(),
+        options.name,
+        LogDirectory(options.directory),
+        send=transport.send,
+        expect=options.expect,
+        announce=gossip.announce,
+        backup=options.restore and options.restore.read_bytes,
+    )
+    transport.on_message = server.receive
+    front = web.Application(middlewares=[report_failures])
+    front.add_routes([*store_routes(server), *operator_routes(server, gossip.leave)])
+    site = web.AppRunner(front, access_log=None, shutdown_timeout=1)
+    async with AsyncExitStack() as stack:  # The server stops first, while its peers can hear it.
+        await stack.enter_async_context(transport)
+        await gossip.start(server, (host, port), options.seeds, (secrets / "gossip").read_bytes())
+        stack.push_async_callback(gossip.driver.close)
+        await site.setup()
+        stack.push_async_callback(site.cleanup)
+        await stack.enter_async_context(server)
+        tls = context(secrets, "server", "client", listens=True)
+        await web.TCPSite(site, host, port + 2, ssl_context=tls).start()
+        await stop.wait()
+
+
+def address(text: str) -> Address:
+    """Parse IP:PORT."""
+    host, _, port = text.rpartition(":")
+    return host.strip("[]"), int(port)
+
+
+def parser() -> argparse.ArgumentParser:
+    """Return the parser of the command line."""
+    found = argparse.ArgumentParser(description=__doc__)
+    found.add_argument("name")
+    found.add_argument("directory", type=Path)
+    found.add_argument("address", type=address, help="IP:PORT")
+    found.add_argument("seeds", type=address, nargs="*", help="the other servers' IP:PORT")
+    found.add_argument("--secrets", type=Path, default=Path("secrets"))
+    found.add_argument("--expect", type=int, default=3, help="servers that form the cluster")
+    found.add_argument("--restore", type=Path, help="a backup from which the cluster starts")
+    return found
+
+
+async def main() -> None:
+    """Serve until SIGTERM or Ctrl-C."""
+    stop, loop = asyncio.Event(), asyncio.get_running_loop()
+    signal.signal(signal.SIGTERM, lambda *_: loop.call_soon_threadsafe(stop.set))
+    await serve(parser().parse_args(), stop)
+
+
+if __name__ == "__main__":
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
+    asyncio.run(main())

@@ -1,0 +1,132 @@
+"""The guide to `RaftDriver`, and the operations of its example, on real sockets."""
+
+import json
+import os
+import re
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from urllib.request import HTTPSHandler, ProxyHandler, build_opener
+
+import pytest
+
+from examples.service.tls import context
+from tests.manual import ROOT, blocks
+from tests.support.ports import free_port
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+GUIDE = "how-to/asyncio-service.md"
+ENVIRONMENT = os.environ | {
+    "PYTHONPATH": str(ROOT),
+    "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
+    "no_proxy": "*",
+}
+
+
+def three_ports():
+    """Return the first of three free ports in a row."""
+    ports = [free_port() for _ in range(3)]
+    return ports[0] if ports[2] == ports[0] + 2 else three_ports()
+
+
+@pytest.mark.parametrize("number", [pytest.param(0, marks=pytest.mark.smoke), 1])
+def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    total = re.search(r"(?ms)^class Total.*?\n\n\n", readme)[0]
+    (tmp_path / "total.py").write_text(total, encoding="utf-8")
+    command = [sys.executable, "-W", "error", "-c", blocks(GUIDE, "python")[number]]
+
+    output = subprocess.check_output(command, cwd=tmp_path, env=ENVIRONMENT, text=True, timeout=60)
+
+    assert output == blocks(GUIDE, "text")[number]
+
+
+def test_the_commands_of_the_guide_run(tmp_path):
+    [script], ports = blocks(GUIDE, "bash"), {n: three_ports() for n in "123"}
+    script = script.replace("7${n}00", "${ports[$n]}")
+    script = script.replace("7{1,2,3}00", f"{{{','.join(map(str, ports.values()))}}}")
+    script = re.sub(r"7(\d)02", lambda found: str(ports[found[1]] + 2), script)
+    script = f"set -e; ports=(0 {' '.join(map(str, ports.values()))})\n{script}"
+    (tmp_path / "examples").symlink_to(ROOT / "examples")
+
+    with subprocess.Popen(
+        ["bash", "-c", script],
+        cwd=tmp_path,
+        env=ENVIRONMENT,
+        stdout=subprocess.PIPE,
+        start_new_session=True,
+    ) as shell:
+        try:
+            assert shell.wait(90) == 0
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGKILL)
+        assert shell.stdout.read() == b"blue1\n"
+
+
+class Servers(ExitStack):
+    def __init__(self, folder):
+        super().__init__()
+        subprocess.run(ROOT / "examples/service/secrets.sh", cwd=folder, check=True)
+        self.folder, self.ports, self.processes = folder, {}, {}
+
+    def start(self, name, *options):
+        seeds = [f"127.0.0.1:{port}" for port in self.ports.values()]
+        self.ports[name] = three_ports()
+        words = [name, name, f"127.0.0.1:{self.ports[name]}", *seeds, *options]
+        command = [sys.executable, "-m", "examples.service.server", *words]
+        self.processes[name] = process = subprocess.Popen(command, cwd=self.folder, env=ENVIRONMENT)
+        self.enter_context(process)
+        self.callback(process.kill)
+
+    def stop(self, name):
+        process = self.processes.pop(name)
+        process.terminate()
+        assert process.wait(30) == 0
+        del self.ports[name]
+
+    def call(self, name, path, data=None, role="client"):
+        tls = context(self.folder / "secrets", role, "server", listens=False)
+        opener = build_opener(ProxyHandler({}), HTTPSHandler(context=tls))
+        with opener.open(f"https://127.0.0.1:{self.ports[name] + 2}/{path}", data, 30) as response:
+            return response.read()
+
+    def status(self, name):
+        return json.loads(self.call(name, "status"))
+
+    def wait_for_voters(self, *names):
+        def is_done():
+            with suppress(OSError):
+                found = [self.status(name) for name in names]
+                return all(it["is_ready"] and sorted(it["voters"]) == [*names] for it in found)
+
+        wait_until(is_done, timeout=60)
+
+
+def test_a_cluster_moves_retires_its_leader_and_is_restored(tmp_path):
+    with Servers(tmp_path) as servers:
+        for name in "abc":
+            servers.start(name)
+        servers.wait_for_voters(*"abc")
+        servers.call("a", "keys/k", b"kept")
+        with pytest.raises(OSError, match=r"(?i)closed|reset|alert|eof|pipe"):
+            servers.call("a", "keys/k", role="server")
+        servers.stop("b")
+        servers.start("b")  # at another address
+        servers.start("d", "--expect=0")
+        servers.wait_for_voters(*"abcd")
+        leader = servers.status("a")["leader"]
+        servers.call(leader, "retire", b"")
+        others = sorted(set("abcd") - {leader})
+        servers.wait_for_voters(*others)
+        (tmp_path / "backup").write_bytes(servers.call(others[0], "backup"))
+        for name in "abcd":
+            servers.stop(name)
+        for name in "xyz":
+            servers.start(name, "--restore=backup")
+        servers.wait_for_voters(*"xyz")
+
+        assert servers.call("z", "keys/k") == b"kept"
