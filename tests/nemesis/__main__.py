@@ -8,10 +8,10 @@ import time
 from random import Random
 
 from tests.nemesis.cluster import KINDS
-from tests.nemesis.faults import FAULTS
+from tests.nemesis.faults import FAULTS, PLANTED
 from tests.nemesis.hosts import missing
 from tests.nemesis.judge import judge
-from tests.nemesis.run import LASTING, run
+from tests.nemesis.run import LASTING, run, too_slow
 
 
 def main() -> int:
@@ -19,21 +19,21 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.nemesis", description=__doc__)
     add = parser.add_argument
     add("--kind", choices=KINDS, default="node", help="of cluster (default: %(default)s)")
-    add("--faults", default=",".join(FAULTS), help="which (default: %(default)s)")
+    add("--faults", default=",".join(FAULTS), help="or no_fsync (default: %(default)s)")
     add("--minutes", type=float, default=10.0, help="how long (default: %(default)s)")
     add("--lasting", type=float, default=LASTING, help="seconds of a fault (default: %(default)s)")
     add("--seed", type=int, default=1, help="of the first round (default: %(default)s)")
     options = parser.parse_args()
     faults = options.faults.split(",")
-    if unknown := set(faults) - FAULTS.keys():
+    if unknown := set(faults) - FAULTS.keys() - PLANTED.keys():
         parser.error(f"unknown: {', '.join(sorted(unknown))}; there are {', '.join(FAULTS)}")
     if reason := missing():
         parser.error(reason)
     seed, until = options.seed, time.monotonic() + 60 * options.minutes
     while time.monotonic() < until:
         order = Random(seed).sample(faults, len(faults))
-        _, history = run(order, seed, kind=options.kind, lasting=options.lasting)
-        if wrong := judge(history):
+        rows, history = run(order, seed, kind=options.kind, lasting=options.lasting)
+        if wrong := judge(history) + too_slow(rows, options.kind):
             print("\n".join(wrong))
             return 1
         count = len(history.registers) + len(history.added)

@@ -7,13 +7,16 @@ import re
 import subprocess
 import sys
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager, nullcontext
+from math import inf
 from pathlib import Path
 from random import Random
+from typing import ClassVar
 
 from tests.nemesis import disk
 from tests.nemesis.hosts import Hosts
+from tests.support.source import ROOT
 
 #: Seconds between two restarts of a rolling restart.
 RESTART_PAUSE = 2.0
@@ -31,6 +34,10 @@ class Cluster:
 
     servers = ("s1", "s2", "s3")
     clients = ("c1",)
+    #: The longest acceptable time without writes during each of these faults, in seconds.
+    gaps_max: ClassVar[Mapping[str, float]] = {}
+    #: The longest acceptable time from the end of any fault until the next write.
+    recovery_max = inf
 
     def __init__(self, folder: Path, seed: int, tag: str = "shoal-node") -> None:
         self.folder = folder
@@ -79,6 +86,19 @@ class Cluster:
             process.kill()
         for process in processes:
             process.wait()
+
+    def stop(self, name: str) -> None:
+        """Stop a host's server with SIGTERM, and kill its other processes."""
+        self._processes[name][0].terminate()
+        self._processes[name][0].wait(timeout=30)
+        self.kill(name)
+
+    def wait_until_ready(self) -> None:
+        """Give the servers time to rejoin the cluster."""
+        time.sleep(RESTART_PAUSE)
+
+    def settle(self) -> None:
+        """Wait until the cluster tolerates the next fault, if this kind of cluster can tell."""
 
     def revive(self) -> list[str]:
         """Restart every host on which a process has exited, and return those hosts' names."""
@@ -243,8 +263,64 @@ class ZookeeperCluster(Cluster):
         ]
 
 
+class ServiceCluster(Cluster):
+    """`examples/service`, with clients on each host."""
+
+    # An election takes up to two seconds, and a split vote as long again.
+    gaps_max: ClassVar[Mapping[str, float]] = {
+        **dict.fromkeys(("halves", "mute", "kill", "pause", "replace", "disk"), 5.0),
+        **dict.fromkeys(("stall", "slow", "full", "rolling"), 2.0),
+    }
+    recovery_max = 15.0
+
+    def __init__(self, folder: Path, seed: int, tag: str = "shoal-service") -> None:
+        subprocess.run(
+            ROOT / "examples/service/secrets.sh", cwd=folder, check=True, stderr=subprocess.DEVNULL
+        )
+        super().__init__(folder, seed, tag)
+
+    def lines(self, name: str) -> list[list[str]]:
+        """See `Cluster`."""
+        address = self.hosts.address
+        clients = ["service", f"{name}.clients", str(self.folder), "--seed", str(self.seed)]
+        clients += ["--join", self._urls(name)]
+        if name not in self.servers:
+            return [clients]
+        directory = str(self.directory(name))
+        server = ["example", name, str(self.folder), "--directory", directory, name, directory]
+        server += [f"{address[each]}:7000" for each in (name, *self.servers)]
+        return [[*server, f"--secrets={self.folder / 'secrets'}"], clients]
+
+    def _urls(self, first: str) -> str:
+        order = sorted(self.servers, key=lambda server: server != first)
+        return ",".join(f"{each}=https://{self.hosts.address[each]}:7002" for each in order)
+
+    def leader(self) -> str:
+        """See `Cluster`."""
+        logs = "".join(self.log(name).read_text() for name in self.servers)
+        found = re.findall(r"the leader is '(\w+)\.\w+' in term (\d+)", logs)
+        return str(max(found, key=lambda each: int(each[1]))[0])
+
+    def wait_until_ready(self) -> None:
+        """Wait until `curl` finds every server ready, as a deployment's readiness check does."""
+        secrets = self.folder / "secrets"
+        words = ["--fail", "--insecure", "--noproxy", "*", "--max-time", "5", "--retry", "60"]
+        words += ["--retry-all-errors", "--retry-delay", "1"]
+        words += ["--cert", str(secrets / "client.crt"), "--key", str(secrets / "client.key")]
+        for name in self.servers:
+            self.ask("curl", *words, f"https://{self.hosts.address[name]}:7002/ready")
+
+    settle = wait_until_ready
+
+    def keys(self, prefix: str) -> list[str]:
+        """See `Cluster`."""
+        words = ["-m", "tests.nemesis.service_store", str(self.folder), self._urls("s1"), prefix]
+        return self.ask(sys.executable, *words).split()
+
+
 KINDS: dict[str, type[Cluster]] = {
     "node": Cluster,
     "etcd": EtcdCluster,
     "zookeeper": ZookeeperCluster,
+    "service": ServiceCluster,
 }

@@ -6,6 +6,7 @@ the process. After the process is killed, `forget` undoes the unsynced writes, n
 
 from __future__ import annotations
 
+import errno
 import os
 import pickle
 import threading
@@ -17,6 +18,10 @@ from typing import Any, BinaryIO
 #: Seconds that each sync takes while the file `SLOW` exists beside the journal.
 SLOW_SYNC = 0.05
 SLOW = "slow-disks"
+#: While this file exists, syncs do nothing: the mistake that a power cut must reveal.
+NO_SYNCS = "no-syncs"
+#: While a file with this suffix and the journal's stem exists, writes stop half way with ENOSPC.
+FULL = ".full"
 
 
 def record(journal: Path) -> None:
@@ -35,6 +40,9 @@ def record(journal: Path) -> None:
                     replaced = readable.read(len(data))
             path = str(Path(f"/proc/self/fd/{number}").readlink())
             pickle.dump(("write", path, position, len(data), size, replaced), file)
+            if journal.with_suffix(FULL).exists():
+                pwrite(number, data[: len(data) // 2], position)
+                raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
             return pwrite(number, data, position)
 
     os.pwrite = write
@@ -44,6 +52,8 @@ def record(journal: Path) -> None:
 
 def _noted(sync: Any, guard: threading.Lock, file: BinaryIO) -> Any:
     def noted(number: int) -> None:
+        if Path(file.name).with_name(NO_SYNCS).exists():
+            return
         path = str(Path(f"/proc/self/fd/{number}").readlink())
         with guard:  # what is written while it syncs may be lost
             pickle.dump(("begin", path), file)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import shutil
 import signal
+import time
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from random import Random
 from typing import TypeAlias
 
 from tests.nemesis.cluster import Cluster
-from tests.nemesis.disk import SLOW, SLOW_SYNC
+from tests.nemesis.disk import FULL, NO_SYNCS, SLOW, SLOW_SYNC
 
 Fault: TypeAlias = Callable[[Cluster, Random], AbstractContextManager[str]]
 """Returns what was done."""
@@ -128,6 +129,36 @@ def disk(cluster: Cluster, rng: Random) -> Iterator[str]:
     cluster.start(name)
 
 
+@contextmanager
+def full(cluster: Cluster, rng: Random) -> Iterator[str]:
+    """The leader's disk is full, and its process is restarted once there is room."""
+    leader = cluster.leader()
+    (mark := cluster.folder / f"{leader}{FULL}").touch()
+    yield f"{leader} has a full disk"
+    mark.unlink()
+    cluster.revive()
+
+
+@contextmanager
+def rolling(cluster: Cluster, rng: Random) -> Iterator[str]:
+    """Stop each server with SIGTERM and start it again, one at a time."""
+    for name in rng.sample(cluster.servers, len(cluster.servers)):
+        cluster.stop(name)
+        cluster.start(name)
+        cluster.wait_until_ready()
+    yield "rolling restart"
+
+
+@contextmanager
+def no_fsync(cluster: Cluster, rng: Random) -> Iterator[str]:
+    """Plant a mistake: the servers stop syncing, and then the power is cut."""
+    (mark := cluster.folder / NO_SYNCS).touch()
+    time.sleep(2)
+    with power(cluster, rng) as done:
+        mark.unlink()
+        yield f"no syncs, then a {done}"
+
+
 FAULTS: dict[str, Fault] = {
     fault.__name__: fault
     for fault in (
@@ -143,5 +174,9 @@ FAULTS: dict[str, Fault] = {
         replace,
         power,
         disk,
+        full,
+        rolling,
     )
 }
+#: Faults that no correct store survives, which show that the checks can fail.
+PLANTED: dict[str, Fault] = {"no_fsync": no_fsync}

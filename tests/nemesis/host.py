@@ -1,4 +1,4 @@
-"""A host's process, which runs clients with a `Node` or against an etcd or ZooKeeper server."""
+"""A host's process, which runs clients with a `Node` or against servers, or runs a server."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ import argparse
 import asyncio
 import logging
 import os
+import runpy
 import signal
 import sys
 import threading
 from collections.abc import AsyncIterator
-from contextlib import asynccontextmanager
+from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from random import Random
 
@@ -23,7 +24,7 @@ def main() -> None:
     """Run until SIGTERM. A server whose disk failed exits, so that its supervisor restarts it."""
     parser = argparse.ArgumentParser()
     add = parser.add_argument
-    add("kind", choices=("node", "etcd", "zookeeper", "command"))
+    add("kind", choices=("node", "etcd", "zookeeper", "service", "command", "example"))
     add("name")
     add("folder", type=Path)
     add("--seed", default="")
@@ -32,13 +33,17 @@ def main() -> None:
     add("--directory", type=Path)
     add("--expect", type=int)
     options, command = parser.parse_known_args()
-    logging.basicConfig(level=logging.INFO)
+    logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
     if options.directory is not None:  # before anything has got hold of the functions of `os`
         disk.record(options.folder / f"{options.name}.journal")
     if options.kind == "command":
         from shoal.command.main import main as run  # noqa: PLC0415
 
         sys.exit(run(command))
+    if options.kind == "example":
+        sys.argv[1:] = command
+        runpy.run_module("examples.service.server", run_name="__main__")
+        return
     asyncio.run(live(options))
 
 
@@ -105,7 +110,21 @@ async def open_zookeeper(options: argparse.Namespace) -> AsyncIterator[Store]:
     yield store
 
 
-OPENED = {"node": open_node, "etcd": open_etcd, "zookeeper": open_zookeeper}
+@asynccontextmanager
+async def open_service(options: argparse.Namespace) -> AsyncIterator[Store]:
+    """Connect to the servers of `examples/service`."""
+    from tests.nemesis.service_store import ServiceStore  # noqa: PLC0415
+
+    async with aclosing(ServiceStore(options.folder, options.join)) as store:
+        yield store
+
+
+OPENED = {
+    "node": open_node,
+    "etcd": open_etcd,
+    "zookeeper": open_zookeeper,
+    "service": open_service,
+}
 
 if __name__ == "__main__":
     main()

@@ -6,6 +6,7 @@ import tempfile
 import time
 from collections.abc import Sequence
 from itertools import pairwise
+from math import inf
 from pathlib import Path
 from random import Random
 
@@ -13,7 +14,7 @@ from attrs import frozen
 
 from tests.nemesis.clients import ADDED
 from tests.nemesis.cluster import KINDS, Cluster
-from tests.nemesis.faults import FAULTS
+from tests.nemesis.faults import FAULTS, PLANTED
 from tests.nemesis.history import History, read_notes
 from tests.nemesis.judge import gather
 
@@ -71,15 +72,26 @@ def wait_for_write(cluster: Cluster, since: float) -> float:
 def suffer(cluster: Cluster, name: str, rng: Random, lasting: float) -> Row:
     """Inject one fault for `lasting` seconds, and return its effects."""
     begin = time.monotonic()
-    with FAULTS[name](cluster, rng) as done:
+    with (FAULTS | PLANTED)[name](cluster, rng) as done:
         time.sleep(lasting)
     end = time.monotonic()
     first = wait_for_write(cluster, end)
     time.sleep(PEACE)
     ended = cluster.revive()
+    cluster.settle()
     times = [begin, *sorted(at for _, at in writes(cluster.folder) if at > begin)]
     gap = max(later - earlier for earlier, later in pairwise(times))
     return Row(name, done, gap, first - end, ended)
+
+
+def too_slow(rows: Sequence[Row], kind: str) -> list[str]:
+    """Return a description of each fault that stopped the writes for longer than `kind` allows."""
+    limits = KINDS[kind]
+    return [
+        f"too long without writes: {row}"
+        for row in rows
+        if row.gap > limits.gaps_max.get(row.fault, inf) or row.first > limits.recovery_max
+    ]
 
 
 def run(

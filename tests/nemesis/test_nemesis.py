@@ -121,7 +121,8 @@ def test_the_judge_sees_a_wrong_answer(plant: Callable[[History], History]) -> N
 def test_no_fault_makes_a_cluster_forget_contradict_itself_or_lock_twice() -> None:
     if reason := missing():
         pytest.skip(reason)
-    elsewhere = {"stall", "demote", "slow", "replace"}  # see test_zookeeper and test_etcd
+    # See test_zookeeper, test_etcd and test_service.
+    elsewhere = {"stall", "demote", "slow", "replace", "full", "rolling"}
     faults = [name for name in FAULTS if name not in elsewhere]
     rows, history = run(faults, seed=1, lasting=LASTING)
 
