@@ -21,26 +21,8 @@ any of the packages under test. A state machine needs only a few lines to use th
     def test_the_trace_is_the_same_under_any_hash_seed() -> None:
         assert_same_under_hash_seeds(trace)
 
-The tests divide the eleven rules of docs/concepts/contract.md into eighteen:
-
-    C1  Inputs take `now` as their last argument, and queries change nothing.
-    C2  `poll` only pops an output, regardless of when it is called.
-    C3  A state machine has one owner, which may pass any input between two polls.
-    C4  A `now` that moves backwards is treated as the latest `now` seen.
-    C5  An early timeout changes nothing.
-    C6  A timeout exactly at the deadline advances the deadline.
-    C7  A late timeout fires a periodic timer only once.
-    C8  The same inputs produce the same outputs.
-    C9  Effects and events share one ordered queue.
-    C10 Effects may fail.
-    C11 No output is emitted before its precondition holds.
-    C12 Hooks are pure functions.
-    C13 Input from peers never raises an exception.
-    C14 Misuse raises an exception and changes nothing.
-    C15 All queues and outputs are bounded.
-    C16 Outputs are immutable.
-    C17 A stopped state machine stays stopped.
-    C18 A copy is independent of the original, or copying raises TypeError.
+The rules have the numbers of docs/concepts/contract.md. Where a rule has several checks, a word in
+parentheses tells them apart. Rule 6, that effects may fail, is left to the simulations.
 
 Most checks are metamorphic. They replay a log with additions that must have no effect (queries,
 early timeouts, misuse or late polls), and compare the traces.
@@ -79,7 +61,7 @@ HASH_SEEDS = ("0", "1", "random")
 # Timeouts fired at the end of each replay, so that a log also shows what it set in motion.
 ROUNDS = 20
 
-# Timeouts after which a machine that was told to end must have ended (C17).
+# Timeouts after which a machine that was told to end must have ended (rule 10).
 ROUNDS_TO_END = 1_000
 
 # Seconds. Long enough to miss every period a machine has; a machine that catches up by firing
@@ -113,7 +95,7 @@ class Call:
     Attributes:
         method: Name of the input.
         args: Positional arguments before `now`.
-        now: Seconds after the start of the run. Logs may go back in time: see C4.
+        now: Seconds after the start of the run. Logs may go back in time: see rule 4.
         options: What follows `now`, by keyword.
     """
 
@@ -165,17 +147,17 @@ class Battery:
     Attributes:
 
         make: Builds the state machine from an rng and a start time.
-        refusals: The exceptions that commands may raise, besides ValueError and TypeError (C14).
+        refusals: What commands may raise besides ValueError and TypeError (rule 8).
         network: Name prefixes of the inputs that come from peers or drivers. These inputs must
-            never raise (C13).
+            never raise (rule 7).
         queries: Query name -> arguments, for queries that need arguments. Properties and queries
             without arguments are found automatically.
         misuse: Calls that must be rejected in every state.
-        ending: The command that stops the state machine, immediately or after some timeouts (C17).
+        ending: The command that stops the state machine, at once or after some timeouts (rule 10).
         revives: Commands that restart a stopped state machine.
-        outputs_max: The maximum number of outputs that one input may cause (C15).
-        renders: Whether outputs are built from the current state when they are polled ("Batching
-            under C2"). If so, late polling may yield fewer outputs.
+        outputs_max: The maximum number of outputs that one input may cause (rule 9).
+        renders: Whether outputs are built from the current state when they are polled (see
+            rule 2). If so, late polling may yield fewer outputs.
         describe: Returns a stable one-line description of an output, handle or query result.
     """
 
@@ -225,7 +207,9 @@ class Run:
         self.rng = random.Random(seed)
         world = random.getstate()
         self.machine = battery.make(self.rng, origin)
-        require("C8", random.getstate() == world, "the constructor drew from the global `random`")
+        require(
+            "rule 5", random.getstate() == world, "the constructor drew from the global `random`"
+        )
         self.calls: list[Call] = []
         self.steps: list[Step] = []
         self.record("start", "")
@@ -242,29 +226,29 @@ class Run:
             self.step(each)
 
     def fire(self, rounds: int) -> None:
-        """Fire the next `rounds` timeouts, each exactly at its deadline (C6)."""
+        """Fire the next `rounds` timeouts, each exactly at its deadline (rule 3)."""
         for _ in range(rounds):
             if self.deadline() is None:
                 return
             self.expire()
 
     def expire(self) -> None:
-        """Advance exactly to the next deadline (C6), or fire it now if it has passed (C7)."""
+        """Advance exactly to the next deadline, or fire it now if it has passed (rule 3)."""
         at = self.deadline()
         assert at is not None
         if at < self.clock:
             self.expire_late(self.clock)
             return
         self.step(call("handle_timeout", now=at))
-        self.require_progress("C6")
+        self.require_progress("rule 3 (due)")
 
     def expire_late(self, now: float) -> None:
-        """Fire a timeout late, at `now`, and require that each timer fires only once (C7)."""
+        """Fire a timeout late, at `now`, and require that each timer fires only once (rule 3)."""
         try:
             self.step(call("handle_timeout", now=now))
         except ContractBroken as broken:
-            raise ContractBroken(f"C7: a late timeout at {now}: {broken}") from broken
-        self.require_progress("C7")
+            raise ContractBroken(f"rule 3 (late): a late timeout at {now}: {broken}") from broken
+        self.require_progress("rule 3 (late)")
 
     def require_progress(self, rule: str) -> None:
         """Require that the next deadline is in the future, as it must be after a due timeout."""
@@ -276,16 +260,16 @@ class Run:
         """Apply one input and record its effects."""
         result, refused = self.give(each)
         step = self.record(each.method, result, refused=refused)
-        require("C14", not (refused and step.outputs), f"{each} was refused and caused {step}")
+        require("rule 8", not (refused and step.outputs), f"{each} was refused and caused {step}")
         return step
 
     def record(self, method: str, result: str, *, refused: bool = False) -> Step:
-        """Poll and record an input's outputs. Polling must change nothing else (C2)."""
+        """Poll and record an input's outputs. Polling must change nothing else (rule 2)."""
         before, draws = self.machine.next_timeout(), self.rng.getstate()
         outputs = self.drain(self.battery.outputs_max)
         after = self.machine.next_timeout()
-        require("C2", after == before, f"polling moved next_timeout() from {before} to {after}")
-        require("C2", self.rng.getstate() == draws, "polling drew randomness")
+        require("rule 2", after == before, f"polling moved next_timeout() from {before} to {after}")
+        require("rule 2", self.rng.getstate() == draws, "polling drew randomness")
         self.steps.append(Step(method, result, refused, outputs, self.deadline()))
         return self.steps[-1]
 
@@ -300,23 +284,25 @@ class Run:
             method = getattr(self.machine, each.method)
             handle = method(*each.args, now, **each.options)
         except Exception as refusal:
-            rule = "C13" if self.battery.is_network(each.method) else "C14"
+            rule = "rule 7" if self.battery.is_network(each.method) else "rule 8"
             allowed: tuple[type[Exception], ...] = (ValueError, TypeError, *self.battery.refusals)
-            if rule == "C13" or not isinstance(refusal, allowed):
+            if rule == "rule 7" or not isinstance(refusal, allowed):
                 raise ContractBroken(f"{rule}: {each} raised {refusal!r}") from refusal
-            require("C14", self.rng.getstate() == draws, f"{each} was refused and drew randomness")
+            require(
+                "rule 8", self.rng.getstate() == draws, f"{each} was refused and drew randomness"
+            )
             kept = self.machine.next_timeout() == deadline
-            require("C14", kept, f"{each} was refused and moved next_timeout()")
+            require("rule 8", kept, f"{each} was refused and moved next_timeout()")
             return repr(refusal), True
-        require("C8", random.getstate() == world, f"{each} drew from the global `random`")
+        require("rule 5", random.getstate() == world, f"{each} drew from the global `random`")
         return self.battery.describe(handle), False
 
     def drain(self, limit: int) -> tuple[str, ...]:
-        """Poll all outputs, and require that there are at most `limit` of them (C15)."""
+        """Poll all outputs, and require that there are at most `limit` of them (rule 9)."""
         outputs: list[str] = []
         while (output := self.poll()) is not None:
             outputs.append(output)
-            require("C15", len(outputs) <= limit, f"more than {limit} outputs of one input")
+            require("rule 9", len(outputs) <= limit, f"more than {limit} outputs of one input")
         return tuple(outputs)
 
     def poll(self) -> str | None:
@@ -324,10 +310,14 @@ class Run:
         try:
             output = self.machine.poll()
         except Exception as error:
-            raise ContractBroken(f"C2: poll() raised {error!r}") from error
+            raise ContractBroken(f"rule 2: poll() raised {error!r}") from error
         if output is None:
             return None
-        require("C16", not has_mutable_field(output), f"{output!r} can be changed by its receiver")
+        require(
+            "rule 2 (mutable)",
+            not has_mutable_field(output),
+            f"{output!r} can be changed by its receiver",
+        )
         return self.battery.describe(output)
 
     def deadline(self) -> float | None:
@@ -369,39 +359,39 @@ def require_same(rule: str, expected: Sequence[object], actual: Sequence[object]
 
 
 def check_shape(battery: Battery) -> None:
-    """C1: every public method takes `now` last, or is `poll`, or is a query."""
+    """Rule 1: every public method takes `now` last, or is `poll`, or is a query."""
     for name, method in public_methods(battery.make(random.Random(1), 0.0)):
         parameters = list(inspect.signature(method).parameters.values())
         positional = [p.name for p in parameters if p.kind < p.KEYWORD_ONLY]
         if takes_now(method):
             last = positional[-1:] == ["now"] or name == "pump"  # a driver, not an input
-            require("C1", last, f"`now` is not the last positional parameter of {name}()")
+            require("rule 1", last, f"`now` is not the last positional parameter of {name}()")
             continue
         required = [p for p in parameters if p.default is p.empty and p.kind < p.VAR_POSITIONAL]
         require(
-            "C1",
+            "rule 1",
             name in battery.queries or not required,
             f"{name}() takes no `now`: if it is a query, give the battery arguments for it",
         )
 
 
 def check_queries_are_pure(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C1: queries use no randomness, change nothing and can be repeated."""
+    """Rule 1: queries use no randomness, change nothing and can be repeated."""
     run = Run(battery)
     for each in log:
         run.step(each)
         draws, world = run.rng.getstate(), random.getstate()
         for name, ask in queries(battery, run.machine):
             first, second = answer(ask, battery), answer(ask, battery)
-            require("C1", first == second, f"{name} answered {first}, then {second}")
-            require("C1", run.rng.getstate() == draws, f"{name} drew randomness")
-            require("C1", random.getstate() == world, f"{name} drew from the global `random`")
+            require("rule 1", first == second, f"{name} answered {first}, then {second}")
+            require("rule 1", run.rng.getstate() == draws, f"{name} drew randomness")
+            require("rule 1", random.getstate() == world, f"{name} drew from the global `random`")
     run.fire(ROUNDS)
-    require_same("C1", expected, run.steps, "asking queries changed what happens")
+    require_same("rule 1", expected, run.steps, "asking queries changed what happens")
 
 
 def check_polls_only_pop(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C2, C3: whether outputs are polled immediately, one by one or at the end does not matter."""
+    """Rule 2: whether outputs are polled immediately, one by one or at the end does not matter."""
     eager = Run(battery)
     eager.replay(log)
     eager.fire(ROUNDS)
@@ -415,15 +405,15 @@ def check_polls_only_pop(battery: Battery, log: Sequence[Call], expected: list[S
             seen.append((result, late.deadline()))
         polled += late.drain(battery.outputs_max * len(expected))
         why = f"polling {polls} outputs after each input changed what happens"
-        require_same("C2", [(step.result, step.deadline) for step in expected], seen, why)
+        require_same("rule 2", [(step.result, step.deadline) for step in expected], seen, why)
         if not battery.renders:
-            require_same("C2", all_outputs(expected), polled, why)
+            require_same("rule 2", all_outputs(expected), polled, why)
 
 
 def check_old_times_are_clamped(battery: Battery, log: Sequence[Call], _: list[Step]) -> None:
-    """C4: a `now` that moves backwards is treated as the latest `now` seen.
+    """Rule 4: a `now` that moves backwards is treated as the latest `now` seen.
 
-    The contract does not specify whether the `now` of a rejected command (C14) counts as seen.
+    The contract does not specify whether the `now` of a rejected command (rule 8) counts as seen.
     """
     run, newest = Run(battery), 0.0
     old = with_old_times(log)
@@ -432,11 +422,11 @@ def check_old_times_are_clamped(battery: Battery, log: Sequence[Call], _: list[S
         if not run.step(attrs.evolve(each, now=now)).refused:
             newest = now
     run.fire(ROUNDS)
-    require_same("C4", run.steps, battery.trace(old), "an old `now` counted")
+    require_same("rule 4", run.steps, battery.trace(old), "an old `now` counted")
 
 
 def check_early_is_free(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C5: an early timeout changes nothing and consumes no randomness."""
+    """Rule 3: an early timeout changes nothing and consumes no randomness."""
     run = Run(battery)
     steps = [run.steps[0]]
     for each in log:
@@ -450,7 +440,7 @@ def check_early_is_free(battery: Battery, log: Sequence[Call], expected: list[St
         give_early(run, math.nextafter(at, -math.inf))
         run.expire()
         steps.append(run.steps[-1])
-    require_same("C5", expected, steps, "an early timeout changed what happens")
+    require_same("rule 3 (early)", expected, steps, "an early timeout changed what happens")
 
 
 def give_early(run: Run, now: float) -> None:
@@ -460,13 +450,19 @@ def give_early(run: Run, now: float) -> None:
     if deadline is None or now >= deadline:
         return
     step = run.step(call("handle_timeout", now=now))
-    require("C5", not step.outputs, f"handle_timeout({now}) before {deadline} caused {step}")
-    require("C5", step.deadline == deadline, f"handle_timeout({now}) moved {deadline}: {step}")
-    require("C5", run.rng.getstate() == draws, f"handle_timeout({now}) drew randomness")
+    require(
+        "rule 3 (early)", not step.outputs, f"handle_timeout({now}) before {deadline} caused {step}"
+    )
+    require(
+        "rule 3 (early)",
+        step.deadline == deadline,
+        f"handle_timeout({now}) moved {deadline}: {step}",
+    )
+    require("rule 3 (early)", run.rng.getstate() == draws, f"handle_timeout({now}) drew randomness")
 
 
 def check_on_the_dot_progresses(battery: Battery, log: Sequence[Call], _: list[Step]) -> None:
-    """C6: a timeout exactly at the deadline advances the deadline, for any clock origin."""
+    """Rule 3: a timeout exactly at the deadline advances the deadline, for any clock origin."""
     for origin in ORIGINS:
         run = Run(battery, origin=origin)
         for each in log:
@@ -476,7 +472,7 @@ def check_on_the_dot_progresses(battery: Battery, log: Sequence[Call], _: list[S
 
 
 def check_late_is_one_round(battery: Battery, log: Sequence[Call], _: list[Step]) -> None:
-    """C7: a late timeout fires each due timer once and re-arms from `now`."""
+    """Rule 3: a late timeout fires each due timer once and re-arms from `now`."""
     for length in {len(log) // 2, len(log)}:
         run = Run(battery)
         run.replay(log[:length])
@@ -484,26 +480,26 @@ def check_late_is_one_round(battery: Battery, log: Sequence[Call], _: list[Step]
 
 
 def check_deterministic(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C8: the same constructor arguments, seed and inputs give the same outputs."""
-    require_same("C8", expected, battery.trace(log), "a second run differs")
+    """Rule 5: the same constructor arguments, seed and inputs give the same outputs."""
+    require_same("rule 5", expected, battery.trace(log), "a second run differs")
 
 
 def check_misuse_is_atomic(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C14: misuse is rejected and has no effect on state, outputs or randomness."""
+    """Rule 8: misuse is rejected and has no effect on state, outputs or randomness."""
     run = Run(battery)
     for each in log:
         for wrong in battery.misuse:
             result, refused = run.give(attrs.evolve(wrong, now=each.now))
-            require("C14", refused, f"{wrong} was accepted and returned {result}")
+            require("rule 8", refused, f"{wrong} was accepted and returned {result}")
             outputs = run.drain(battery.outputs_max)
-            require("C14", not outputs, f"{wrong} was refused and caused {outputs}")
+            require("rule 8", not outputs, f"{wrong} was refused and caused {outputs}")
         run.step(each)
     run.fire(ROUNDS)
-    require_same("C14", expected, run.steps, "misuse changed what happens")
+    require_same("rule 8", expected, run.steps, "misuse changed what happens")
 
 
 def check_refusals_are_atomic(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C14: removing the rejected commands from the log does not change the trace."""
+    """Rule 8: removing the rejected commands from the log does not change the trace."""
     run = Run(battery)
     for each, step in zip(log, expected[1:], strict=False):
         if step.refused:
@@ -512,11 +508,11 @@ def check_refusals_are_atomic(battery: Battery, log: Sequence[Call], expected: l
             run.step(each)
     run.fire(ROUNDS)
     accepted = [step for step in expected if not step.refused]
-    require_same("C14", accepted, run.steps, "a refused command changed what happens")
+    require_same("rule 8", accepted, run.steps, "a refused command changed what happens")
 
 
 def check_over_is_over(battery: Battery, log: Sequence[Call], _: list[Step]) -> None:
-    """C17: a stopped state machine has no deadline and ignores inputs, but can be polled."""
+    """Rule 10: a stopped state machine has no deadline and ignores inputs, but can be polled."""
     if battery.ending is None:
         return
     run = Run(battery)
@@ -524,7 +520,7 @@ def check_over_is_over(battery: Battery, log: Sequence[Call], _: list[Step]) -> 
     run.step(attrs.evolve(battery.ending, now=run.clock))
     run.fire(ROUNDS_TO_END)
     require(
-        "C17",
+        "rule 10",
         run.deadline() is None,
         f"{ROUNDS_TO_END} timeouts after {battery.ending}"
         f" there is still a deadline, {run.deadline()}",
@@ -533,20 +529,20 @@ def check_over_is_over(battery: Battery, log: Sequence[Call], _: list[Step]) -> 
     after = [each for each in log if each.method not in battery.revives]
     for each in [*after, call("handle_timeout", now=LATENESS)]:
         step = run.step(attrs.evolve(each, now=run.clock + 1.0))
-        require("C17", not step.outputs, f"after the end {each} caused {step}")
-        require("C17", step.deadline is None, f"after the end {each} armed {step.deadline}")
-        require("C17", run.rng.getstate() == draws, f"after the end {each} drew randomness")
+        require("rule 10", not step.outputs, f"after the end {each} caused {step}")
+        require("rule 10", step.deadline is None, f"after the end {each} armed {step.deadline}")
+        require("rule 10", run.rng.getstate() == draws, f"after the end {each} drew randomness")
     if battery.renders:
         return
     late = Run(battery)
     for each in run.calls:
         late.give(each)
     polled = [*late.steps[0].outputs, *late.drain(battery.outputs_max * len(run.steps))]
-    require_same("C17", all_outputs(run.steps), polled, "after the end outputs were lost")
+    require_same("rule 10", all_outputs(run.steps), polled, "after the end outputs were lost")
 
 
 def check_copies(battery: Battery, log: Sequence[Call], expected: list[Step]) -> None:
-    """C18: a copy with unpolled outputs behaves like the original, and does not affect it."""
+    """Rule 11: a copy with unpolled outputs behaves like the original, and does not affect it."""
     at = len(log) // 2
     original = Run(battery)
     original.replay(log[:at])
@@ -559,7 +555,7 @@ def check_copies(battery: Battery, log: Sequence[Call], expected: list[Step]) ->
         run.replay(log[at + 1 :])
         run.fire(ROUNDS)
         why = "a copy changed the original" if run is original else "a copy behaves differently"
-        require_same("C18", expected, run.steps, why)
+        require_same("rule 11", expected, run.steps, why)
 
 
 RULES = (
@@ -668,10 +664,10 @@ def copies(machine: Machine) -> list[Machine]:
         except TypeError:
             continue
         except Exception as error:
-            raise ContractBroken(f"C18: {name} raised {error!r}") from error
+            raise ContractBroken(f"rule 11: {name} raised {error!r}") from error
         ours, theirs = containers(machine), containers(found[-1])
         shared = sorted({type(ours[key]).__name__ for key in ours.keys() & theirs.keys()})
-        require("C18", not shared, f"after {name}, the copy and the original share {shared}")
+        require("rule 11", not shared, f"after {name}, the copy and the original share {shared}")
     return found
 
 
@@ -736,6 +732,8 @@ def digests_under_hash_seeds(trace: Callable[[], Iterable[object]]) -> dict[str,
 
 
 def assert_same_under_hash_seeds(trace: Callable[[], Iterable[object]]) -> None:
-    """C8 across processes: the trace does not depend on set order, `hash` or `id`."""
+    """Rule 5 across processes: the trace does not depend on set order, `hash` or `id`."""
     digests = digests_under_hash_seeds(trace)
-    require("C8", len(set(digests.values())) == 1, f"PYTHONHASHSEED shows in the trace: {digests}")
+    require(
+        "rule 5", len(set(digests.values())) == 1, f"PYTHONHASHSEED shows in the trace: {digests}"
+    )

@@ -25,7 +25,7 @@ def logs(
 
         inputs: Strategies for single inputs; their `now` is replaced.
         size_max: The maximum length of a log.
-        step_max: The maximum seconds between two inputs. Time occasionally moves backwards (C4).
+        step_max: The maximum seconds between two inputs. Time sometimes moves backwards (rule 4).
     """
     steps = st.one_of(st.just(0.0), st.floats(-1.0, step_max))
     entries = st.tuples(st.one_of(*inputs), steps)

@@ -7,6 +7,7 @@ peers and can be stopped. Each `Broken...` state machine differs from `Beacon` i
 from __future__ import annotations
 
 import random
+import re
 from collections import deque
 from collections.abc import Iterable, Iterator
 
@@ -212,7 +213,7 @@ def test_the_log_of_the_planted_faults_passes_without_a_fault() -> None:
     battery(Beacon).check(LOG)
 
 
-# --- C1
+# --- rule 1
 
 
 class QueryDraws(Beacon):
@@ -260,7 +261,7 @@ class InputWithoutNow(Beacon):
         self.heard.pop(peer, None)
 
 
-# --- C2
+# --- rule 2
 
 
 class PollRearms(Beacon):
@@ -298,7 +299,7 @@ class ForgetsUnpolled(Beacon):
         super().handle_timeout(now)
 
 
-# --- C4 to C7
+# --- rules 3 and 4
 
 
 class NotClamped(Beacon):
@@ -353,7 +354,7 @@ class CatchesUp(Beacon):
             self.outputs.append(PeerLost("everybody"))
 
 
-# --- C8
+# --- rule 5
 
 
 class GlobalRandom(Beacon):
@@ -376,7 +377,7 @@ class CountsItsInstances(Beacon):
         self.next_id = self.instances
 
 
-# --- C13 to C16
+# --- rules 7 to 9, and mutable outputs
 
 
 class DecoderCatchesTooLittle(Beacon):
@@ -444,7 +445,7 @@ class LendsItsBuffer(Beacon):
             self.outputs.append(Send(source, bytearray(data)))
 
 
-# --- C17
+# --- rule 10
 
 
 class NeverEnds(Beacon):
@@ -484,7 +485,7 @@ class LosesItsLastWords(Beacon):
         super().receive(data, source, now)
 
 
-# --- C18
+# --- rule 11
 
 
 class CopiesShallowly(Beacon):
@@ -503,7 +504,7 @@ class CopyLosesOutputs(Beacon):
 
 
 FAULTS: dict[str, tuple[Make, ...]] = {
-    "C1": (
+    "rule 1": (
         QueryDraws,
         QueryCounts,
         QueryChanges,
@@ -512,14 +513,14 @@ FAULTS: dict[str, tuple[Make, ...]] = {
         NowIsKeyword,
         InputWithoutNow,
     ),
-    "C2": (PollRearms, PollDraws, PollRaises, PollDecides, ForgetsUnpolled),
-    "C4": (NotClamped,),
-    "C5": (EarlyFires, EarlyDraws, EarlyBeats, NextTimeoutRearms),
-    "C6": (ExclusiveDeadline, TooFineForABigClock),
-    "C7": (RearmsFromTheDeadline, CatchesUp),
-    "C8": (GlobalRandom, GlobalRandomOnReceive, CountsItsInstances),
-    "C13": (DecoderCatchesTooLittle,),
-    "C14": (
+    "rule 2": (PollRearms, PollDraws, PollRaises, PollDecides, ForgetsUnpolled),
+    "rule 4": (NotClamped,),
+    "rule 3 (early)": (EarlyFires, EarlyDraws, EarlyBeats, NextTimeoutRearms),
+    "rule 3 (due)": (ExclusiveDeadline, TooFineForABigClock),
+    "rule 3 (late)": (RearmsFromTheDeadline, CatchesUp),
+    "rule 5": (GlobalRandom, GlobalRandomOnReceive, CountsItsInstances),
+    "rule 7": (DecoderCatchesTooLittle,),
+    "rule 8": (
         DrawsBeforeItRefuses,
         CountsBeforeItRefuses,
         RearmsBeforeItRefuses,
@@ -528,16 +529,16 @@ FAULTS: dict[str, tuple[Make, ...]] = {
         AcceptsMisuse,
         BreaksAnInvariant,
     ),
-    "C15": (Floods,),
-    "C16": (LendsItsBuffer,),
-    "C17": (
+    "rule 9": (Floods,),
+    "rule 2 (mutable)": (LendsItsBuffer,),
+    "rule 10": (
         NeverEnds,
         AnswersAfterTheEnd,
         RearmsAfterTheEnd,
         DrawsAfterTheEnd,
         LosesItsLastWords,
     ),
-    "C18": (CopiesShallowly, BindsItsQueue, CopyLosesOutputs),
+    "rule 11": (CopiesShallowly, BindsItsQueue, CopyLosesOutputs),
 }
 
 
@@ -546,12 +547,12 @@ FAULTS: dict[str, tuple[Make, ...]] = {
     ("rule", "make"), [(rule, make) for rule, makes in FAULTS.items() for make in makes]
 )
 def test_the_battery_catches_a_planted_fault(rule: str, make: Make) -> None:
-    with pytest.raises(ContractBroken, match=rf"^{rule}: "):
+    with pytest.raises(ContractBroken, match=rf"^{re.escape(rule)}: "):
         battery(make).check(LOG)
 
 
 def test_a_query_that_draws_from_the_machines_rng_is_named() -> None:
-    with pytest.raises(ContractBroken, match=r"^C1: lucky_peer drew randomness"):
+    with pytest.raises(ContractBroken, match=r"^rule 1: lucky_peer drew randomness"):
         battery(QueryDraws).check(LOG)
 
 
@@ -559,7 +560,7 @@ def test_a_query_that_draws_from_the_machines_rng_is_named() -> None:
 
 
 class RendersLate(Beacon):
-    """Joins what is queued for one peer when it is popped ("Batching under C2")."""
+    """Joins what is queued for one peer when it is popped (batching, under rule 2)."""
 
     def poll(self) -> Output | None:
         output = super().poll()
@@ -575,7 +576,7 @@ TWICE = [call("receive", b"ping 1", "a", now=0.1), call("receive", b"ping 1", "a
 def test_late_polls_may_yield_fewer_outputs_if_renders_is_set() -> None:
     Battery(make=RendersLate, queries={"silence": ("a",)}, renders=True).check(TWICE)
 
-    with pytest.raises(ContractBroken, match=r"^C2: "):
+    with pytest.raises(ContractBroken, match=r"^rule 2: "):
         Battery(make=RendersLate, queries={"silence": ("a",)}).check(TWICE)
 
 
@@ -596,7 +597,7 @@ def test_a_command_listed_in_revives_may_restart_the_state_machine() -> None:
 
 
 def test_an_undeclared_exception_violates_the_contract() -> None:
-    with pytest.raises(ContractBroken, match=r"^C14: .*TooManyPeers"):
+    with pytest.raises(ContractBroken, match=r"^rule 8: .*TooManyPeers"):
         Battery(make=Beacon, queries={"silence": ("a",)}).check(LOG)
 
 
@@ -643,7 +644,7 @@ def test_a_machine_without_sets_is_the_same_under_any_hash_seed() -> None:
 @pytest.mark.parametrize("trace", [by_set_order, by_hash])
 def test_the_order_of_a_set_shows_under_another_hash_seed(trace: object) -> None:
     assert callable(trace)
-    with pytest.raises(ContractBroken, match=r"^C8: PYTHONHASHSEED"):
+    with pytest.raises(ContractBroken, match=r"^rule 5: PYTHONHASHSEED"):
         assert_same_under_hash_seeds(trace)
 
 

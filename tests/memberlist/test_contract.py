@@ -265,7 +265,7 @@ def test_no_stream_breaks_an_invariant(chunks: list[bytes], cuts: list[int]) -> 
             a.check_invariants()
 
 
-# --- C14 for each command --------------------------------------------------------------------
+# --- rule 8 for each command -----------------------------------------------------------------
 
 STATES: dict[str, list[Call]] = {
     "running": [],

@@ -331,7 +331,7 @@ def test_nothing_breaks_an_invariant(log: Sequence[Call], elect: bool) -> None:
         server.check_invariants()
 
 
-# --- C14 for each command --------------------------------------------------------------------
+# --- rule 8 for each command -----------------------------------------------------------------
 
 STATES: dict[str, list[Call]] = {
     "following": [call("receive", Heartbeat("a", "b", 1))],

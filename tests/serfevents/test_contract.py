@@ -301,7 +301,7 @@ def test_nothing_breaks_an_invariant(log: Sequence[Call], keyed: bool) -> None:
         drain(a)
 
 
-# --- C14 for each command --------------------------------------------------------------------
+# --- rule 8 for each command -----------------------------------------------------------------
 
 STATES_OF_LIFE: dict[str, list[Call]] = {
     "running": [],

@@ -393,7 +393,7 @@ def test_a_command_after_the_end_is_refused_not_forgotten() -> None:
 
 
 def test_a_command_from_within_an_event_is_carried_out() -> None:
-    """Contract C3: any input is legal while an output is handled; here on the owning thread."""
+    """The contract's rule 2: an input may be given while an output is handled."""
     answers: list[int] = []
     driver: threads_driver.Driver[Toy]
 
