@@ -70,7 +70,8 @@ def test_a_class_begins_with_its_main_members_and_omits_only_internal_ones(path)
     assert shown[: len(first)] == first
     assert shown[len(shown) - len(last) :] == last
     assert all(hasattr(value, each) for each in last)
-    assert set(reference.methods(module, value)) - set(shown) == set(internal)
+    assert set(reference.methods(module, value)) - set(shown) <= set(internal)
+    assert not set(shown) & set(internal)
 
 
 def test_a_guide_links_each_public_name_once_in_a_section():

@@ -10,7 +10,7 @@ nav:
   - Overview: index.md
   - The toolkit:
       - tutorial/toolkit.md
-      - how-to/asyncio*
+      - how-to/asyncio-service.md
       - how-to/simulators.md
       - examples/index.md
       - concepts/architecture.md

@@ -22,7 +22,7 @@ MODULES = {
     "raft.statemachine": "Application InlineStateMachine RequestCompleted RequestFailed FailureCode"
     " Settings MemoryStorage ReplicatedStateMachine Applier",
     "raft.discovery": "Discovery server_id server_name",
-    "raft.sessions": "ClientSession",
+    "raft.sessions": "RemoteClient Attempt CommandFinished CommandFailed encode_reply",
     "raft.testing": "Cluster Birth Chaos STORAGE_CHECKS check_crashes InvariantBroken",
     "raft.testing.strategies": "play scenarios calls Call",
     "raft.groups": "Groups Replica GroupOutput",
@@ -53,6 +53,7 @@ MODULES = {
     "vivaldi": "Client Config Coordinate",
     "vivaldi.testing": "Simulation",
     "vivaldi.measured": "",
+    "shoal.drivers": "RaftDriver RequestError ServerStatus",
     "shoal.drivers.asyncio_driver": "Driver",
     "shoal.drivers.selectors_driver": "",
     "shoal.drivers.threads_driver": "",
@@ -86,6 +87,8 @@ FIRST = {
     "raft.statemachine.InlineStateMachine": _SERVER,
     "raft.statemachine.ReplicatedStateMachine": f"{_SERVER} poll handle_timeout persisted finished",
     "raft.statemachine.Applier": "run status backup backup_chunks application time check",
+    "shoal.drivers.RaftDriver": "receive discover ready submit query read watch execute backup"
+    " leader status why_not_ready metrics",
     "raft.Raft": "bootstrap receive poll persisted next_timeout handle_timeout propose read compact"
     " change transfer step_down role leader configuration status stats",
     "raft.groups.Groups": "create receive pump next_timeout leader move drop",
@@ -106,6 +109,7 @@ FIRST = {
 
 _SERVER_HOOKS = (
     "may_promote update set_digest_interval report_digest note_change abandon propose_internal"
+    " is_managed"
 )
 
 #: Members that only Shoal itself calls. The reference omits them.
@@ -149,7 +153,7 @@ SHADOWED = {
 #: The runtime's classes that programs construct, apart from records and exceptions. Shoal creates
 #: the instances of all others, so the reference omits their constructors.
 CONSTRUCTED = (
-    *("Node", "Member", "SerfAgent", "Driver", "Directory", "LogDirectory"),
+    *("Node", "Member", "SerfAgent", "RaftDriver", "Driver", "Directory", "LogDirectory"),
     *("Distribution", "Recorder", "SerfSnapshot"),
 )
 
@@ -224,7 +228,8 @@ def members(path: str, value: type) -> list[str]:
         if base.__module__.partition(".")[0] in PACKAGES:
             found += [*vars(base), *inspect.get_annotations(base)]
             found += _ASSIGNED.findall(inspect.getsource(base))
-    first, last = FIRST.get(path, "").split(), LAST.get(path, "").split()
+    first = FIRST.get(path, "").split()
+    last = [name for name in ("check_invariants", *LAST.get(path, "").split()) if name in found]
     omitted = [*INTERNAL.get(path, "").split(), *(PLUMBING if ".testing." in path else ())]
     ordered = [name for name in (*first, *found) if name in found and name not in last] + last
     return [name for name in dict.fromkeys(ordered) if name[0] != "_" and name not in omitted]
@@ -281,7 +286,14 @@ def contents() -> dict[str, tuple[str, list[str]]]:
 
 
 def title(page: str) -> str:
-    return RUNTIME[page][0] if page in RUNTIME else IMPORTED_AS.get(page, page)
+    """Return a page's name in the navigation, without the package that its section names."""
+    if page in RUNTIME:
+        return RUNTIME[page][0]
+    if page == "shoal.drivers":
+        return "RaftDriver"
+    if page.startswith("shoal."):
+        return IMPORTED_AS.get(page, page).removeprefix("shoal.drivers.")
+    return page.partition(".")[2] or page
 
 
 def _directive(path: str, **options: object) -> str:
@@ -305,7 +317,7 @@ def render(page: str) -> str:
         own["merge_init_into_class"] = not has_internal_constructor(name, values[name])
         own["show_bases"] = not has_internal_base(values[name])
         if path in FIRST:
-            own["members"] = members(path, values[name])
+            own |= {"members": members(path, values[name]), "group_by_category": False}
         target = f"{path}.{name}" if SHADOWED.get(module) == name else path
         parts.append(_directive(target, **options, **own))
     return "\n".join(parts)
