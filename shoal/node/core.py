@@ -2,6 +2,10 @@
 
 Applications use `shoal.Node`. The core assembles, starts and stops a node's parts. `NodeMachine`
 makes all decisions about the cluster.
+
+The parts are `NodeSettings` (the validated arguments), `NodePlatform` (sockets, disks and threads,
+which the simulator replaces), `NodeApplication` (the replica's class and the hooks, which the
+compatible servers supply) and `Server` (the log, listener, store and objects; absent on a client).
 """
 
 from __future__ import annotations
