@@ -60,6 +60,8 @@ class ClientSession(NoShallowCopy):
         self.id = id
         self._outstanding_max = outstanding_max
         self._next = 1
+        # The lowest serial number without a response; `_next` if no command is in flight.
+        self._acknowledged = 1
         # Payloads by serial, in the order of serials.
         self._outstanding: dict[int, bytes] = {}
 
@@ -110,15 +112,10 @@ class ClientSession(NoShallowCopy):
         """
         if not 1 <= serial < self._next:
             raise ValueError(f"session {self.id} has not issued the serial number {serial}")
-        self._outstanding.pop(serial, None)
-
-    @property
-    def _acknowledged(self) -> int:
-        """The lowest serial number whose response has not arrived.
-
-        If no command is in flight, the value is the next unused serial number.
-        """
-        return next(iter(self._outstanding), self._next)
+        outstanding = self._outstanding
+        outstanding.pop(serial, None)
+        while self._acknowledged not in outstanding and self._acknowledged < self._next:
+            self._acknowledged += 1
 
 
 Session = ClientSession  # the name before version 0.4

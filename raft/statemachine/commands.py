@@ -91,7 +91,8 @@ class Commands:
         command = self.pending[number] = _Command(number, payload, context, now + timeout)
         if self._queued or not self._try_send(command, now):
             self._queued[number] = command
-            self.send(now)
+            if self._session is None:  # Otherwise, whatever makes room sends the queue.
+                self.send(now)
 
     def send(self, now: float) -> None:
         """Send queued commands to the leader, up to the session's limit on commands in flight.
