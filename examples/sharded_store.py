@@ -224,7 +224,7 @@ class Host:
     async def tend(self, group: str) -> None:
         """Take a range's next step. Each step can be repeated, so a crash needs no recovery."""
         with suppress(KeyError, RaftError):  # The replica was removed, or is overloaded.
-            state, hosts = self.groups[group].applier.application, self.groups.hosts(group)
+            state, hosts = self.groups[group].application, self.groups.hosts(group)
             if state.handover:
                 upper, first_hosts, data, version = state.handover
                 if self.member.name in first_hosts:

@@ -20,7 +20,8 @@ PACKAGES = ("shoal", "memberlist", "serfevents", "vivaldi", "raft", "kvstore")
 #: The public modules, each with the names that come first on its page.
 MODULES = {
     "raft.statemachine": "Application InlineStateMachine RequestCompleted RequestFailed FailureCode"
-    " Settings MemoryStorage ReplicatedStateMachine Applier",
+    " Settings MemoryStorage SupportsQuery SupportsDigest SupportsVersions SupportsTime"
+    " SupportsDeadlines SupportsCheckpoints ReplicatedStateMachine Applier",
     "raft.discovery": "Discovery server_id server_name",
     "raft.sessions": "RemoteClient Attempt CommandFinished CommandFailed encode_reply",
     "raft.testing": "Cluster Birth Chaos STORAGE_CHECKS check_crashes InvariantBroken",
