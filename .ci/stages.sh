@@ -141,7 +141,10 @@ stage_chaos() { "$python" -m tests.simulation.raft_chaos --steps 1000000; }
 
 stage_group_chaos() { $pytest tests/simulation/test_group_chaos.py --seeds 200; }
 
-stage_toolkit() { $pytest tests/simulation/test_toolkit.py --seeds 200; }
+stage_toolkit() {
+  $pytest tests/simulation/test_toolkit.py --seeds 200
+  $pytest tests/simulation/test_operations.py --seeds 1000
+}
 
 stage_fuzz() { "$python" -m tests.fuzz all 30 --jobs 2 --seed "${SHOAL_FUZZ_SEED:-1}"; }
 
