@@ -149,6 +149,14 @@ def test_a_test_sees_how_each_call_ended(s):
         assert re.search(line, history.timeline)
 
 
+def test_a_call_may_return_something_other_than_a_request_number():
+    steps = [consensus.Call("leader", "propose_many", ([b"a", b"b"],))]
+
+    (asked,) = consensus.play(steps, raft.testing.Cluster(seed=1), heals=False)
+
+    assert asked.indeterminate
+
+
 @both
 def test_a_long_timeline_keeps_its_end(s):
     steps = [s.Overlap(99), *(s.Call("n1", "ask", (number,)) for number in range(80))]

@@ -18,7 +18,7 @@ True
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
 from typing import Any, ClassVar, Protocol
 
@@ -398,8 +398,8 @@ class Run:
     An event with the attributes `request` and either `answer` or `result` is a response. It
     matches a call if both are on the same node and the response's `request` equals the request
     number that the call returned. An event with `request` and `indeterminate` is a failure. A call
-    that returns None gets no response. Responses are read from `cluster.trace`, so do not create
-    the cluster with `trace=False`.
+    that returns no request number gets no response. Responses are read from `cluster.trace`, so do
+    not create the cluster with `trace=False`.
 
     Args:
         cluster: A simulated cluster whose nodes have been started.
@@ -470,10 +470,10 @@ class Run:
         elif isinstance(step, StartClient):
             self._tasks.append(task := Task(cluster, asked, self._call_for_client, self.hear))
             task.advance()
-        elif number is not None:
+        elif isinstance(number, Hashable) and not isinstance(number, bool | None):
             self._waiting[name, number] = asked
         elif by_client:
-            asked.returned = cluster.now
+            asked.returned, asked.answer = cluster.now, number
         return asked
 
     def _call_for_client(self, name: str, method: str, args: tuple[Any, ...]) -> Asked:

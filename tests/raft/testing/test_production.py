@@ -147,6 +147,13 @@ def test_a_server_crashes_at_the_chosen_write():
     assert "n2" not in cluster.machines
 
 
+@pytest.mark.slow
+def test_a_heartbeat_in_flight_does_not_fail_the_check_of_quiescence():
+    for offset in range(10):
+        cluster = Cluster(seed=1, config=Config(quiescence=True), latency=(0.001, 0.03))
+        play([Wait(offset / 100)], cluster)
+
+
 def test_the_first_step_may_precede_the_election():
     (asked,) = play([Start(wait=False), ADD], Cluster(Total, seed=1))
 
