@@ -72,7 +72,7 @@ def parse_announcement(text: str | bytes, liveness: Liveness = Liveness.ALIVE) -
         )
     except ValueError:
         return None
-    return peer if peer.name and (peer.cluster or peer.stage is Stage.NEW) else None
+    return peer if peer.name != id_ and (peer.cluster or peer.stage is Stage.NEW) else None
 
 
 def server_name(server: str) -> str:
