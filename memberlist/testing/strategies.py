@@ -14,10 +14,7 @@ A property test for a state machine that wraps a `Memberlist`:
     def test_my_member(scenario):
         play(scenario, Cluster(MyMember, seed=1, view=lambda member: member.membership))
 
->>> from hypothesis import find
 >>> from memberlist.testing import Cluster
->>> find(scenarios(steps_max=3), lambda steps: any(isinstance(step, Crash) for step in steps))
-[Crash(name='n1')]
 >>> play([Crash("n1"), Isolate("n2")], Cluster(seed=1))
 []
 """

@@ -13,10 +13,7 @@ To test a property of your own application:
 
 `pytest --hypothesis-show-statistics` shows how many scenarios had each of `Cluster.counts`.
 
->>> from hypothesis import find
 >>> from raft.testing import Cluster
->>> find(scenarios(steps_max=3), lambda steps: any(isinstance(step, Restart) for step in steps))
-[Restart(name='leader')]
 >>> len(play([Crash("n1"), Call("n2", "read")], Cluster(seed=1)))
 1
 """

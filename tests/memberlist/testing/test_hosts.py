@@ -263,5 +263,5 @@ def test_the_statistics_show_that_scenarios_reach_every_kind_of_fault(monkeypatc
 
     run()
 
-    assert len(counts) == 9
+    assert len(counts) == 10
     assert min(counts.values()) >= 10

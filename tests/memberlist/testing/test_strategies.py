@@ -31,6 +31,7 @@ from memberlist.testing.strategies import (
     Throttle,
     Wait,
     calls,
+    fast_settings,
     play,
     scenarios,
 )
@@ -136,7 +137,7 @@ def test_a_member_that_never_comes_back_is_found_in_few_steps() -> None:
     found = find(
         scenarios(members=2, steps_max=20),
         fails,
-        settings=settings(FEW, max_examples=200),
+        settings=fast_settings(max_examples=200, database=None),
         random=Random(1),
     )
 

@@ -32,6 +32,7 @@ from raft.testing.strategies import (
     Throttle,
     Wait,
     calls,
+    fast_settings,
     play,
     proposals,
     scenarios,
@@ -62,11 +63,11 @@ def test_an_incomplete_snapshot_is_detected_and_shrinks_to_a_few_steps() -> None
     found = find(
         scenarios(*USES, steps_max=20),
         fails,
-        settings=settings(FEW, max_examples=400),
+        settings=fast_settings(max_examples=400, database=None),
         random=Random(1),
     )
 
-    assert len(found) <= 6
+    assert len(found) <= 6, found
     kinds = {type(step) for step in found}
     assert Propose in kinds
     assert kinds & {Compact, SendSnapshot}
