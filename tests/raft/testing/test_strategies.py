@@ -67,7 +67,8 @@ def test_an_incomplete_snapshot_is_detected_and_shrinks_to_a_few_steps() -> None
         random=Random(1),
     )
 
-    assert len(found) <= 6, found
+    assert len(found) <= 10, found
+    assert not any(fails(found[:at] + found[at + 1 :]) for at in range(len(found)))
     kinds = {type(step) for step in found}
     assert Propose in kinds
     assert kinds & {Compact, SendSnapshot}
