@@ -209,6 +209,8 @@ def test_a_client_returns_or_fails(s):
 
     assert [each.answer for each in history] == [[1, 2], None, None, None, (None, 2)]
     assert [each.indeterminate for each in history] == [False, False, True, True, False]
+    assert (history[0].call, history[0].client) == (s.Call("n1", "asks", (1, 2)), steps[0])
+    assert "n1: client asks(1, 2) returned [1, 2]" in history.timeline
     assert repr(steps[0]) == "StartClient('n1', asks, (1, 2))"
 
 
@@ -306,18 +308,24 @@ def test_generated_faults_last_from_milliseconds_to_the_longest_duration(s):
 
 @both
 @pytest.mark.slow
-@pytest.mark.parametrize("fault", ["Crash", "Pause", "Isolate", "Cut"])
-def test_calls_surround_a_fault_of_five_minutes(s, fault):
-    def matches(scenario):
-        kinds = [
+def test_calls_surround_a_fault_of_five_minutes(s, monkeypatch):
+    # With only the longest duration, about 75 scenarios suffice, whatever the seed.
+    monkeypatch.setattr(s, "_durations", st.just)
+    missing = {"Crash": "Restart", "Pause": "Resume", "Isolate": "Heal", "Cut": "Heal"}
+
+    def completes_the_kinds(scenario):
+        kinds = " ".join(
             "Long" if isinstance(step, s.Wait) and step.seconds > 300 else type(step).__name__
             for step in scenario
-        ]
-        pattern = rf"Call ({fault} )+(Call )+Long (Call )+.*(Restart|Resume|Heal) .*Call"
-        return re.search(pattern, " ".join(kinds))
+        )
+        for fault, repair in list(missing.items()):
+            if re.search(rf"Call ({fault} )+(Call )+Long (Call )+.*{repair} .*Call", kinds):
+                del missing[fault]
+        return not missing
 
-    limits = settings(max_examples=1500, database=None, phases=[Phase.generate])
-    assert find(s.scenarios(s.calls("ask")), matches, settings=limits, random=Random(1))
+    limits = settings(max_examples=500, database=None, phases=[Phase.generate])
+    find(s.scenarios(s.calls("ask")), completes_the_kinds, settings=limits, random=Random(1))
+    assert not missing
 
 
 @both

@@ -352,18 +352,20 @@ class Asked:
     checker.
 
     Attributes:
-        call: The `Call` or `StartClient` step.
+        call: The `Call` step, or a `Call` with the node, function name and arguments of `client`.
         called: The virtual time of the call.
         returned: The virtual time of the response; None if no response has arrived.
         answer: The response.
         failure: Why the call ended without a response; None if it has one or is still pending.
+        client: The `StartClient` step; None for a `Call` step.
     """
 
-    call: Any
+    call: Call
     called: float
     returned: float | None = None
     answer: Any = None
     failure: CallFailed | None = field(default=None, eq=False, kw_only=True)
+    client: StartClient | None = field(default=None, kw_only=True)
 
     @property
     def indeterminate(self) -> bool:
@@ -453,7 +455,10 @@ class Run:
 
     def _ask(self, step: Call | StartClient, *, by_client: bool = False) -> Asked:
         cluster, name = self.cluster, step.name
-        asked = Asked(step, cluster.now)
+        if isinstance(step, StartClient):
+            asked = Asked(Call(name, step.method, step.args), cluster.now, client=step)
+        else:
+            asked = Asked(step, cluster.now)
         self._log.append((cluster.now, asked))
         is_running = name in cluster.machines and not cluster.is_paused(name)
         try:
@@ -555,7 +560,7 @@ def _line(item: Step | Asked | str) -> str:
     else:
         outcome = "got no response"
     arguments = ", ".join(map(repr, call.args))[:_WIDTH]
-    kind = "client " if isinstance(call, StartClient) else ""
+    kind = "client " if item.client else ""
     return f"{call.name}: {kind}{call.method}({arguments}) {outcome}"
 
 

@@ -103,7 +103,7 @@ class Task:
         call: Callable[[str, str, tuple[Any, ...]], Any],
         hear: Callable[[], None],
     ) -> None:
-        step = self._step = outcome.call
+        step = self._step = outcome.client
         self._cluster, self._outcome, self._call, self._hear = cluster, outcome, call, hear
         self._process = cluster.machines[step.name]
         self._calls: list[Any] = []
