@@ -69,9 +69,10 @@ def test_a_running_client_follows_a_name_to_its_new_address(tmp_path):
 
 FORK = """
 import asyncio, multiprocessing, sys
+from contextlib import AsyncExitStack
 import shoal
 
-url, is_open = sys.argv[1], sys.argv[2] == "open"
+url, state = sys.argv[1:]
 
 async def work():
     try:
@@ -89,9 +90,15 @@ def start():
     return children
 
 async def main():
-    async with shoal.connect(url) as store, store.lock("parent", ttl=30):
+    async with shoal.connect(url) as store, AsyncExitStack() as stack:
+        if state != "idle":
+            await stack.enter_async_context(store.lock("parent", ttl=30))
+            changes = await stack.enter_async_context(store.watch("key"))
+            for _ in range(2):  # the second change arrives on the watch stream
+                await store.put("key", b"1")
+                await anext(changes)
         await store.get("key")
-        children = start() if is_open else []
+        children = [] if state == "closed" else start()
         async with asyncio.timeout(60):
             while any(child.is_alive() for child in children):
                 await store.get("key")
@@ -113,14 +120,14 @@ def fork(etcd, state, setup=""):
 def test_a_forked_child_connects_and_its_parent_keeps_working(etcd):
     version = tuple(map(int, pytest.importorskip("grpc").__version__.split(".")[:2]))
 
-    assert fork(etcd, "open") == (0 if version >= (1, 81) else 3)
+    assert fork(etcd, "busy") == (0 if version >= (1, 81) else 3)
 
 
-@pytest.mark.parametrize(("state", "code"), [("open", 3), ("closed", 0)])
-def test_an_old_grpcio_refuses_only_after_inheriting_a_channel(etcd, state, code):
+@pytest.mark.parametrize(("state", "code"), [("busy", 3), ("idle", 0), ("closed", 0)])
+def test_an_old_grpcio_refuses_only_after_inheriting_a_busy_channel(etcd, state, code):
     assert fork(etcd, state, "import grpc; grpc.__version__ = '1.80.0'") == code
 
 
-@pytest.mark.parametrize("state", ["open", "closed"])
+@pytest.mark.parametrize("state", ["idle", "closed"])
 def test_a_child_is_refused_if_grpcs_fork_support_is_disabled(etcd, state):
     assert fork(etcd, state, "import os; os.environ['GRPC_ENABLE_FORK_SUPPORT'] = 'false'") == 3
