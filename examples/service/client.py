@@ -37,7 +37,8 @@ class Client:
         return kv.decode_result((await asyncio.shield(future)).result())
 
     async def aclose(self) -> None:
-        self._timer.cancel()
+        self._client.handle_timeout(self._loop.time() + 3600)  # fails the pending commands
+        self._pump()
         for post in self._posts:
             post.cancel()
         await self.http.close()

@@ -110,7 +110,7 @@ class RemoteClient(NoShallowCopy):
     and replies, but must not retry by itself. Concurrent commands are executed in any order.
 
     Args:
-        servers: The servers' IDs or, with `raft.discovery`, their names. The collection is read for
+        servers: All servers' IDs or, with `raft.discovery`, their names. The collection is read for
             each attempt, so it may be a `dict` of addresses that you keep up to date.
         rng: Chooses the first server, and the jitter of retries.
         request_timeout: Seconds after which a command fails.
@@ -333,9 +333,10 @@ class RemoteClient(NoShallowCopy):
         self._last_failure = f"{self._server}: {reason}"
         # Under discovery, an ID is a name, a dot and a suffix.
         names = () if leader is None else (leader, leader.rpartition(".")[0])
-        self._server = (
-            next((name for name in names if name in self._servers), None) or self._rotate()
-        )
+        listed = next((name for name in names if name in self._servers), None)
+        if names and listed is None:
+            self._last_failure = f"the leader {leader!r} is not among the client's servers"
+        self._server = listed or self._rotate()
         self._is_confirmed = False
         delay = _BACKOFF[min(self._failures, len(_BACKOFF) - 1)]
         self._due = self._now + delay * self._rng.uniform(0.5, 1.0)

@@ -99,8 +99,10 @@ class SupportsVersions(Protocol):
     supported_versions: tuple[int, int]
 
 
-class SupportsUpgrade(SupportsVersions, Protocol):
+class SupportsUpgrade(Protocol):
     """An application that migrates its state when a version is activated."""
+
+    supported_versions: tuple[int, int]
 
     def upgrade(self, version: int) -> None:
         """Migrate the state to `version`. This is called once for each version, in order."""
@@ -120,8 +122,10 @@ class SupportsTime(Protocol):
     time_from_version: int
 
 
-class SupportsDeadlines(SupportsTime, Protocol):
+class SupportsDeadlines(Protocol):
     """An application with timeouts, such as leases."""
+
+    time_from_version: int
 
     def next_deadline(self, *args: Any, **kwargs: Any) -> float | None:
         """Return when `expire` is due, or None. It must depend only on the replicated state."""
@@ -159,11 +163,11 @@ class SupportsCheckpoints(Protocol):
         """Return the last committed checkpoint, or None."""
 
 
-class SupportsIncrements(SupportsCheckpoints, Protocol):
+class SupportsIncrements(Protocol):
     """A durable application whose cost per commit does not depend on the number of idle clients.
 
-    `load_checkpoint` must return the last value of `save_checkpoint`, concatenated with the later
-    increments in order.
+    It also implements `SupportsCheckpoints`. `load_checkpoint` must return the last value of
+    `save_checkpoint`, concatenated with the later increments in order.
     """
 
     def append_checkpoint(self, increment: bytes, /, *args: Any, **kwargs: Any) -> None:

@@ -3,6 +3,7 @@
 | module | purpose |
 |---|---|
 | driver.py | the public class: arguments, requests, startup and shutdown |
+| checks.py | refuses arguments that would fail silently |
 | runner.py | passes inputs to the state machine, and performs its outputs |
 | workers.py | the threads for the storage and for the application |
 | watches.py | follows `kvstore.Watches` across threads |

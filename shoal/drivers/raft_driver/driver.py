@@ -6,13 +6,13 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
-from inspect import iscoroutinefunction
 from logging import ERROR, INFO
 from random import Random
 from threading import get_ident
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
 
 from raft import Config, Configuration, ProposalDropped, Stored
+from raft.arguments import check_type
 from raft.discovery import Announce, Discovery, server_id
 from raft.raft import DEFAULT_CONFIG
 from raft.sessions import encode_reply
@@ -24,14 +24,29 @@ from raft.statemachine import (
     RequestCompleted,
     Settings,
 )
+from raft.statemachine.backups import read_backup
 from raft.statemachine.draining import LoadableStorage, load
 from raft.statemachine.initial import first_configuration
 from raft.statemachine.settings import DEFAULT_SETTINGS
 from raft.stored import NOTHING_STORED
+from shoal.drivers.raft_driver.checks import (
+    check_announcements,
+    check_application,
+    check_functions,
+    check_not_coroutine,
+    mark_used,
+)
 from shoal.drivers.raft_driver.errors import RequestError
 from shoal.drivers.raft_driver.log_messages import ServerLog
-from shoal.drivers.raft_driver.runner import Call, Runner, check_not_coroutine, not_a_plain_function
-from shoal.drivers.raft_driver.status import ServerStatus, families, stalls, status_of
+from shoal.drivers.raft_driver.runner import Call, Runner
+from shoal.drivers.raft_driver.status import (
+    ServerStatus,
+    families,
+    is_stalled,
+    own_problems,
+    status_of,
+    unreported_problems,
+)
 from shoal.drivers.raft_driver.watches import WatchHub
 from shoal.metrics.families import render
 
@@ -52,7 +67,8 @@ class RaftDriver(Generic[_A]):
     The server runs inside `async with`. Leaving the block hands over the leadership, waits up to an
     election timeout for the pending requests, fails the rest, and closes the storage. An exception
     from the application, the storage or a callback stops the server and cancels the block, which
-    then raises that exception.
+    then raises that exception. The block raises `TimeoutError` if a call of either keeps it from
+    ending for `Settings.request_timeout`.
 
     The application and the storage each run on a thread of their own. They delay the event loop and
     the heartbeats only while one call holds the GIL, as `pickle.dumps` of a large state does. Call
@@ -77,14 +93,16 @@ class RaftDriver(Generic[_A]):
         name: Unique in the cluster, and the same at every start.
         storage: The durable log, such as a `shoal.disk.LogDirectory`.
         send: Called with a server's name and a message for that server's `receive`. It must not
-            block, and may lose the message. An `OSError` counts as a loss.
+            block, and may lose the message. An `OSError` or `asyncio.QueueFull` counts as a
+            loss.
         expect: Turns on `raft.discovery`: the number of servers that form a cluster, or 0 to only
             join one. Pass the servers' announcements to `discover`.
         announce: With `expect`, called with this server's announcement whenever it changes.
         initial: Without discovery, the names of a new cluster's voters. Omit it for a server that
-            `add_server` adds. A server that has lost its disk then needs a new name.
+            `add_server` adds. A server that has lost its disk needs a new name and no `initial`,
+            or it may start a second cluster.
         backup: Returns the `backup` from which a new cluster starts. Pass it to all first servers.
-            A server that restarts, or joins a cluster, does not call it.
+            A server that restarts, or that discovery adds to a cluster, does not call it.
         config: The settings of Raft.
         settings: The snapshot policy, timeouts and limits.
         on_event: Called on the loop with each event, such as `raft.LeaderChanged`.
@@ -108,7 +126,7 @@ class RaftDriver(Generic[_A]):
         settings: Settings = DEFAULT_SETTINGS,
         on_event: Callable[[Any], object] | None = None,
     ) -> None:
-        _check_functions(send=send, announce=announce, backup=backup, on_event=on_event)
+        check_functions(send=send, announce=announce, backup=backup, on_event=on_event)
         if storage is None or send is None:
             raise TypeError("`storage` and `send` are required; a test can use a `MemoryStorage`")
         self._initial = members = first_configuration(initial)
@@ -120,6 +138,7 @@ class RaftDriver(Generic[_A]):
             raise ValueError(f"`initial` lacks {name!r}: omit it for a server that joins later")
         if backup is not None and expect is None and not members.members:
             raise ValueError("`backup` starts a new cluster, so it needs `expect` or `initial`")
+        check_type(settings, Settings, "settings")
         self.name = name
         self._application, self._storage, self._send = application, storage, send
         self._expect, self._announce, self._backup = expect, announce, backup
@@ -149,9 +168,10 @@ class RaftDriver(Generic[_A]):
             applier = await runner.call(runner.worker, partial(self._new_applier, stored))
             machine, discovery = await runner.call(runner.disk, partial(self._build, id_, applier))
         except BaseException:
-            await runner.close()
+            await runner.close(self._settings.request_timeout)
             raise
         runner.discover(*self._announcements)
+        mark_used(self._application)
         runner.start(machine, applier, discovery)
         self._owner, self._is_open = asyncio.current_task(), True
         self._supervisor = self._loop.create_task(self._supervise(runner))
@@ -169,6 +189,7 @@ class RaftDriver(Generic[_A]):
 
     def _new_applier(self, stored: Stored) -> Applier[_A]:
         files = getattr(self._storage, "snapshots", None) if stored.streaming else None
+        check_application(self._application)
         applier = Applier(self._application, files)
         applier.check(stored)
         return applier
@@ -195,7 +216,10 @@ class RaftDriver(Generic[_A]):
     def _backup_chunks(self) -> Iterator[bytes]:
         assert self._backup is not None
         data = self._backup()
-        yield from [data] if isinstance(data, bytes) else data
+        chunks = [data] if isinstance(data, bytes) else list(data)
+        if read_backup(iter(chunks))[0] is None:
+            raise ValueError("`backup` did not return the result of a server's `backup`")
+        yield from chunks
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """Stop the server. The transport must still be open, for the handover."""
@@ -215,7 +239,7 @@ class RaftDriver(Generic[_A]):
             runner.stop()
             if self._hub is not None:
                 self._hub.stop()
-        await runner.close()
+        await runner.close(self._settings.request_timeout)
         if runner.failure is not None:
             if isinstance(error, asyncio.CancelledError) and runner.failure.__context__ is None:
                 runner.failure.__suppress_context__ = True
@@ -258,7 +282,8 @@ class RaftDriver(Generic[_A]):
                     self._log.recurring("ready", f"not ready: {reason}", now)
             else:
                 good_at = now
-            self._log.problems(stalls(runner))
+            self._log.problems(unreported_problems(runner))
+            runner.expire_reads()
             if self._caught_up_at != runner.restores and (probe is None or probe.done()):
                 probe = self._probe(runner)
             await asyncio.sleep(config.heartbeat_interval if reason else config.election_timeout)
@@ -303,7 +328,7 @@ class RaftDriver(Generic[_A]):
             raise ValueError("discovery is off: pass `expect` and `announce`")
         if self._runner is not None and get_ident() != self._thread:
             raise _wrong_thread()
-        self._announcements = _announcements(alive), _announcements(left)
+        self._announcements = check_announcements(alive), check_announcements(left)
         if self._runner is not None:
             self._runner.discover(*self._announcements)
 
@@ -318,6 +343,9 @@ class RaftDriver(Generic[_A]):
             RequestError: The server has stopped, halted or diverged, or is a witness.
         """
         while self.why_not_ready():
+            if self._runner is not None and not (self._runner.is_stopped or self._supervisor):
+                await asyncio.sleep(0.01)  # Another task is entering the block.
+                continue
             runner = self._open()
             raft = runner.machine.raft
             if runner.machine.problem or raft.id in raft.configuration.witnesses:
@@ -350,13 +378,20 @@ class RaftDriver(Generic[_A]):
             stale: Read this server's state as it is, without a quorum. By default, the read is
                 linearizable.
         """
-        _check_functions(function=function)
+        check_functions(function=function)
         return await self._read(partial(function, self._application), stale=stale)
 
-    async def _read(self, function: Callable[[], _T], *, stale: bool) -> _T:
+    async def _read(
+        self, function: Callable[[], _T], *, stale: bool, allows_halted: bool = False
+    ) -> _T:
         runner = self._open()
         if stale:
-            return await runner.call(runner.worker, function)
+            if problem := runner.machine.problem:
+                is_halted = runner.applier.halted is not None
+                if not (is_halted and allows_halted):
+                    code = FailureCode.HALTED if is_halted else FailureCode.DIVERGED
+                    raise RequestError(problem, code)
+            return await runner.read_stale(function)
         return await runner.request(Call(function), runner.machine.query, b"")  # type: ignore[no-any-return]
 
     def watch(self, spec: WatchSpec) -> AbstractAsyncContextManager[AsyncIterator[WatchBatch]]:
@@ -385,6 +420,9 @@ class RaftDriver(Generic[_A]):
             result = await runner.request(future, runner.machine.execute, request)
             outcome = RequestCompleted(0, result)
         except RequestError as error:
+            # Only the leader serves remote clients, so its application must not hold them up.
+            if error.code is FailureCode.TIMEOUT and is_stalled(runner, runner.worker):
+                runner.step_down()
             outcome = error.__cause__ if isinstance(error.__cause__, ProposalDropped) else error
         return encode_reply(request, outcome, self.leader)
 
@@ -401,7 +439,7 @@ class RaftDriver(Generic[_A]):
             RequestError: No quorum has confirmed that this server is up to date.
             ValueError: The server has no state yet.
         """
-        return await self._read(self._open().applier.backup, stale=local)
+        return await self._read(self._open().applier.backup, stale=local, allows_halted=True)
 
     async def add_server(self, name: str) -> None:
         """Add a running server as a learner, and return once it is a voter.
@@ -471,6 +509,7 @@ class RaftDriver(Generic[_A]):
         how = "discovery" if is_discovered else "`initial`, or `add_server` on a member"
         for is_missing, reason in (
             (runner.machine.problem, runner.machine.problem),
+            *((True, problem) for problem in own_problems(runner)),
             (raft.id not in members.members, f"this server has not joined a cluster through {how}"),
             (raft.leader is None, "no leader is known"),
             (self._caught_up_at != runner.restores, "the application has not caught up"),
@@ -494,24 +533,6 @@ class RaftDriver(Generic[_A]):
         if get_ident() != self._thread:
             raise _wrong_thread()
         return self._runner
-
-
-def _check_functions(**functions: object) -> None:
-    for name, function in functions.items():
-        if function is not None and not callable(function):
-            raise TypeError(f"`{name}` must be a function, not {type(function).__name__}")
-        if iscoroutinefunction(function):
-            raise not_a_plain_function(name)
-
-
-def _announcements(texts: Iterable[str | bytes | None]) -> list[str | bytes]:
-    if isinstance(texts, (str, bytes, dict)):
-        raise TypeError(f"pass a list of announcements, not {type(texts).__name__}")
-    found = [text for text in texts if text]
-    for text in found:
-        if not isinstance(text, (str, bytes)):
-            raise TypeError(f"an announcement must be str or bytes, not {type(text).__name__}")
-    return found
 
 
 def _wrong_thread() -> RuntimeError:

@@ -7,11 +7,11 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from inspect import iscoroutine
 from math import inf
 from typing import Any, Final, TypeVar
 
 from raft import (
+    ConfigurationChanged,
     Persist,
     ProposalDropped,
     RaftError,
@@ -33,6 +33,7 @@ from raft.statemachine import (
     TakeSnapshot,
     Task,
 )
+from shoal.drivers.raft_driver.checks import check_not_coroutine
 from shoal.drivers.raft_driver.errors import RequestError, refusal
 from shoal.drivers.raft_driver.workers import Mailbox, Worker
 from shoal.metrics.recording import Distribution
@@ -41,6 +42,7 @@ _T = TypeVar("_T")
 
 #: Messages that may wait while the state machine is on the disk thread. Later ones are dropped.
 _DEFERRED_MAX: Final = 256
+REMOVED: Final = "this server was removed from the cluster"
 #: These are exported as 0 before the first failure, which an alert would otherwise miss.
 _COMMON_CODES: Final = (FailureCode.TIMEOUT, FailureCode.BUSY)
 
@@ -88,6 +90,7 @@ class Runner:
         syncs: The durations of the storage's writes.
         restores: The number of snapshots that the application was asked to restore.
         after_task: Called on the application thread after each task that changes the state.
+        is_removed: Whether this server was a member, and no longer is.
         failure: The exception that stopped the server.
     """
 
@@ -109,13 +112,15 @@ class Runner:
         self.mailbox = Mailbox(loop, self._collect)
         self.disk = Worker(f"shoal-{name}-disk", self.mailbox, self._on_worker_error)
         self.worker = Worker(f"shoal-{name}-application", self.mailbox, self._on_worker_error)
-        self.is_running = self.is_stopped = False
+        self.is_running = self.is_stopped = self.is_removed = False
         self.pending = self.restores = 0
         self.failures = dict.fromkeys(map(str, _COMMON_CODES), 0)
         self.syncs = Distribution()
         self.after_task: Callable[[], None] | None = None
         self.failure: BaseException | None = None
         self._calls: set[Call] = set()
+        # The reads that wait for the application's thread, with the time at which they began to.
+        self._queued_reads: dict[asyncio.Future[Any], float] = {}
         self._closed: asyncio.Future[BaseException | None] = loop.create_future()
         self._unwritten: list[Persist] = []
         self._is_writing = self._is_woken = False
@@ -167,6 +172,8 @@ class Runner:
             pass  # It was cancelled while it was deferred.
         elif self.is_stopped:
             future.set_exception(self.stop_error())
+        elif self.is_removed:
+            self._reject(future, RequestError(REMOVED, FailureCode.REMOVED))
         else:
             try:
                 method(argument, self._loop.time(), context=future)
@@ -181,7 +188,9 @@ class Runner:
 
     def call(self, worker: Worker, function: Callable[[], _T]) -> asyncio.Future[_T]:
         """Run a function on a worker thread, after the jobs that are queued there."""
-        call = Call(function)
+        return self._queue(worker, Call(function))
+
+    def _queue(self, worker: Worker, call: Call) -> Call:
         if self.is_stopped:
             call.set_exception(self.stop_error())
         else:
@@ -189,6 +198,26 @@ class Runner:
             call.add_done_callback(self._calls.discard)
             worker.run(call.run, call.finish)
         return call
+
+    def read_stale(self, function: Callable[[], _T]) -> asyncio.Future[_T]:
+        """Run a function on the application's thread, unless `expire_reads` fails it first."""
+
+        def run() -> _T:
+            self._queued_reads.pop(call, None)
+            return function()
+
+        call = Call(run)
+        self._queued_reads[call] = self._loop.time()
+        return self._queue(self.worker, call)
+
+    def expire_reads(self) -> None:
+        """Fail the reads that the application has not begun within the request timeout."""
+        limit = self._loop.time() - self.machine.settings.request_timeout
+        for future, since in self._queued_reads.copy().items():
+            is_expired = since <= limit and self._queued_reads.pop(future, None) is not None
+            if is_expired and not future.done():
+                reason = "the read timed out, because the application is busy"
+                self._reject(future, RequestError(reason, FailureCode.TIMEOUT))
 
     def step_down(self) -> bool:
         """Hand over the leadership, if this server has it and a voter can take it."""
@@ -265,7 +294,7 @@ class Runner:
         to = self.name_of(output.to)
         try:
             result = self._send(to, encode(output.message))
-        except OSError as error:
+        except (OSError, asyncio.QueueFull) as error:
             self._on_event(SendFailed(to, error))
         else:
             if result is not None:
@@ -295,12 +324,18 @@ class Runner:
     def _perform(self, output: object) -> None:
         if isinstance(output, (Apply, Query, TakeSnapshot, Restore)):
             self.restores += type(output) is Restore
+            if type(output) is Query:
+                self._queued_reads[output.context] = self._loop.time()
             self.worker.run(partial(self._run_task, output), self._on_finished)
         elif type(output) is RequestFailed:
             self._complete(output)
         elif type(output) is SnapshotChunkRequested:
             self.disk.run(partial(self._read_chunk, output), self._on_chunk)
         else:
+            if type(output) is ConfigurationChanged:
+                own = self.machine.raft.id
+                was_member = self.is_removed or own in output.previous.members
+                self.is_removed = was_member and own not in output.configuration.members
             self._on_event(output)
 
     def _write(self, batch: list[Persist]) -> int:
@@ -316,6 +351,7 @@ class Runner:
 
     def _run_task(self, task: Task) -> tuple[Task, object]:
         if type(task) is Query:
+            self._queued_reads.pop(task.context, None)
             if type(task.context) is Call and self.applier.halted is None:
                 return task, (task.context.run(),)  # in a tuple, because it may be an exception
             return task, self.applier.run(task)
@@ -430,28 +466,23 @@ class Runner:
             error = raised
         self.mailbox.post(self._closed.set_result, error)
 
-    async def close(self) -> None:
-        """Stop, and wait until the storage is closed."""
+    async def close(self, timeout: float) -> None:
+        """Stop, and wait until the storage is closed. A failure is recorded, not raised."""
         self.stop()
-        error = await asyncio.shield(self._closed)
+        await asyncio.wait([self._closed], timeout=timeout)
+        if self._closed.done():
+            error = self._closed.result()
+        else:
+            what = "storage" if self.worker.busy_since is None else "application"
+            error = TimeoutError(
+                f"a call of the {what} has not returned within {timeout:g} s, so the storage is"
+                " still open: end the process"
+            )
         self.failure = self.failure or error
 
 
 class SendFailed:
-    """An event: `send` raised an `OSError`, which counts as a lost message."""
+    """An event: `send` raised an error that counts as a lost message."""
 
-    def __init__(self, to: str, error: OSError) -> None:
+    def __init__(self, to: str, error: Exception) -> None:
         self.to, self.error = to, error
-
-
-def check_not_coroutine(result: object, name: str) -> None:
-    if iscoroutine(result):
-        result.close()
-        raise not_a_plain_function(name)
-
-
-def not_a_plain_function(name: str) -> TypeError:
-    return TypeError(
-        f"`{name}` must be a plain function, which returns at once: let it fill a queue, or start a"
-        " task"
-    )

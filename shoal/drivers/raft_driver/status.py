@@ -8,7 +8,8 @@ from typing import Final
 
 from attrs import frozen
 
-from shoal.drivers.raft_driver.runner import Runner
+from shoal.drivers.raft_driver.runner import REMOVED, Runner
+from shoal.drivers.raft_driver.workers import Worker
 from shoal.metrics.families import Family, counter, gauge
 
 #: Election timeouts after which a silent peer or a running job is a problem.
@@ -22,7 +23,7 @@ class ServerStatus:
     Attributes:
         name: This server's name.
         id: Its Raft ID, which differs from the name under discovery.
-        role: "follower", "pre-candidate", "candidate" or "leader".
+        role: "follower", "pre-candidate", "candidate", "leader" or "stopped".
         leader: The leader's name, or None if no leader is known.
         term: The current term.
         voters: The voters' names.
@@ -65,8 +66,8 @@ def status_of(runner: Runner, *, is_ready: bool) -> ServerStatus:
     return ServerStatus(
         name=name_of(raft.id),
         id=raft.id,
-        role=raft.role.value,
-        leader=raft.leader and name_of(raft.leader),
+        role="stopped" if runner.is_stopped else raft.role.value,
+        leader=name_of(raft.leader) if raft.leader and runner.is_running else None,
         term=raft.term,
         voters=tuple(map(name_of, raft.configuration.all_voters)),
         learners=tuple(map(name_of, raft.configuration.learners)),
@@ -78,26 +79,54 @@ def status_of(runner: Runner, *, is_ready: bool) -> ServerStatus:
         version=machine.control.version(runner.applier.name),
         lag=lag,
         is_ready=is_ready,
-        problems=(
-            *filter(None, [machine.problem]),
-            *(runner.discovery.problems if runner.discovery else ()),
-            *stalls(runner),
-        ),
+        problems=_problems(runner),
     )
 
 
-def stalls(runner: Runner) -> Iterator[str]:
-    """Yield the problems that no event reports. A text stays the same while its problem lasts."""
-    raft = runner.machine.raft
+def _problems(runner: Runner) -> tuple[str, ...]:
+    if runner.is_stopped:
+        return (runner.stop_error().reason,)
+    found = runner.discovery.problems if runner.discovery else ()
+    return tuple(filter(None, (runner.machine.problem, *found, *unreported_problems(runner))))
+
+
+def unreported_problems(runner: Runner) -> Iterator[str]:
+    """Yield the problems that no event keeps reporting. Each text lasts as long as its cause."""
+    yield from own_problems(runner)
+    machine, name = runner.machine, runner.applier.name
+    raft, control = machine.raft, machine.control
     limit = _PROBLEM_AFTER * raft.config.election_timeout
-    for worker, what in (runner.disk, "the storage"), (runner.worker, "the application"):
-        if (since := worker.busy_since) is not None and time.monotonic() - since > limit:
-            yield f"a call of {what} has not returned for over {limit:g} s"
-    for peer in () if raft.is_quiescent else raft.status().peers:
-        if peer.silent_for > limit and runner.discovery is None:  # which says more
-            yield f"{peer.id!r} has not responded for over {limit:g} s"
+    for peer in raft.status().peers:
+        if peer.id in control.diverged.get(name, ()):
+            yield f"{peer.id!r} has diverged: correct the application, and empty its storage"
+        elif peer.id in control.ranges and not machine.may_promote(peer.id):
+            yield f"{peer.id!r} does not support version {control.version(name)}: upgrade it"
+        elif peer.regressed:
+            yield f"{peer.id!r} has lost entries, and does not vote"
+        elif peer.silent_for > limit and not (runner.discovery or raft.is_quiescent):
+            yield f"{peer.id!r} has not responded for over {limit:g} s"  # Discovery says more.
         elif peer.stalled_for > limit and "rejected" in peer.waiting_for:
             yield f"{peer.id!r} cannot catch up: {peer.waiting_for}"
+
+
+def own_problems(runner: Runner) -> Iterator[str]:
+    """Yield the problems that keep this server from being ready."""
+    raft = runner.machine.raft
+    if runner.is_removed:
+        yield REMOVED
+    if raft.regressed:
+        remedy = "" if runner.discovery else ": remove it, and add it under a new name"
+        yield f"this server has lost entries, and does not vote{remedy}"
+    for worker, what in (runner.disk, "storage"), (runner.worker, "application"):
+        if is_stalled(runner, worker):
+            limit = _PROBLEM_AFTER * raft.config.election_timeout
+            yield f"a call of the {what} has not returned for over {limit:g} s"
+
+
+def is_stalled(runner: Runner, worker: Worker) -> bool:
+    """Return whether a worker's job has run for too long."""
+    limit = _PROBLEM_AFTER * runner.machine.raft.config.election_timeout
+    return (since := worker.busy_since) is not None and time.monotonic() - since > limit
 
 
 def families(runner: Runner, status: ServerStatus) -> Iterator[Family]:

@@ -366,3 +366,12 @@ def test_commands_are_executed_exactly_once_despite_faults(seed):
         else:
             assert outcome.indeterminate or command not in ledger
             assert world.submitted[command] < World.CALM + 4
+
+
+def test_a_timeout_names_a_leader_that_the_client_does_not_know():
+    client = RemoteClient(["a"], rng=Random(1), request_timeout=0.5)
+    client.submit(b"1", 0.0)
+    answer(client, client.poll(), NotLeader("z.1f"))
+    client.handle_timeout(0.5)
+
+    assert "the leader 'z.1f' is not among the client's servers" in str(drain(client)[-1].outcome)

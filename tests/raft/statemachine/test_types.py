@@ -3,6 +3,7 @@
 import re
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 
 import pytest
@@ -94,3 +95,11 @@ def test_mypy_reports_the_wrong_calls(tmp_path):
     reported = {int(line) for line in re.findall(r"program\.py:(\d+):.*error", output)}
     lines = enumerate(PROGRAM.splitlines(), 1)
     assert reported == {number for number, line in lines if line.endswith("# wrong")}, output
+
+
+def test_the_protocols_can_be_inherited_in_any_order():
+    module = import_module("raft.statemachine")
+    protocols = [getattr(module, name) for name in module.__all__ if name.startswith("Supports")]
+
+    for bases in protocols, protocols[::-1]:
+        assert set(protocols) < set(type("Service", (module.Application, *bases), {}).__mro__)

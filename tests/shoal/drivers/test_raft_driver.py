@@ -63,6 +63,13 @@ class Total:
         self.value = int(data)
 
 
+class Versioned(Total):
+    supported_versions = (1, 2)
+
+    def apply(self, index, command, version):
+        return super().apply(index, command)
+
+
 class Disk(MemoryStorage):
     delay = 0
     error = None
@@ -307,6 +314,26 @@ async def test_a_hung_application_is_reported(cluster, caplog):
     ]
 
 
+@virtual
+async def test_a_leader_whose_application_hangs_fails_reads_and_yields_to_remote_clients(cluster):
+    async with Servers(settings=Settings(request_timeout=6)) as servers:
+        leader, follower, _ = await servers.form()
+        server, servers.applications[leader].delay = servers[leader], 30
+        await servers[follower].submit(b"1")
+        reads = server.query(b"1"), server.read(value, stale=True), server.backup()
+        failures = asyncio.gather(*map(failure, reads))
+        await server.execute(raft.sessions.encode_request(raft.sessions.Register()))
+
+        assert await asyncio.wait_for(failures, 2) == [(FailureCode.TIMEOUT, False)] * 3
+        await asyncio.sleep(0.5)
+        assert server.leader not in (leader, None)
+        assert "the application has not returned" in server.why_not_ready()
+        with pytest.raises(TimeoutError, match="a call of the application has not returned"):
+            await asyncio.wait_for(servers.stop(leader), 8)
+        await asyncio.sleep(30)
+        assert servers.disks[leader].is_closed
+
+
 # --- start and end
 
 
@@ -348,13 +375,7 @@ async def test_a_server_is_not_ready_while_it_restores_a_snapshot(cluster):
 
 @virtual
 async def test_ready_raises_on_a_server_that_has_halted(cluster):
-    class New(Total):
-        supported_versions = (1, 2)
-
-        def apply(self, index, command, version):
-            return super().apply(index, command)
-
-    async with alone(New(), disk := Disk()) as server:
+    async with alone(Versioned(), disk := Disk()) as server:
         await server.ready()
         await asyncio.sleep(1)
         await server.submit(b"1")
@@ -416,6 +437,8 @@ async def test_an_exception_stops_the_server_and_leaves_the_block(cluster, part,
         assert caught.value.indeterminate
         assert caught.value.__cause__ is raised.value
         assert servers.disks[leader].is_closed
+        assert servers[leader].status().role == "stopped"
+        assert repr(raised.value) in servers[leader].status().problems[0]
         assert f"{leader}: stopped by an exception" in caplog.messages
 
 
@@ -517,6 +540,8 @@ async def test_discovery_removes_a_server_that_has_left(cluster):
         await asyncio.sleep(5)
 
         assert sorted(servers["d"].status().voters) == ["a", "c", "d"]
+        assert await failure(servers["b"].submit(b"1")) == (FailureCode.REMOVED, False)
+        assert servers["b"].why_not_ready() == "this server was removed from the cluster"
 
 
 @virtual
@@ -629,6 +654,51 @@ async def test_the_log_the_status_and_the_metrics_show_a_dead_peer(cluster, capl
         assert sum(line.startswith(text) for line in caplog.messages) == 1, text
 
 
+@virtual
+async def test_a_listed_server_that_has_lost_its_disk_is_not_ready(cluster):
+    async with Servers() as servers:
+        leader, follower, _ = await servers.form()
+        await servers[follower].submit(b"1")
+        await servers.stop(follower)
+        del servers.disks[follower]
+        await servers.start(follower)
+        await asyncio.sleep(3)
+
+        assert "add it under a new name" in servers[follower].why_not_ready()
+        assert servers[leader].status().problems == (
+            f"{follower!r} has lost entries, and does not vote",
+        )
+
+
+@virtual
+async def test_a_diverged_server_serves_no_read_and_the_leader_reports_it(cluster):
+    class Digested(Total):
+        state_digest = Total.snapshot
+
+    async with Servers(Digested) as servers:
+        leader, follower, _ = await servers.form()
+        servers.applications[follower].value = 9
+        await asyncio.sleep(15)
+        server = servers[follower]
+
+        for read in server.read(value, stale=True), server.backup(local=True):
+            assert await failure(read) == (FailureCode.DIVERGED, False)
+        assert f"{follower!r} has diverged" in servers[leader].status().problems[0]
+
+
+@virtual
+async def test_the_leader_reports_a_server_that_has_halted(cluster):
+    async with Servers(Versioned) as servers:
+        leader, follower, _ = await servers.form()
+        await asyncio.sleep(1)
+        await servers.stop(follower)
+        servers.make = Total
+        await servers.start(follower)
+        await asyncio.sleep(5)
+
+        assert "does not support version 2" in servers[leader].status().problems[0]
+
+
 # --- misuse
 
 
@@ -673,6 +743,34 @@ async def test_misuse_raises_and_leaves_the_server_running(cluster):
         assert await server.submit(b"1") == b"1"
     with pytest.raises(RuntimeError, match="runs once"):
         await driver.__aenter__()
+
+
+@virtual
+async def test_what_would_corrupt_the_state_is_refused_at_the_start(cluster):
+    class Awaiting(Total):
+        restore = asynchronous
+
+    async with alone(used := Total()):
+        pass
+    for driver, message in (
+        (alone(used), "pass a new instance"),
+        (alone(Awaiting()), "`Awaiting.restore` must not be async"),
+        (alone(backup=lambda: b"7"), "did not return the result of a server's `backup`"),
+    ):
+        with pytest.raises((TypeError, ValueError), match=message):
+            await driver.__aenter__()
+
+
+@virtual
+async def test_ready_waits_while_another_task_enters_the_block(cluster):
+    async def run():
+        async with server:
+            await asyncio.sleep(5)
+
+    server = alone()
+    await asyncio.gather(run(), server.ready())
+
+    assert server.status().applied_index > 0
 
 
 @virtual

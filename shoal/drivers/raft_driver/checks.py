@@ -1,0 +1,64 @@
+"""Refuses the arguments of `RaftDriver` that would otherwise fail late or silently."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import suppress
+from inspect import iscoroutine, iscoroutinefunction
+from typing import Final
+from weakref import WeakValueDictionary
+
+_METHODS: Final = (
+    *("apply", "query", "snapshot", "restore", "snapshot_chunks", "restore_chunks"),
+    *("state_digest", "upgrade", "next_deadline", "expire", "backup_restored"),
+    *("load_checkpoint", "save_checkpoint", "append_checkpoint"),
+)
+
+#: The applications that a driver has run, by `id`.
+_used: Final[WeakValueDictionary[int, object]] = WeakValueDictionary()
+
+
+def check_application(application: object) -> None:
+    name = type(application).__name__
+    for method in _METHODS:
+        if iscoroutinefunction(getattr(application, method, None)):
+            raise TypeError(f"`{name}.{method}` must not be async: it runs on a thread of its own")
+    if id(application) in _used and not hasattr(application, "load_checkpoint"):
+        raise ValueError(
+            f"another driver has used this {name}, and the log would be applied to it twice: pass a"
+            " new instance"
+        )
+
+
+def mark_used(application: object) -> None:
+    with suppress(TypeError):  # It has `__slots__` without `__weakref__`.
+        _used[id(application)] = application
+
+
+def check_functions(**functions: object) -> None:
+    for name, function in functions.items():
+        if function is not None and not callable(function):
+            raise TypeError(f"`{name}` must be a function, not {type(function).__name__}")
+        if iscoroutinefunction(function):
+            raise _not_a_plain_function(name)
+
+
+def check_not_coroutine(result: object, name: str) -> None:
+    if iscoroutine(result):
+        result.close()
+        raise _not_a_plain_function(name)
+
+
+def _not_a_plain_function(name: str) -> TypeError:
+    return TypeError(f"`{name}` must be a plain function, which is not awaited")
+
+
+def check_announcements(texts: Iterable[str | bytes | None]) -> list[str | bytes]:
+    """Return the announcements that are not empty."""
+    if isinstance(texts, (str, bytes, dict)):
+        raise TypeError(f"pass a list of announcements, not {type(texts).__name__}")
+    found = [text for text in texts if text]
+    for text in found:
+        if not isinstance(text, (str, bytes)):
+            raise TypeError(f"an announcement must be str or bytes, not {type(text).__name__}")
+    return found
