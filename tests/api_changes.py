@@ -21,14 +21,9 @@ ROOT = Path(__file__).parents[1]
 ALLOWED = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE}
 
 #: The beginnings of reports that are no break. Empty this after a release.
-ACCEPTED = (
-    "memberlist.testing.cluster.Cluster: Base class",  # it is now an indirect base
-    "raft.sessions.outcomes.Execute: Base class",  # it was private
-    *(  # the same values have other names
-        f"raft.statemachine.machine.ReplicatedStateMachine.__init__: Parameter default was {change}"
-        for change in ("changed config", "changed settings")
-    ),
-    "serfevents.serfevents.SerfEvents.join_begun: Parameter default",  # None acts as False
+ACCEPTED = tuple(  # it names the parameters that it passed on as `*arguments, **options`
+    f"raft.statemachine.inline.InlineStateMachine.__init__: Parameter was {change}"
+    for change in ("added as required", "removed arguments", "removed options")
 )
 
 

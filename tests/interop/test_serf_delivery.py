@@ -25,7 +25,7 @@ def peers(request, serf, tmp_path):
 
     class Peer(Agent):
         if request.param != "serf":
-            path = f"PYTHONPATH={unpack(tmp_path / 'release', '46c94b4c')}"
+            path = f"PYTHONPATH={unpack(tmp_path / 'release', request.param)}"
             program = ("env", path, sys.executable, "-P", "-m", "shoal", "agent")
 
     with ExitStack() as stack:

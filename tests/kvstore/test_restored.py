@@ -11,7 +11,7 @@ from tests.support.released_packages import released
 
 pytestmark = pytest.mark.slow
 
-OLD = "46c94b4c"
+OLD = "0.6.0"
 
 
 def old_replica():
@@ -25,7 +25,7 @@ def old_server(disks, application, name, *, storage, config, settings, **options
 
 
 class Cluster(Hosts):
-    """The servers in `old` run the previous release."""
+    """The servers in `old` run release `OLD`."""
 
     def __init__(self, names="a", *, old="", **options):
         self.old = old

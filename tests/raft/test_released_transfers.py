@@ -1,4 +1,4 @@
-"""Snapshots and moves between servers of the last release and of this one."""
+"""Snapshots and moves between servers of earlier releases and of this one."""
 
 from collections import deque
 from random import Random
@@ -12,6 +12,7 @@ import raft.wal
 from raft.testing import Network
 from raft.testing.group_cluster import Ledger
 from tests.support.released_packages import released
+from tests.support.releases import LAST
 
 pytestmark = pytest.mark.slow
 
@@ -21,11 +22,11 @@ STATE = Random(1).randbytes(150_000).hex().encode()
 def package(release):
     if release == "new":
         return raft
-    return released("raft", "config", "groups", "statemachine", "testing", "wal")
+    return released("raft", "config", "groups", "statemachine", "testing", "wal", release=release)
 
 
 class Peer:
-    """Runs a machine of either release, whose writes are durable at once."""
+    """Runs a machine of any release, whose writes are durable at once."""
 
     def __init__(self, release):
         self.api, self.sent, self.outcomes = package(release), deque(), []
@@ -96,9 +97,15 @@ class Pair(Network):
         return [type(each).__name__ for each in outcomes] == ["RequestCompleted"] * count
 
 
-#: The last release has no flow control, so it needs a faster link as the sender.
+#: 0.5.0 has no flow control, so it needs a faster link as the sender.
 directions = pytest.mark.parametrize(
-    ("sender", "receiver", "rate"), [("new", "old", 125_000), ("old", "new", 5_000_000)]
+    ("sender", "receiver", "rate"),
+    [
+        ("new", LAST, 125_000),
+        (LAST, "new", 125_000),
+        ("new", "0.5.0", 125_000),
+        ("0.5.0", "new", 5_000_000),
+    ],
 )
 
 
@@ -114,7 +121,7 @@ def test_a_new_server_receives_a_snapshot(sender, receiver, rate, loss):
 
     assert pair.completes(1, within=10.0)
     assert b.machine.applier.application.commands == [STATE]
-    assert pair.links["b"][1].bytes < 1.3 * len(STATE) or sender == "old"
+    assert pair.links["b"][1].bytes < 1.3 * len(STATE) or sender == "0.5.0"
 
 
 @directions

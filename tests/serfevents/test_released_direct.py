@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def old():
-    return released("serfevents", release="46c94b4c")
+    return released("serfevents", release="0.6.0")
 
 
 def make(package, name, peers, **options):

@@ -14,7 +14,7 @@ from shoal.node.state.versions import VERSIONS
 REPOSITORY = os.environ.get("SHOAL_REPOSITORY") or Path(__file__).parents[2]
 
 #: The commit of each release that tests run, oldest first.
-RELEASES = {"0.3.3": "4f11e044", "0.4.0": "3acec254", "0.5.0": "1e79c297"}
+RELEASES = {"0.3.3": "4f11e044", "0.4.0": "3acec254", "0.5.0": "1e79c297", "0.6.0": "46c94b4c"}
 LAST = list(RELEASES)[-1]
 
 

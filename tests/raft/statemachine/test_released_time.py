@@ -13,7 +13,7 @@ pytestmark = pytest.mark.slow
 
 def old_raft():
     lazy = ("statemachine.inline", "statemachine.driver")
-    return released("raft", *lazy, release="1e79c297")
+    return released("raft", *lazy, release="0.5.0")
 
 
 def old_server(application, name, *, rng, now, initial, initial_state=None, **_):
