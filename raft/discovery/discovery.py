@@ -18,8 +18,9 @@ from raft.discovery.bootstrap import (
     next_bootstrap_state,
 )
 from raft.discovery.identity import Identity, check_storage, load_identity
-from raft.discovery.peers import Liveness, Peer, parse_announcement, server_name
+from raft.discovery.peers import Liveness, Peer, Stage, parse_announcement, server_name
 from raft.discovery.problems import Watchdog, find_problems
+from raft.discovery.quorum import responsive
 from raft.discovery.restore import Restore
 from raft.errors import ProposalDropped
 from raft.membership.changes import MEMBERS_MAX
@@ -28,6 +29,10 @@ from raft.statemachine.state import MEMBERSHIP
 
 #: A learner is promoted only if it is seen to catch up within one election timeout.
 _CHECKS_PER_ELECTION_TIMEOUT: Final = 5
+#: Election timeouts after which a leader that has left, but is not removed, transfers leadership.
+_TRANSFER_AFTER: Final = 5
+#: Election timeouts between such transfers, which a higher `priority` can undo.
+_TRANSFER_PAUSE: Final = 60
 
 
 @frozen
@@ -89,7 +94,7 @@ class Discovery(NoShallowCopy):
         self._restore = Restore(server, backup)
         self._is_led = False
         self._watchdog = Watchdog(server)
-        self._due = server.now
+        self._due = self._transfer_at = server.now
         self._announcements: dict[str | bytes, Liveness] = {}
         self._reported: list[Announce | DiscoveryProblem] = []
 
@@ -148,8 +153,11 @@ class Discovery(NoShallowCopy):
                 )
             self._autopilot.campaign_early(raft.cluster_id, peers, now)
             self._autopilot.reconcile(raft.cluster_id, peers, now)
-        problems += self._restore.problems(self._identity.state, peers, now)
-        problems += self._watchdog.check(self._identity.state, peers, now)
+            self._transfer_if_left(peers, now)
+        of_backup = list(self._restore.problems(self._identity.state, peers, now))
+        lasting = self._watchdog.check(self._identity.state, peers, now)
+        # Before there is a cluster, a wrong backup is the reason for the wait.
+        problems += of_backup + lasting if raft.cluster_id else of_backup or lasting
         problems += find_problems(raft, self._identity.state, peers)
         self._announcements = announcements
         self._due = now + raft.config.election_timeout / _CHECKS_PER_ELECTION_TIMEOUT
@@ -185,6 +193,20 @@ class Discovery(NoShallowCopy):
         limit = FORGOTTEN_AFTER * raft.config.election_timeout
         silent = (each.id for each in raft.status().peers if each.silent_for >= limit)
         return [id_ for id_ in silent if id_ in peers and peers[id_].is_alive]
+
+    def _transfer_if_left(self, peers: dict[str, Peer], now: float) -> None:
+        """Hand over, because a leader outside the gossip pool would discover no replacement."""
+        raft = self._server.raft
+        timeout = raft.config.election_timeout
+        if raft.leader != raft.id or peers[raft.id].liveness is not Liveness.LEFT:
+            self._transfer_at = max(self._transfer_at, now + _TRANSFER_AFTER * timeout)
+        elif now >= self._transfer_at:
+            staying = responsive(raft.status(), timeout) & peers.keys()
+            for id_ in sorted(filter(raft.configuration.is_electable, staying)):
+                if peers[id_].is_alive and peers[id_].stage is Stage.MEMBER:
+                    self._transfer_at = now + _TRANSFER_PAUSE * timeout
+                    self._server.transfer(id_, now)
+                    return
 
     def _bootstrap(self, peers: dict[str, Peer], now: float) -> None:
         """Advance the protocol as far as possible, and update this server's item in `peers`."""

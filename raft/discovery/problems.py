@@ -18,7 +18,7 @@ _NO_LEADER_AFTER: Final = 10
 _REPORT_AFTER: Final = 30
 
 _START: Final = "start the other servers, or check that their announcements arrive"
-_RESTORE: Final = "stop all servers, and start a new cluster from a backup"
+_RESTORE: Final = "stop all servers, and start a new cluster from a backup, with empty storage"
 
 
 def find_problems(raft: Raft, state: BootstrapState, peers: Mapping[str, Peer]) -> Iterator[str]:
@@ -159,8 +159,9 @@ def explain_wait(state: BootstrapState, peers: Mapping[str, Peer]) -> str:
     if len(found) < own.expect:
         return f"this server has discovered only {len(found)} of {own.expect} servers: {_START}"
     return (
-        f"the servers {_listed(found)} have not all agreed to form a cluster: check the transport,"
-        " or delete the announcements of servers that no longer exist"
+        f"the servers {_listed(found)} have not all agreed to form a cluster: correct the problems"
+        " that they report, check the transport, or delete the announcements of servers that no"
+        " longer exist"
     )
 
 

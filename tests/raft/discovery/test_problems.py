@@ -84,6 +84,7 @@ def test_voters_with_old_copies_of_their_disks_are_no_majority():
     hosts.start("a")
     hosts.run(6)
     assert problem(hosts, "a").startswith(f"the voters {lost} have lost their storage")
+    assert "with empty storage" in problem(hosts, "a")
 
 
 def test_a_leave_that_must_wait_is_reported():
@@ -97,6 +98,31 @@ def test_a_leave_that_must_wait_is_reported():
     hosts.start("d", expect=0)
     hosts.settle("ad").run(35)
     assert not any(each.problems for each in hosts.discoveries.values())
+
+
+def test_a_leader_that_must_wait_to_leave_hands_over():
+    hosts = Hosts("abc").settle()
+    hosts.crash("c")
+    hosts.left["a"] = hosts.registry["a"]
+    hosts.run(40)
+    assert hosts.leader == "b"
+    assert "has left, but" in hosts.discoveries["b"].problems[1]
+
+    # Outside the gossip pool, "a" discovers no new server.
+    update = hosts.discoveries["a"].update
+    alive = [hosts.registry["b"]]
+    hosts.discoveries["a"].update = lambda _, now, left: update(alive, now, left=left)
+    hosts.start("d", expect=0)
+    hosts.settle("bd")
+
+
+def test_a_leader_that_has_left_keeps_leading_if_all_others_have_left_too():
+    hosts = Hosts("abc").settle()
+    hosts.crash("c")
+    hosts.left = dict(hosts.registry)
+    term = hosts.servers["a"].raft.term
+    hosts.run(20)
+    assert (hosts.leader, hosts.servers["a"].raft.term) == ("a", term)
 
 
 def test_a_learner_that_needs_an_upgrade_is_reported():

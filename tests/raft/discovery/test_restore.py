@@ -170,6 +170,16 @@ def test_founders_that_disagree_say_why_until_one_is_corrected(other):
     assert not any(each.problems for each in hosts.discoveries.values())
 
 
+@pytest.mark.parametrize("other", [File(b"other"), File(None)])
+def test_a_wrong_backup_is_not_blamed_on_the_transport(other):
+    hosts = Restoring(founders(c=other))
+    hosts.run(35)
+
+    assert all("backup" in reason for reason in hosts.problems["c"])
+    for reason in hosts.problems["a"]:
+        assert "same `backup`" in reason or "the problems that they report" in reason
+
+
 def flipped(at):
     data = bytearray(backup_of(b"old"))
     data[at] ^= 1
