@@ -8,7 +8,7 @@
 authenticated, so use a private network.
 
 SIGTERM stops a server, which stays a voter and may restart. SIGUSR1 retires it: it leaves the
-gossip pool, the leader removes it, and it exits.
+gossip pool, and exits once the leader has removed it.
 """
 
 import multiprocessing
@@ -129,6 +129,7 @@ class Driver:
     def __init__(self, agent: Agent, udp: socket.socket, log: Callable[[str], object]) -> None:
         self.agent, self.udp, self.log = agent, udp, log
         self.must_leave = False
+        self._member_at = monotonic()
         self._outcomes: dict[int, RequestCompleted | RequestFailed] = {}
 
     def run_until(self, condition: Callable[[], object]) -> None:
@@ -138,6 +139,7 @@ class Driver:
             self.agent.handle_timeout(monotonic())
             while (output := self.agent.poll()) is not None:
                 self._handle(output)
+            self._exit_if_removed()
             if not self.must_leave and condition():
                 return
             self.udp.settimeout(max(self.agent.next_timeout() - monotonic(), 0.001))
@@ -158,6 +160,14 @@ class Driver:
             self.log(f"retrying: {outcome.reason}")
             self.sleep(0.5)
 
+    def _exit_if_removed(self) -> None:
+        state = self.agent.server.raft
+        if not self.agent.gossip.is_over or state.id in state.configuration.members:
+            self._member_at = monotonic()
+        elif monotonic() > self._member_at + 2:  # The election of its successor may need this vote.
+            self.log("removed from the cluster")
+            sys.exit()
+
     def _handle(self, output: object) -> None:
         match output:
             case memberlist.SendMessage(name, data):
@@ -174,8 +184,7 @@ class Driver:
             case DiscoveryProblem():
                 self.log(output.reason)
             case serfevents.Left():
-                self.log("left the cluster")
-                sys.exit()
+                self.log("left the gossip pool")
 
 
 def work(driver: Driver) -> None:

@@ -81,3 +81,23 @@ def test_the_last_server_takes_the_lock_after_the_others_retire(tmp_path):
             server._process.send_signal(signal.SIGUSR1)
             assert server.wait() == 0
         last.until(lambda: "was here" in last.output())
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
+def test_a_retired_server_runs_until_it_is_removed(tmp_path):
+    seeds = [free_place() for _ in range(3)]
+    with ExitStack() as stack:
+
+        def start(at):
+            return stack.enter_context(Background(tmp_path, EXAMPLE, str(at), seeds[at], *seeds))
+
+        servers = [start(at) for at in range(3)]
+        for server in servers:
+            server.wait_for("event 'hello'")
+        servers[0].kill()
+        servers[1]._process.send_signal(signal.SIGUSR1)
+        servers[1].wait_for("left the")
+        with pytest.raises(subprocess.TimeoutExpired):
+            servers[1]._process.wait(4)
+        start(0)
+        assert servers[1].wait() == 0
