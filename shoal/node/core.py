@@ -137,6 +137,7 @@ class NodeCore(CoordinationAPI, MemberCore):
         self.server: Server | None = None
         self._opened: Resources | None = None  # until `server` takes them over
         self._client: StoreClient | None = None
+        self._service: StoreServer | None = None  # still writes while `server` is being closed
         # The task that closes a server whose disk failed.
         self._freeing: asyncio.Task[None] | None = None
         # The task that restarts the server after its disk was full.
@@ -198,7 +199,7 @@ class NodeCore(CoordinationAPI, MemberCore):
             self._client = self.make_client(machine)
             self._seed_monitor = SeedMonitor(machine, self._discovery, self.platform.list_members)
         else:  # before the first output, because each `Persist` is emitted only once
-            service = self.platform.store_server(
+            service = self._service = self.platform.store_server(
                 machine,
                 opened.log,
                 opened.bootstrap,
@@ -336,12 +337,19 @@ class NodeCore(CoordinationAPI, MemberCore):
         self._client = self.server = self._opened = None
         async with AsyncExitStack() as stack:  # closes in reverse order
             stack.push_async_callback(super().close)
+            stack.callback(self._halt_service)  # a concurrent `close` may not have got that far
             if opened is not None:
                 stack.callback(opened.close)
             if server is not None:
                 stack.push_async_callback(server.close)
             if client is not None:
                 stack.push_async_callback(client.close)
+
+    def _halt_service(self) -> None:
+        """Stop writing the log: a closed gossip driver drops the `Persist`s that it polls."""
+        service, self._service = self._service, None
+        if service is not None and not service.is_over:
+            service.halt()
 
     def _disk_failed(self, error: BaseException) -> None:
         """Stop the server after a failed disk write, which leaves the disk's contents unknown."""
@@ -432,9 +440,9 @@ class NodeCore(CoordinationAPI, MemberCore):
         to the `StoreServer`. The base class handles all other outputs.
         """
         if isinstance(output, _FOR_SERVICE):
-            if self.server is not None:  # None while the node closes
-                self.server.service.take(output)
-                self.server.service.schedule_flush()
+            if (service := self._service) is not None and not service.is_over:
+                service.take(output)
+                service.schedule_flush()
         else:
             super()._on_output(output)
 

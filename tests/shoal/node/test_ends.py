@@ -16,13 +16,14 @@ import pytest
 
 import shoal
 from kvstore.codec.codec import encode_command
-from kvstore.commands import Range
+from kvstore.commands import Put, Range
 from raft.discovery.bootstrap import BootstrapState, Promise
 from raft.discovery.peers import Stage
 from serfevents.members import Status
 from shoal import Node
 from shoal.engine.backend import CHOSEN
 from shoal.node.client.client import StoreClient
+from shoal.node.client.pending import plain
 from shoal.node.cluster.server_tag import ServerInfo, ServerTag
 from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.inbound import InboundConnection
@@ -88,6 +89,38 @@ def test_calls_during_close_report_that_the_node_has_left(tmp_path: Path) -> Non
         for each in users:
             with pytest.raises(shoal.NotRunning, match="the node has left"):
                 await each
+
+    play(story)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_closed_twice", [False, True])
+def test_gossip_during_a_close_leaves_no_gap_in_the_log(tmp_path, monkeypatch, is_closed_twice):
+    """The server still writes while its own client closes, and both drivers poll its outputs."""
+    close = StoreClient.close
+
+    async def story():
+        CHOSEN.set(SameLoop())
+        one = node("n1", tmp_path)
+        await one.start()
+        await one.put("a", b"1")
+        driver = one.core._driver
+
+        async def close_slowly(client):
+            if is_closed_twice:
+                await one.close()
+            client.begin_write(encode_command(Put("b", b"")), plain)
+            driver.pump()
+            with suppress(shoal.OutcomeUnknown):
+                await client.write(encode_command(Put("c", b"")), timeout=1)
+            await close(client)
+
+        with monkeypatch.context() as patched:
+            patched.setattr(StoreClient, "close", close_slowly)
+            await one.close()
+
+        async with node("n1", tmp_path) as again:
+            assert (await again.get("a")).value == b"1"
 
     play(story)
 
