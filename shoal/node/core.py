@@ -259,6 +259,7 @@ class NodeCore(CoordinationAPI, MemberCore):
             encrypt=self._security.connecting,
             cluster=lambda: machine.used_cluster,
         )
+        client.on_session = machine.affinity.note_served
         client.why_replaced = lambda: machine.affinity.problem
         client.why_alone = lambda: machine.affinity.problem or self._why_alone()
         return client

@@ -125,6 +125,7 @@ class ShoalServers(ShoalBackend, RemoteStore):
         that address may be starting or busy.
         """
         self._connection = self._make_client()
+        self._connection.on_session = self._affinity.note_served
         self._connection.why_alone = self._connection.why_replaced = lambda: self._affinity.problem
         now = asyncio.get_running_loop().time
         until, backoff = now() + min(START, self._timeout), Backoff(self._rng)

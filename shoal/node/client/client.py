@@ -128,8 +128,8 @@ class StoreClient:
         entry_size_max: Maximum size of a log entry, in bytes.
         encrypt: Returns the TLS stream for a new connection, or None for plaintext.
         dial: Connects to a server; by default, at the address that the server advertises.
-        cluster: Returns the ID of the cluster to use, or "". When it changes, the client abandons
-            its connections and sessions.
+        cluster: Returns the ID of the cluster to use, or "" for the first that a server states.
+            When it changes, the client abandons its connections and sessions.
 
     Attributes:
         timeout: The default request timeout, in seconds.
@@ -166,9 +166,11 @@ class StoreClient:
         self.why_replaced: Callable[[], str] = str
         # Called when the client moves to another cluster, before any write can be applied there.
         self.on_move: Callable[[], None] = lambda: None
+        # Called with the client's cluster when a session has been opened.
+        self.on_session: Callable[[str], None] = lambda _: None
         self._size_max = entry_size_max - ENTRY_HEAD_MAX
         self.tracker = LeaderTracker(servers, self._local_id, rng, self.clock)
-        self._cluster = cluster
+        self._chosen_cluster = cluster
         self._has_moved = False
         self._connections = ConnectionPool(
             name, encrypt, self.clock, dial, lambda: self.backoff.is_long_outage(self.clock.time())
@@ -387,6 +389,9 @@ class StoreClient:
         finally:
             del self._attempts[future]
 
+    def _cluster(self) -> str:
+        return self._chosen_cluster() or self._connections.cluster
+
     def _follow(self) -> None:
         """Move to the current cluster, where a session's ID may belong to another client."""
         connections = self._connections
@@ -511,7 +516,8 @@ class StoreClient:
         if registration is not self._registration:
             return
         self._registration = None
-        error = registration.exception()
+        if (error := registration.exception()) is None:
+            self.on_session(self._connections.cluster)
         if error is None or isinstance(error, NoAnswer):  # a waiting write registers again
             self._admit()
         elif not self._sessions.open and not self._over:

@@ -74,6 +74,7 @@ class ClientConnection(FramedConnection):
         clock: Measures timeouts, excluding time during which the event loop was blocked.
         cluster: The cluster that `greeting` names.
         is_long_outage: Returns whether `GRACE` applies.
+        on_statement: Called with each statement of the server.
 
     Attributes:
         address: The server's address.
@@ -90,8 +91,10 @@ class ClientConnection(FramedConnection):
         clock: DeadlineClock | None = None,
         cluster: str = "",
         is_long_outage: Callable[[], bool] = bool,
+        on_statement: Callable[[Capabilities], None] = lambda _: None,
     ) -> None:
         super().__init__()
+        self._on_statement = on_statement
         self._cluster = cluster
         self._is_long_outage = is_long_outage
         self.session = session
@@ -290,6 +293,7 @@ class ClientConnection(FramedConnection):
                 on_response(answer)
         elif number == STATEMENT and type(answer) is Done:
             self.server = decode_capabilities(answer.result)
+            self._on_statement(self.server)
             self._release_held()
 
     @property
@@ -345,7 +349,7 @@ class ConnectionPool:
         is_long_outage: See `ClientConnection`.
 
     Attributes:
-        cluster: The only cluster that serves new connections; "" for any.
+        cluster: The only cluster that serves new connections; "" until a server states one.
     """
 
     def __init__(
@@ -381,6 +385,7 @@ class ConnectionPool:
             self._clock,
             self.cluster,
             self._is_long_outage,
+            self._adopt_cluster,
         )
         channel.open(None if self._dial is None else partial(self._dial, known))
         if moved is not None:
@@ -396,6 +401,10 @@ class ConnectionPool:
         """Close all connections."""
         for channel in list(self._channels.values()):
             channel.close()
+
+    def _adopt_cluster(self, stated: Capabilities) -> None:
+        """After a bootstrap, a server serves requests before gossip has announced its cluster."""
+        self.cluster = self.cluster or stated.cluster
 
     def _closed(self, server: str, channel: ClientConnection | None) -> None:
         if self._channels.get(server) is channel:

@@ -27,7 +27,7 @@ class Affinity:
     """
 
     def __init__(self, *, follows_replacement: bool = False) -> None:
-        self.cluster = self.problem = ""
+        self.cluster = self.problem = self._served = ""
         self._follows_replacement = follows_replacement
         self._is_settled = self.is_formed = self._has_direct = False
         self._left: set[str] = set()
@@ -36,8 +36,14 @@ class Affinity:
         """Keep the current cluster, or else the first one that forms."""
         self._is_settled = True
 
+    def note_served(self, cluster: str) -> None:
+        """Record that `cluster` has committed a request, so it has formed. Any thread may call."""
+        self._served = cluster
+
     def observe(self, pool: Sequence[ServerInfo], direct: Sequence[ServerInfo] = ()) -> None:
         """Choose from a gossip pool's servers; `direct` are those at the configured addresses."""
+        if self._is_settled and self._served and self.cluster in ("", self._served):
+            self.cluster, self.is_formed = self._served, True
         self._has_direct = self._has_direct or bool(direct)
         stopped = [each for each in direct if each.server.joined and not each.is_alive]
         live, direct = _with_cluster(pool), _with_cluster(direct)

@@ -11,6 +11,7 @@ import pytest
 import serfevents
 import shoal
 from shoal.command.main import main
+from shoal.node.cluster.affinity import Affinity
 from shoal.node.revisions import MARGIN
 from tests.support.admin import _no_signal_handlers, cluster, is_ready, store  # noqa: F401
 from tests.support.nodes import node, play, where
@@ -43,6 +44,20 @@ async def has_moved(each):
 async def restore(server, path, name):
     assert await store(server, "backup", str(path / "backup")) == 0
     assert main(["store", "restore", str(path / "backup"), str(path / name), "--name", name]) == 0
+
+
+@pytest.fixture(params=["after the bootstrap", "during the bootstrap"])
+def start_client(request, monkeypatch):
+    """Start a client; gossip tells one from during the bootstrap no cluster until `old` stops."""
+
+    async def start(stack, old, kind, **options):
+        await old.put("ready", b"")
+        if request.param == "during the bootstrap":
+            observe = Affinity.observe
+            monkeypatch.setattr(Affinity, "observe", lambda *it: old.core.server or observe(*it))
+        return await stack.enter_async_context(client(kind, where(old), **options))
+
+    return start
 
 
 def test_the_lost_majority_returns(tmp_path, caplog, capsys):
@@ -111,13 +126,15 @@ def test_a_recovered_copy_in_the_same_pool_does_not_affect_the_original(tmp_path
 
 @pytest.mark.parametrize("kind", ["node", "connect"])
 @pytest.mark.parametrize("finished", ["before the move", "after the move"])
-def test_a_job_that_was_taken_before_a_restore_stays_in_the_queue(tmp_path, kind, finished):
+def test_a_job_that_was_taken_before_a_restore_stays_in_the_queue(
+    tmp_path, start_client, kind, finished
+):
     async def story():
         async with AsyncExitStack() as stack:
             start = stack.enter_async_context
             old = await start(node("n1", tmp_path))
             at, port = where(old), next(iter(old.machine.servers.values())).server.port
-            app = await start(client(kind, at))
+            app = await start_client(stack, old, kind)
             queue, taken, finish = app.queue("jobs", ttl=600), asyncio.Event(), asyncio.Event()
 
             async def work():
@@ -145,13 +162,13 @@ def test_a_job_that_was_taken_before_a_restore_stays_in_the_queue(tmp_path, kind
 
 
 @pytest.mark.parametrize("kind", ["node", "connect"])
-def test_a_running_client_follows_a_restore_and_loses_its_holds(tmp_path, kind):
+def test_a_running_client_follows_a_restore_and_loses_its_holds(tmp_path, start_client, kind):
     async def story():
         async with AsyncExitStack() as stack:
             start = stack.enter_async_context
             old = await start(node("n1", tmp_path))
             at, port = where(old), next(iter(old.machine.servers.values())).server.port
-            app = await start(client(kind, at))
+            app = await start_client(stack, old, kind)
             await (held := app.lock("held", ttl=4)).acquire()
             async with app.lock("released", ttl=4):
                 (tmp_path / "new").mkdir()
@@ -174,14 +191,13 @@ def test_a_running_client_follows_a_restore_and_loses_its_holds(tmp_path, kind):
     play(story)
 
 
-def test_a_client_does_not_use_a_new_cluster_at_its_address(tmp_path):
+def test_a_client_does_not_use_a_new_cluster_at_its_address(tmp_path, start_client):
     async def story():
         async with AsyncExitStack() as stack:
             start = stack.enter_async_context
             old = await start(node("n1", tmp_path))
             at, port = where(old), next(iter(old.machine.servers.values())).server.port
-            await old.put("ready", b"")
-            app = await start(client("connect", at, timeout=1))
+            app = await start_client(stack, old, "connect", timeout=1)
             await app.put("first", b"")
             await old.close()
             new = await start(node("n1", tmp_path / "new", bind=at, store_port=port))
