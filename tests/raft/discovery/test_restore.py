@@ -74,7 +74,7 @@ class Restoring(Hosts):
 
     def start_released(self, name):
         lazy = ("statemachine.inline", "discovery.discovery", "discovery.identity", "wal.storage")
-        old = released("raft", *lazy, "config", release="46c94b4c")
+        old = released("raft", *lazy, "config", release="0.6.0")
         storage = old.wal.storage.WalStorage(self.disks[name], log_id=bytes(16))
         id_ = old.discovery.identity.server_id(name, storage, self.rng)
         config = old.config.Config(heartbeat_interval=0.25)
