@@ -153,27 +153,30 @@ class Autopilot:
 
     def reconcile(self, cluster: str, servers: Mapping[str, Peer], now: float) -> None:
         """Propose the next change, if any. The next call retries a rejected proposal."""
+        self._barrier = self._propose(cluster, servers, now)
+
+    def _propose(self, cluster: str, servers: Mapping[str, Peer], now: float) -> dict[Change, int]:
+        """Propose the next change, or return the barrier for which it must wait."""
         raft = self._server.raft
-        barrier, self._barrier = self._barrier, {}
         if raft.role is not Role.LEADER:
-            return
+            return {}
         changed_at = raft.configuration_index
         is_confirmed = changed_at <= self._confirmed
         if is_confirmed and self._is_settled(raft.configuration, servers):
-            return
+            return {}
         status = raft.status()
         if not is_confirmed and self._confirm(now):
             self._confirmed = changed_at
         if (change := self.next_change(cluster, status, servers, now)) is None:
-            return
-        index = barrier.get(change, status.last_index + 1)
+            return {}
+        index = self._barrier.get(change, status.last_index + 1)
         if is_safe(change, status, self._election_timeout, acknowledged=index):
             with suppress(ChangePending, ChangeRefused, ProposalDropped):
                 self._server.change(change, now)
-        else:
-            self._barrier = {change: index}
-            if raft.last_index < index:
-                self._confirm(now)
+            return {}
+        if raft.last_index < index:
+            self._confirm(now)
+        return {change: index}
 
     def _is_settled(self, configuration: Configuration, servers: Mapping[str, Peer]) -> bool:
         """Return True only if `next_change` would return None, without the cost of a `Status`."""
@@ -279,12 +282,8 @@ class Autopilot:
         self._rounds = {id_: rounds for id_, rounds in self._rounds.items() if id_ in learners}
         self._learner_since = {id_: self._learner_since.get(id_, now) for id_ in learners}
         for id_ in learners:
-            rounds = self._rounds.setdefault(id_, CatchUp(id_, self._election_timeout))
-            readiness = rounds.observe(status, now)
-            if readiness is Readiness.TOO_SLOW:
-                del self._rounds[id_]  # restart the catch-up rounds
             is_behind = id_ in servers and servers[id_].stage is Stage.REGRESSED
-            if readiness is not Readiness.READY or is_behind:
+            if not self._has_caught_up(id_, status, now) or is_behind:
                 continue
             name = server_name(id_)
             former = {voter for voter in configuration.voters if server_name(voter) == name}
@@ -299,6 +298,15 @@ class Autopilot:
                 key=lambda voter: (voter not in former, voter),
             )
             yield Change([PromoteLearner(id_), *map(RemoveMember, replaced[:1])])
+
+    def _has_caught_up(self, learner: str, status: Status, now: float) -> bool:
+        rounds = self._rounds.setdefault(learner, CatchUp(learner, self._election_timeout))
+        readiness = rounds.observe(status, now)
+        if readiness is Readiness.TOO_SLOW:
+            del self._rounds[learner]  # restart the catch-up rounds
+        # Under load, a learner is ready only at moments, and no moment outlasts the barrier.
+        is_due = any(PromoteLearner(learner) in change.changes for change in self._barrier)
+        return readiness is Readiness.READY or (is_due and readiness is not Readiness.SILENT)
 
 
 def _may_join(peer: Peer, cluster: str) -> bool:

@@ -2,6 +2,7 @@
 
 from copy import deepcopy
 from functools import partial
+from unittest.mock import Mock
 
 import pytest
 from attrs import evolve
@@ -235,6 +236,27 @@ def test_a_change_awaits_the_responses_to_one_new_entry(hosts):
     hosts.cut.clear()
     hosts.settle("ab")
     assert not autopilot.awaits_responses
+
+
+@pytest.mark.parametrize(("silent_for", "expected"), [(0, [[PromoteLearner("d.1")]]), (1, [])])
+def test_a_learner_stays_ready_while_its_promotion_awaits_responses(hosts, silent_for, expected):
+    leader, real = Leader(hosts, "a.1 b.1 c.1", "d.1"), hosts.servers["a"].raft
+    server = Mock(raft=Mock(role=real.role, config=real.config, configuration_index=1))
+    server.raft.configuration = leader.status.configuration
+    autopilot = Autopilot(server, confirm=bool, may_vote=lambda *_, **__: True)
+
+    def reconcile(now, last, match):
+        leader.measures("b.1", match=last).measures("c.1", match=last).measures("d.1", match=match)
+        peers, server.raft.last_index = tuple(leader.progress.values()), last
+        status = evolve(leader.status, peers=peers, last_index=last, commit_index=last)
+        server.raft.status.return_value = status
+        autopilot.reconcile("ours", leader.peers, now)
+
+    reconcile(0.0, last=10, match=10)
+    assert autopilot.awaits_responses
+    leader.measures("d.1", silent_for=silent_for)
+    reconcile(1.0, last=20, match=19)  # on a busy leader, the learner is often just behind
+    assert [list(call.args[0].changes) for call in server.change.call_args_list] == expected
 
 
 def test_a_quiescent_leader_removes_a_server_that_left(monkeypatch):
