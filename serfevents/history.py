@@ -11,11 +11,17 @@ from __future__ import annotations
 
 from enum import Enum
 from math import inf
+from typing import Final
 
 from serfevents.core import Core
 from serfevents.records import Recovered
 from serfevents.roster import Roster
 from serfevents.wire.messages import PushPull
+
+#: The gossip intervals after its start in which a member may still find the existing cluster.
+_STARTUP_ROUNDS: Final = 600
+#: The number of Lamport times of events that gossip is unlikely to miss altogether.
+_LTIMES_MIN: Final = 3
 
 
 class Skip(Enum):
@@ -43,6 +49,7 @@ class History:
         "_roster",
         "_started_at",
         "_starting_until",
+        "_young_until",
     )
 
     def __init__(self, core: Core, roster: Roster, recovered: Recovered) -> None:
@@ -57,6 +64,7 @@ class History:
         self._joining = self._replay = False
         self._started_at = core.now
         self._starting_until = -inf
+        self._young_until = core.now + _STARTUP_ROUNDS * core.config.gossip_interval
         if self._is_new:
             self.restart()
 
@@ -110,12 +118,22 @@ class History:
         elif not is_listed and met.isdisjoint(names):
             skip = Skip.ALL if is_first or (join and self._joining) else Skip.NONE
         else:
-            # New members may find each other before they find the existing cluster. A minority of
-            # unknown members instead joined this member's cluster.
-            skip = Skip.FINISHED if is_first and len(names - met) >= len(met) else Skip.NONE
+            is_history = is_first and self._is_existing_cluster(state, len(names - met))
+            skip = Skip.FINISHED if is_history else Skip.NONE
         if is_first and state.event_ltime > 1:
             # Without the cluster's first event, the peer may be new too, and have only gossip.
             self._is_new = skip is Skip.NONE and all(event.ltime > 1 for event in state.events)
         self._met = names.union(name for name in met - names if self._roster.get(name))
         self._starting_until = -inf
         return skip
+
+    def _is_existing_cluster(self, state: PushPull, unknown: int) -> bool:
+        """Return whether a state's `unknown` members were there before this member's peers.
+
+        New members may find each other before they find the existing cluster, and may outnumber it.
+        Otherwise the unknown members have joined this member's cluster, which has its first events.
+        """
+        if unknown >= len(self._met):
+            return True
+        is_young = self._core.now < self._young_until
+        return is_young and unknown > 0 and state.event_ltime > _LTIMES_MIN

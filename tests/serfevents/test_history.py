@@ -101,6 +101,24 @@ def test_new_members_that_meet_first_still_skip_the_history():
     assert received(a) == []
 
 
+@pytest.mark.parametrize(
+    ("members", "ltimes", "now", "expected"),
+    [
+        ("abcde", [1, 2, 3], 119.0, []),
+        ("abcde", [1, 2, 3], 121.0, [1, 2, 3]),
+        ("abcde", [1, 2], 119.0, [1, 2]),
+        ("abcd", [1, 2, 3], 119.0, [1, 2, 3]),
+    ],
+)
+def test_new_members_that_outnumber_the_cluster_skip_its_history(members, ltimes, now, expected):
+    a = machine()
+    join(a, "bcd")
+
+    exchange(a, members, ltimes, now=now)
+
+    assert received(a) == expected
+
+
 def test_a_new_member_does_not_vouch_for_a_cluster_that_it_knows_only_from_gossip():
     a, b = machine(), machine("b")
     join(b, "a")

@@ -150,6 +150,23 @@ def test_a_member_whose_first_join_fails_receives_no_old_events(seed):
     assert mix.received["new"] == {b"20": 1}
 
 
+def test_many_members_that_join_a_restarted_seed_receive_no_old_events(seed):
+    mix = Mix(seed, 4)
+    for _ in range(10):
+        mix.fire("n2")
+    mix.cluster.run(30.0)
+
+    mix.cluster.restart("n1")
+    new = [mix.cluster.add(f"new{number}") for number in range(4)]
+    for name in new:
+        mix.cluster.join(name, "n1")
+        mix.cluster.run(0.1)
+    mix.cluster.run(80.0)
+
+    assert mix.cluster.converged()
+    assert not any(mix.received[name] for name in new)
+
+
 def test_direct_and_broadcast_queries_all_complete(seed):
     mix = Mix(seed, 4)
 
