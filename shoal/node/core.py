@@ -23,7 +23,7 @@ import vivaldi
 from memberlist import Address
 from raft import LeaderChanged, Persist, RaftError, RoleChanged, SendMessage
 from raft.statemachine import DigestMismatch, Halted, VersionActivated
-from serfevents import MembersChanged
+from serfevents import Config, MembersChanged
 from shoal.coordination.api import CoordinationAPI
 from shoal.engine.public import renamed_argument
 from shoal.errors import CannotStart, NotRunning, ShoalError
@@ -313,6 +313,12 @@ class NodeCore(CoordinationAPI, MemberCore):
                 await self.close()
                 raise
         self.machine.searched(asyncio.get_running_loop().time())
+
+    async def _wait_until_left(self, limits: Config) -> None:
+        await super()._wait_until_left(limits)
+        if self.server is not None and not await self.server.wait_until_removed():
+            text = "%s: left, but is still one of two voters: restart it to restore the quorum"
+            LOGGER.warning(text, self.name)
 
     async def close(self) -> None:
         """Stop the node without leaving the cluster. A server stays in the Raft configuration."""

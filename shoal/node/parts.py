@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import socket
 from pathlib import Path
+from typing import Final
 
 from attrs import frozen
 
 from memberlist import Address
+from serfevents.status import Status
 from shoal.metrics import render
 from shoal.node.admin.service import AdminService
 from shoal.node.client.client import StoreClient
@@ -19,7 +22,12 @@ from shoal.node.server.bootstrap_file import BootstrapFile
 from shoal.node.server.metrics import store_metrics
 from shoal.node.server.server import StoreServer
 from shoal.node.settings import NodeSettings
+from shoal.node.wire.responses import Done
+from shoal.node.wire.status import STATUS_REQUEST, decode_status
 from shoal.storage.log_directory import LogDirectory
+
+#: Election timeouts for which one of two voters waits for its removal when it leaves.
+REMOVAL_TIMEOUT: Final = 10
 
 
 @frozen
@@ -85,6 +93,36 @@ class Server:
     def metrics(self) -> str:
         store = store_metrics(self.store, self.service.timings)
         return render([*self.service.objects.metrics(), *self.admin.metrics(), *store])
+
+    async def wait_until_removed(self) -> bool:
+        """After a leave, wait while the only other voter needs this one; return False on timeout.
+
+        A removed server may never receive the entry, so it polls the other's status.
+        """
+        raft = self.store.raft
+        voters = set(raft.configuration.voters)
+        if len(voters) != 2 or raft.id not in voters:
+            return True
+        (other,) = voters - {raft.id}
+        try:
+            async with asyncio.timeout(REMOVAL_TIMEOUT * raft.config.election_timeout):
+                while await self._is_needed_by(other) and not self.service.is_over:
+                    self.service.hand_over()  # a server that has left makes no change
+                    await asyncio.sleep(raft.config.heartbeat_interval)
+        except TimeoutError:
+            return False
+        return True
+
+    async def _is_needed_by(self, other: str) -> bool:
+        known = self._machine.servers.get(other)
+        if known is None or known.status in (Status.LEAVING, Status.LEFT):
+            return False
+        try:
+            answer = await self._client.read_from(other, STATUS_REQUEST)
+        except ConnectionError:
+            return False
+        status = decode_status(answer.result, has_quorum=False) if type(answer) is Done else None
+        return status is not None and self._machine.name in status.voters
 
     async def prepare_stop(self) -> None:
         """Save the replicated objects, and transfer leadership."""

@@ -11,6 +11,7 @@ import pytest
 
 import shoal
 from kvstore import Check, Delete, Put
+from raft.discovery.autopilot import Autopilot
 from shoal import Node
 from tests.support.full_disk import TOO_MUCH, limit_disk
 from tests.support.nodes import TIMEOUT, leads, node, play, three, where
@@ -99,17 +100,22 @@ def test_three_servers_bootstrap_one_cluster_and_all_use_it(tmp_path: Path) -> N
 
 
 @pytest.mark.slow
-def test_the_last_of_two_servers_continues_after_the_leader_leaves(
-    tmp_path: Path,
-) -> None:
+@pytest.mark.parametrize("role", ["leader", "follower"])
+def test_the_last_of_two_servers_continues_after_the_other_leaves(tmp_path, monkeypatch, role):
+    """The removal needs both servers, and here takes longer than the leave's gossip."""
+
     async def story() -> None:
         async with AsyncExitStack() as stack:
             nodes = [await stack.enter_async_context(node("n1", tmp_path, expect=2))]
             joined = node("n2", tmp_path, expect=2, join=[where(nodes[0])])
             nodes.append(await stack.enter_async_context(joined))
             await nodes[0].put("a", b"1")
-            nodes.sort(key=leads)
-            await nodes[1].leave()
+            nodes.sort(key=leads, reverse=role == "follower")
+            with monkeypatch.context() as patched:
+                patched.setattr(Autopilot, "reconcile", lambda *_: None)
+                leaving = asyncio.create_task(nodes[1].leave())
+                await asyncio.sleep(1)
+            await leaving
 
             await nodes[0].put("a", b"2")
             store = nodes[0].machine.store
