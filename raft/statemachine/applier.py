@@ -321,7 +321,9 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                 if type(state) is not bytes or own.size > len(state) + slack:
                     raise CannotApply(
                         "the application started with other data than the first leader's: pass the"
-                        " data as `initial_state`, or start the cluster with one server"
+                        " data as `initial_state`, or start the cluster with one server. If the"
+                        " servers run different releases, `snapshot` must keep the old format"
+                        " until the new version is active"
                     )
                 self._restore_application(iter([state]), self._first_control)
                 self._preloaded = Preloaded.of([state])

@@ -444,6 +444,7 @@ def test_a_leader_with_a_slow_application_compares_the_data_after_its_election()
     exchange()
 
     assert "started with other data" in follower.problem
+    assert "`snapshot` must keep the old format" in follower.problem
 
 
 def test_a_server_that_has_not_seen_the_bootstrap_compares_only_before_any_command():
