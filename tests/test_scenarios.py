@@ -1,10 +1,12 @@
 """What the scenarios of `raft.testing` and `memberlist.testing` have in common."""
 
+import pickle
 import re
 import sys
 from pathlib import Path
 from random import Random
 
+import attrs
 import pytest
 from hypothesis import HealthCheck, Phase, find, given, seed, settings
 from hypothesis import strategies as st
@@ -158,14 +160,40 @@ def test_a_call_may_return_something_other_than_a_request_number():
 
 
 @both
-def test_a_long_timeline_keeps_its_end(s):
-    steps = [s.Overlap(99), *(s.Call("n1", "ask", (number,)) for number in range(80))]
+def test_a_long_timeline_keeps_the_faults_and_each_callers_first_and_last_calls(s):
+    steps = [s.Crash("n3"), s.StartClient("n2", asks, ("a", "b"), pause=0.1)]
+    steps += [s.StartClient("n1", asks, tuple(range(100))), s.Restart("n3")]
 
-    lines = s.play(steps, new_cluster(s), heals=False).timeline.splitlines()
+    timeline = s.play(steps, new_cluster(s), heals=False).timeline
 
-    assert len(lines) == 62
-    assert "earlier lines omitted" in lines[1]
-    assert "ask(79)" in lines[-1]
+    assert timeline.count(": ask(") == 60
+    assert ("leads term" in timeline) == (s is consensus)
+    expected = (
+        *("n3 crashes", "[1] n2: ask('a')", "[1] n2: client asks pauses for 0.1 s"),
+        *("[1] n2: ask('b')", "[2] n1: ask(0)", "... 42 omitted", "[2] n1: ask(99)", "Restart"),
+    )
+    assert re.search(".*".join(map(re.escape, expected)), timeline, re.DOTALL)
+
+
+@attrs.frozen
+class Order:
+    item: object
+    count: int = 1
+    secret: str = attrs.field(default="", repr=False)
+
+
+@both
+def test_the_timeline_shows_a_clients_values_before_encoding_and_after_decoding(s):
+    async def orders(client):
+        order = Order((Order("tea", 2),), secret="password")
+        answer = await client.call("ask", order, encode=pickle.dumps, decode=pickle.loads)
+        return answer == order, await client.call("tell", decode=str)
+
+    history = s.play([s.StartClient("n1", orders)], new_cluster(s), heals=False)
+
+    assert history[0].answer == (True, "None")
+    shown = "Order(item=(Order(item='tea', count=2),))"
+    assert f"n1: ask({shown}) returned {shown} at" in history.timeline
 
 
 @both
@@ -271,7 +299,7 @@ async def sleeps_backwards(client):
     [
         (lambda client: None, "must be an `async def`"),
         (awaits_another_loop, "may await only"),
-        (forgets_to_await, "was not awaited"),
+        (forgets_to_await, "was not awaited.* without asyncio"),
         (sleeps_backwards, "not negative"),
     ],
 )

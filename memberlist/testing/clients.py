@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Coroutine, Generator
 from contextlib import suppress
 from math import inf
-from typing import Any
+from typing import Any, NamedTuple
 
 #: The least and the greatest time, in seconds, between two checks for a response.
 _POLL = (0.001, 0.25)
@@ -31,11 +31,22 @@ class CallFailed(Exception):
         self.reason, self.indeterminate, self.cause = reason, indeterminate, cause
 
 
+def _same(value: Any) -> Any:
+    return value
+
+
+class Codec(NamedTuple):
+    """Converts a client's arguments for the node, and the node's response for the client."""
+
+    encode: Callable[[Any], Any] = _same
+    decode: Callable[[Any], Any] = _same
+
+
 class _Request:
     """What a client awaits: a call, or without a method, the end of a sleep."""
 
-    def __init__(self, method: str | None, args: tuple[Any, ...]) -> None:
-        self.method, self.args = method, args
+    def __init__(self, method: str | None, args: tuple[Any, ...], codec: Codec) -> None:
+        self.method, self.args, self.codec = method, args, codec
         self.is_awaited = False
 
     def __await__(self) -> Generator[_Request, Any, Any]:
@@ -62,28 +73,40 @@ class Client:
         """The time on the node's clock, in seconds."""
         return float(self._cluster.clock(self.name))
 
-    def call(self, method: str, *args: Any) -> Awaitable[Any]:
+    def call(
+        self,
+        method: str,
+        *args: Any,
+        encode: Callable[[Any], Any] = _same,
+        decode: Callable[[Any], Any] = _same,
+    ) -> Awaitable[Any]:
         """Call an input method of the node with `args` and `now`, and await the response.
+
+        `encode` is applied to each argument, and `decode` to the response. The timeline shows the
+        values that the client passed and received.
 
         Raises:
             CallFailed: The request failed, or the node refused it.
         """
-        return self._request(method, args)
+        return self._request(method, args, Codec(encode, decode))
 
     def sleep(self, seconds: float) -> Awaitable[None]:
         """Wait for `seconds` of virtual time."""
         if not 0 <= seconds < inf:
             raise ValueError(f"seconds must be finite and not negative, not {seconds}")
-        return self._request(None, (seconds,))
+        return self._request(None, (seconds,), Codec())
 
-    def _request(self, method: str | None, args: tuple[Any, ...]) -> _Request:
+    def _request(self, method: str | None, args: tuple[Any, ...], codec: Codec) -> _Request:
         self._check_awaited()
-        self._last = _Request(method, args)
+        self._last = _Request(method, args, codec)
         return self._last
 
     def _check_awaited(self) -> None:
         if self._last is not None and not self._last.is_awaited:
-            raise TypeError("`client.call` or `client.sleep` was not awaited")
+            raise TypeError(
+                "`client.call` or `client.sleep` was not awaited: a client awaits one at a time,"
+                " without asyncio"
+            )
 
 
 class Task:
@@ -92,7 +115,8 @@ class Task:
     Args:
         cluster: The cluster.
         outcome: The step's `Asked`, which receives the client's result.
-        call: Given a node, a method and arguments, makes a call and returns its `Asked`.
+        call: Given a node, a method, arguments and a codec, makes a call and returns its `Asked`.
+        log: Adds a line to the timeline.
         hear: Records the responses that have arrived.
     """
 
@@ -100,11 +124,13 @@ class Task:
         self,
         cluster: Any,
         outcome: Any,
-        call: Callable[[str, str, tuple[Any, ...]], Any],
+        call: Callable[[str, str, tuple[Any, ...], Codec], Any],
+        log: Callable[[str], None],
         hear: Callable[[], None],
     ) -> None:
         step = self._step = outcome.client
         self._cluster, self._outcome, self._call, self._hear = cluster, outcome, call, hear
+        self._log = log
         self._process = cluster.machines[step.name]
         self._calls: list[Any] = []
         self._paused: _Request | None = None
@@ -143,6 +169,7 @@ class Task:
             self._later(max(request.args[0], _POLL[0]), self.advance)
         elif step.pause and len(self._calls) == step.pause_after:
             self._paused = request
+            self._log(f"{step.name}: client {step.method} pauses for {step.pause} s")
             self._later(step.pause, self._resume)
         else:
             self._send(request)
@@ -157,7 +184,7 @@ class Task:
 
     def _send(self, request: _Request) -> None:
         assert request.method is not None
-        self._calls.append(self._call(self._step.name, request.method, request.args))
+        self._calls.append(self._call(self._step.name, request.method, request.args, request.codec))
         self._later(_POLL[0], self._poll)
 
     def _poll(self) -> None:

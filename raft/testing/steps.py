@@ -19,11 +19,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import suppress
-from typing import Any, ClassVar, Protocol
+from functools import partial
+from itertools import count, groupby
+from typing import Any, ClassVar, NamedTuple, Protocol
 
-from attrs import define, field, frozen
+from attrs import define, field, fields, frozen, has
 
-from raft.testing.clients import CallFailed, Task
+from raft.testing.clients import CallFailed, Codec, Task
 from raft.testing.service import Service
 
 # --- steps of all simulators
@@ -36,8 +38,9 @@ REPAIR_TIME = 10.0
 _CALL_TIME = 5.0
 #: Seconds for which the end of a scenario awaits the clients.
 _CLIENT_TIME = 30.0
-#: The maximum number of lines of a timeline, and of characters of a value in it.
-_LINES_MAX, _WIDTH = 60, 100
+_PLAIN = Codec()
+#: The maximum number of calls in a timeline, and of characters of a value in it.
+_CALLS_MAX, _WIDTH = 60, 100
 
 
 class Step(Protocol):
@@ -388,10 +391,19 @@ class History(list[Asked]):
     """The calls of a scenario, in order.
 
     Attributes:
-        timeline: The run's last steps, calls, outcomes and changes of leader, one on each line.
+        timeline: The run's steps, calls, outcomes and changes of leader, one on each line. Clients
+            are numbered. Of more than 60 calls, it has each caller's first and last ones.
     """
 
     timeline = ""
+
+
+class _Entry(NamedTuple):
+    """A line of the timeline. Clients are numbered from 1."""
+
+    time: float
+    item: Step | Asked | str
+    client: int = 0
 
 
 class Run:
@@ -432,8 +444,10 @@ class Run:
         self._seen = len(cluster.trace)
         self._crashes_seen = len(cluster.crashes)
         self._waiting: dict[tuple[str, Any], Asked] = {}
+        self._decoders: dict[tuple[str, Any], Callable[[Any], Any]] = {}
         self._tasks: list[Task] = []
-        self._log: list[tuple[float, Step | Asked | str]] = []
+        self._client_numbers = count(1)
+        self._log: list[_Entry] = []
 
     def take(self, step: Step) -> None:
         """Perform a step of the scenario, then run the simulation for `pace` seconds."""
@@ -445,7 +459,7 @@ class Run:
         if isinstance(step, Call | StartClient):
             self._ask(step)
         else:
-            self._log.append((self.cluster.now, step))
+            self._log.append(_Entry(self.cluster.now, step))
             with suppress(*self._refusals):
                 step.happen(self.cluster)
         self.cluster.run(getattr(step, "pace", self._gaps.pop() if self._gaps else self._pace))
@@ -453,13 +467,16 @@ class Run:
             self._gaps = [step.gap] * (step.steps - 1)
         self.hear()
 
-    def _ask(self, step: Call | StartClient, *, by_client: bool = False) -> Asked:
-        cluster, name = self.cluster, step.name
+    def _ask(self, step: Call | StartClient, by_client: int = 0, codec: Codec = _PLAIN) -> Asked:
+        cluster, name, client = self.cluster, step.name, by_client
         if isinstance(step, StartClient):
             asked = Asked(Call(name, step.method, step.args), cluster.now, client=step)
+            client = next(self._client_numbers)
         else:
             asked = Asked(step, cluster.now)
-        self._log.append((cluster.now, asked))
+            if by_client:
+                step = Call(name, step.method, tuple(map(codec.encode, step.args)))
+        self._log.append(_Entry(cluster.now, asked, client))
         is_running = name in cluster.machines and not cluster.is_paused(name)
         try:
             number = step.happen(cluster)
@@ -473,17 +490,23 @@ class Run:
         if not is_running:
             asked.failure = CallFailed(f"{name} is crashed or paused", indeterminate=False)
         elif isinstance(step, StartClient):
-            self._tasks.append(task := Task(cluster, asked, self._call_for_client, self.hear))
+            call, log = partial(self._call_for_client, client), partial(self._note, client)
+            self._tasks.append(task := Task(cluster, asked, call, log, self.hear))
             task.advance()
         elif isinstance(number, Hashable) and not isinstance(number, bool | None):
-            self._waiting[name, number] = asked
+            self._waiting[name, number], self._decoders[name, number] = asked, codec.decode
         elif by_client:
-            asked.returned, asked.answer = cluster.now, number
+            asked.returned, asked.answer = cluster.now, codec.decode(number)
         return asked
 
-    def _call_for_client(self, name: str, method: str, args: tuple[Any, ...]) -> Asked:
+    def _call_for_client(
+        self, client: int, name: str, method: str, args: tuple[Any, ...], codec: Codec
+    ) -> Asked:
         self.hear()
-        return self._ask(Call(name, method, args), by_client=True)
+        return self._ask(Call(name, method, args), client, codec)
+
+    def _note(self, client: int, text: str) -> None:
+        self._log.append(_Entry(self.cluster.now, text, client))
 
     def hear(self) -> None:
         """Match new responses and failures in the trace with the calls that await them."""
@@ -494,10 +517,10 @@ class Run:
             if hasattr(event, "request") and time <= ended.get(name, time):
                 self._match(time, name, event)
             elif text := self.describe_event(name, event):
-                self._log.append((time, text))
+                self._log.append(_Entry(time, text))
         self._seen = len(trace)
         self._crashes_seen += len(crashes)
-        self._log += [(time, f"{name} crashes") for time, name in crashes]
+        self._log += [_Entry(time, f"{name} crashes") for time, name in crashes]
         for key in [key for key in self._waiting if key[0] in ended] if ended else ():
             asked = self._waiting.pop(key)
             asked.failure = asked.failure or CallFailed(f"{key[0]} crashed", indeterminate=True)
@@ -510,7 +533,8 @@ class Run:
         result = "answer" if hasattr(event, "answer") else "result"
         if hasattr(event, result):
             if (asked := self._waiting.pop((name, event.request), None)) is not None:
-                asked.returned, asked.answer, asked.failure = time, getattr(event, result), None
+                answer = self._decoders.pop((name, event.request))(getattr(event, result))
+                asked.returned, asked.answer, asked.failure = time, answer, None
         elif hasattr(event, "indeterminate") and (
             asked := self._waiting.get((name, event.request))
         ):
@@ -542,11 +566,52 @@ class Run:
             self._tasks.pop().stop()
 
     def timeline(self) -> str:
-        """Return the last steps, calls and notable events, each with its virtual time."""
-        log = sorted(self._log, key=lambda each: each[0])
-        lines = [f"{time:9.3f}  {_line(item)}" for time, item in log[-_LINES_MAX:]]
-        omitted = [f"{len(log) - len(lines)} earlier lines omitted"] if log[_LINES_MAX:] else []
-        return "\n".join([f"Timeline, until {self.cluster.now:.3f} s:", *omitted, *lines])
+        """Return the steps, calls and notable events, each with its virtual time."""
+        log = sorted(self._log, key=lambda each: each.time)
+        shown = _shown(log)
+        lines = [f"Timeline, until {self.cluster.now:.3f} s:"]
+        for is_shown, group in groupby(enumerate(log), lambda each: each[0] in shown):
+            entries = [entry for _, entry in group]
+            if is_shown:
+                lines += [
+                    f"{time:9.3f}  {f'[{client}] ' if client else ''}{_line(item)}"
+                    for time, item, client in entries
+                ]
+            else:
+                lines.append(f"{'':9}  ... {len(entries)} omitted")
+        return "\n".join(lines)
+
+
+def _shown(log: list[_Entry]) -> set[int]:
+    """Return the positions of the steps and events, and of each caller's first and last calls."""
+    shown: set[int] = set()
+    callers: dict[int, list[int]] = {}
+    for at, (_, item, client) in enumerate(log):
+        if isinstance(item, Asked) and not item.client:
+            callers.setdefault(client, []).append(at)
+        else:
+            shown.add(at)
+    depths = {
+        at: min(number, len(calls) - 1 - number)
+        for calls in callers.values()
+        for number, at in enumerate(calls)
+    }
+    return shown.union(sorted(depths, key=lambda at: (depths[at], -at))[:_CALLS_MAX])
+
+
+def _brief(value: Any) -> str:
+    """Return `repr(value)` without the fields of `attrs` classes that have their defaults."""
+    kind = type(value)
+    if kind is tuple:
+        return f"({', '.join(map(_brief, value))}{',' * (len(value) == 1)})"
+    if not has(kind):
+        return repr(value)
+    parts = (
+        f"{each.name}={_brief(getattr(value, each.name))}"
+        for each in fields(kind)
+        if each.repr and repr(getattr(value, each.name)) != repr(each.default)
+    )
+    return f"{kind.__name__}({', '.join(parts)})"
 
 
 def _line(item: Step | Asked | str) -> str:
@@ -554,12 +619,12 @@ def _line(item: Step | Asked | str) -> str:
         return item if isinstance(item, str) else repr(item)[:_WIDTH]
     call, failure = item.call, item.failure
     if item.returned is not None:
-        outcome = f"returned {repr(item.answer)[:_WIDTH]} at {item.returned:.3f}"
+        outcome = f"returned {_brief(item.answer)[:_WIDTH]} at {item.returned:.3f}"
     elif failure is not None:
         outcome = f"failed ({'indeterminate' if failure.indeterminate else 'no effect'}): {failure}"
     else:
         outcome = "got no response"
-    arguments = ", ".join(map(repr, call.args))[:_WIDTH]
+    arguments = ", ".join(map(_brief, call.args))[:_WIDTH]
     kind = "client " if item.client else ""
     return f"{call.name}: {kind}{call.method}({arguments}) {outcome}"
 
