@@ -7,7 +7,17 @@ from random import Random
 import pytest
 from attrs import evolve
 
-from raft import Entries, EntriesCommitted, Entry, LogId, Output, Raft, ReadFailed, ReadReady
+from raft import (
+    Config,
+    Entries,
+    EntriesCommitted,
+    Entry,
+    LogId,
+    Output,
+    Raft,
+    ReadFailed,
+    ReadReady,
+)
 from raft.messages import AppendEntries, InstallSnapshot
 from raft.testing import Birth, Chaos, Cluster, InvariantBroken, Mix
 from raft.testing.mixes import THEMES
@@ -135,10 +145,19 @@ def test_a_proposal_that_is_not_committed_is_stuck(monkeypatch: pytest.MonkeyPat
         run.play()
 
 
+class Hasty(Raft):
+    """Reports a heartbeat interval a hundred times as long as the one that it uses."""
+
+    @property
+    def config(self) -> Config:
+        config = super().config
+        return evolve(config, heartbeat_interval=100 * config.heartbeat_interval)
+
+
 @pytest.mark.slow
 def test_a_storm_of_messages_is_noticed() -> None:
     def hasty(birth: Birth) -> Raft:
-        return raft(evolve(birth, config=evolve(birth.config, heartbeat_interval=0.001)))
+        return raft(evolve(birth, config=evolve(birth.config, heartbeat_interval=0.001)), Hasty)
 
     run = Chaos(2, steps=300, theme="calm", make=hasty)
 
