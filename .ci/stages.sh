@@ -39,7 +39,7 @@ stage_clients() {
 stage_released() {
   [[ -x ../shared/released/check ]] || skip "the earlier releases are not in ../shared/released"
   debian "${main_peers[@]}"
-  ../shared/released/check . "$python"
+  .ci/released ../shared/released/check . "$python"
 }
 
 stage_demo() {
