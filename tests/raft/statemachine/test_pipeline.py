@@ -7,8 +7,11 @@ import pytest
 from raft import Config
 from raft.codec import decode
 from raft.messages import AppendEntries, Propose, ProposeResponse
-from raft.testing import GroupCluster
+from raft.sessions.requests import OUTSTANDING_MAX
+from raft.statemachine import RequestCompleted
+from raft.testing import Cluster, GroupCluster
 from tests.raft.statemachine.links import Load
+from tests.raft.statemachine.support import Ledger
 
 pytestmark = pytest.mark.slow
 
@@ -191,3 +194,18 @@ def test_a_command_inside_a_snapshot_gets_its_result():
 
     assert load.servers[load.follower].raft.snapshot is not None
     assert load.completed[load.follower] == 2
+
+
+def test_commands_behind_a_full_session_complete_in_order():
+    cluster = Cluster(Ledger, seed=1)
+    cluster.start(3)
+    leader = cluster.elect()
+    cluster.call(leader, "submit", b"opens the session")
+    cluster.run(1.0)
+    seen = len(cluster.trace)
+
+    numbers = [cluster.call(leader, "submit", b"%d" % at) for at in range(OUTSTANDING_MAX + 5)]
+    cluster.run(2.0)
+
+    events = (event for _, _, event in cluster.trace[seen:])
+    assert [each.request for each in events if isinstance(each, RequestCompleted)] == numbers
