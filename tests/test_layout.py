@@ -62,7 +62,7 @@ THIRD_PARTY = {
 # module; no other module of its package does.
 EXTRAS = {
     "kvstore.testing.strategies": frozenset({"hypothesis"}),
-    "memberlist.testing.strategies": frozenset({"hypothesis"}),
+    "memberlist.testing.strategies": frozenset({"hypothesis", "inspect"}),
     "raft.testing.strategies": frozenset({"hypothesis"}),
     # A package loads its names when they are first used.
     **dict.fromkeys(FIVE, frozenset({"importlib"})),

@@ -8,8 +8,9 @@ from random import Random
 
 import attrs
 import pytest
-from hypothesis import HealthCheck, Phase, find, given, seed, settings
+from hypothesis import HealthCheck, Phase, assume, find, given, seed, settings
 from hypothesis import strategies as st
+from hypothesis.errors import Flaky
 
 import memberlist.testing
 import memberlist.testing.strategies as gossip
@@ -212,6 +213,75 @@ def test_a_failed_assertion_prints_the_timeline_without_an_explain_phase(s):
     assert "ask('yes') returned 'yes'" in notes
     assert ("leads term" in notes) == (s is consensus)
     assert Phase.explain not in s.fast_settings().phases
+
+
+def failure_of(test, *args):
+    with pytest.raises(AssertionError) as caught:
+        test(*args)
+    return "\n".join(caught.value.__notes__)
+
+
+@both
+@pytest.mark.slow
+def test_a_failure_shrinks_to_the_steps_that_raise_the_same_error_in_few_runs(s):
+    runs = []
+
+    @s.fast_settings(database=None, derandomize=True)
+    @given(scenario=s.scenarios(s.calls("ask")))
+    def test(least, scenario):
+        assume(scenario)
+        calls = sum(isinstance(step, s.Call) for step in scenario)
+        if runs or calls >= 10:
+            runs.append(scenario)
+            assert calls != 1, "another failure"
+            assert calls < least
+
+    assert re.search(r"(?m)^Shrunk to: \[(Call\([^()]*\(\)\)(, )?){2}\]$", failure_of(test, 2))
+    assert len(runs) < 60
+    runs.clear()
+    assert "Shrunk to" in failure_of(test, 10)  # The two steps pass, so the whole scenario runs.
+    assert len(runs[-1]) >= 10
+
+
+@both
+@pytest.mark.slow
+def test_only_a_lone_unmodified_scenario_is_shrunk_by_removing_steps(s):
+    def fails(scenario, number=5):
+        assert len(scenario) < 2 or number < 5
+
+    fast, short = s.fast_settings(database=None, derandomize=True), s.scenarios(steps_max=3)
+    extended = short.map(lambda steps: [*steps, s.Recover()])
+    two = failure_of(fast(given(short, st.integers())(lambda x, y: fails(x, y))))  # noqa: PLW0108
+
+    assert "y=5," in two
+    assert "Shrunk to" not in two
+    assert "Shrunk to" not in failure_of(fast(given(extended)(lambda x: fails(x))))  # noqa: PLW0108
+    assert "Shrunk to" not in failure_of(given(short)(fast(lambda x: fails(x))))  # noqa: PLW0108
+
+
+@pytest.mark.slow
+def test_shrinking_keeps_the_recovery_before_a_lost_disk():
+    @consensus.fast_settings(database=None, derandomize=True)  # Either package's settings work.
+    @given(gossip.scenarios())
+    def test(scenario):
+        assert not any(isinstance(step, gossip.LoseDisk) for step in scenario)
+
+    assert re.search(r"Shrunk to: \[(Recover\(\S*\), )+LoseDisk\(\S*\)\]", failure_of(test))
+
+
+@both
+@pytest.mark.slow
+def test_a_failure_that_does_not_repeat_fails_the_test(s):
+    runs = []
+
+    @s.fast_settings(database=None, derandomize=True)
+    @given(s.scenarios())
+    def test(scenario):
+        runs.append(scenario)
+        assert len(runs) > 1
+
+    with pytest.raises(Flaky):
+        test()
 
 
 async def asks(client, *outcomes):

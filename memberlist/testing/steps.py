@@ -649,6 +649,9 @@ class Join:
 class LoseDisk(Restart):
     """A step that restarts the member `name` with an empty disk."""
 
+    #: Shrinking keeps each earlier `Recover`, without which correct servers can lose data.
+    _follows_recovery: ClassVar[bool] = True
+
     def happen(self, cluster: Any) -> None:
         """Replace the disk and restart the member."""
         cluster.restart(self.name, lose_disk=True)

@@ -22,6 +22,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from functools import wraps
+from inspect import signature
 from itertools import chain, product
 from math import inf
 from typing import Any, cast
@@ -29,6 +31,7 @@ from typing import Any, cast
 from attrs import evolve, frozen
 from hypothesis import HealthCheck, Phase, currently_in_test_context, event, note, settings
 from hypothesis import strategies as st
+from hypothesis.errors import HypothesisException
 from hypothesis.stateful import RuleBasedStateMachine, initialize, rule
 from hypothesis.strategies import SearchStrategy
 
@@ -150,6 +153,10 @@ def fast_settings(**options: Any) -> settings:
 
     There is no deadline, and the test stops at its first failure. The phase `explain` is omitted,
     because it takes ten times as long as the others and points into the simulator.
+
+    Above `@given` with one strategy, it also replaces the phase `shrink`, which can take minutes:
+    an unmodified result of `scenarios` shrinks by removing steps, and other values do not shrink.
+    Pass `phases` to use Hypothesis's shrinker.
     """
     usual = settings()
     defaults: dict[str, Any] = {
@@ -158,7 +165,86 @@ def fast_settings(**options: Any) -> settings:
         "phases": [phase for phase in usual.phases if phase is not Phase.explain],
         "suppress_health_check": {*usual.suppress_health_check, HealthCheck.too_slow},
     }
-    return settings(**defaults | options)
+    return (settings if "phases" in options else _FastSettings)(**defaults | options)
+
+
+class _Scenario(list[Step]):
+    """A result of `scenarios`, from which steps may be removed."""
+
+    def shrink_steps(self, fails: Callable[[list[Step]], bool]) -> list[Step]:
+        """Return the steps that `fails` needs, by removing ever shorter runs of them."""
+        steps = list(self)
+        size = len(steps)
+        while size:
+            before, at = len(steps), 0
+            while at < len(steps):
+                rest = steps[at + size :]
+                fewer = _joined(steps[:at], rest, (), 0, len(steps))
+                is_needed = any(
+                    isinstance(step, Recover) for step in steps[at : at + size]
+                ) and any(hasattr(step, "_follows_recovery") for step in rest)
+                if not is_needed and fails(fewer):
+                    steps = fewer
+                else:
+                    at += size
+            size = size // 2 or int(len(steps) < before)
+        return steps
+
+
+class _FastSettings(settings):
+    def __call__(self, test: Any) -> Any:
+        handle = getattr(test, "hypothesis", None)
+        if handle is not None and Phase.shrink in self.phases:
+            generated = {*signature(handle.inner_test).parameters} - {*signature(test).parameters}
+            if len(generated) == 1:
+                handle.inner_test = _shrinking(handle.inner_test, *generated)
+                phases = [phase for phase in self.phases if phase is not Phase.shrink]
+                return settings(self, phases=phases)(test)
+        return super().__call__(test)
+
+
+def _shrinking(test: Callable[..., None], name: str) -> Callable[..., None]:
+    """Return a test that, if `test` fails, repeats it with fewer steps in its argument `name`."""
+    shrunk: dict[str, list[Step]] = {}  # Hypothesis repeats a failure to report it.
+
+    @wraps(test)
+    def wrapper(*args: Any, **kwargs: Any) -> None:
+        def run(steps: list[Step]) -> None:
+            test(*args, **kwargs | {name: list(steps)})
+
+        def fails(steps: list[Step], origin: object) -> bool:
+            try:
+                run(steps)
+            except Exception as error:  # noqa: BLE001
+                return _origin(error) == origin
+            return False
+
+        scenario: Any = kwargs.get(name)
+        if not hasattr(scenario, "shrink_steps"):  # It may come from the other simulator.
+            return test(*args, **kwargs)
+        first: Exception | None = None
+        if (key := repr(scenario)) not in shrunk:
+            try:
+                return run(scenario)
+            except HypothesisException:  # such as that of `assume`
+                raise
+            except Exception as error:  # noqa: BLE001
+                first, origin = error, _origin(error)
+            shrunk[key] = scenario.shrink_steps(lambda steps: fails(steps, origin))
+        note(f"Shrunk to: {shrunk[key]}")
+        run(shrunk[key])
+        if first is not None:
+            raise first  # The test is not deterministic.
+        return run(scenario)  # Another parameter of the test may need the removed steps.
+
+    return wrapper
+
+
+def _origin(error: Exception) -> object:
+    last: Any = error.__traceback__
+    while last.tb_next:
+        last = last.tb_next
+    return type(error), last.tb_frame.f_code, last.tb_lineno
 
 
 def _one_of(*groups: SearchStrategy[Any]) -> SearchStrategy[Any]:
@@ -297,7 +383,7 @@ def _joined(
         outage = [Recover(3.0), *outage]
     others = others[: max(0, limit - len(opening) - len(outage))]
     parts = (outage, others) if place == 0 else (others, outage)
-    steps = [*opening, *chain(*parts)][:limit]
+    steps = _Scenario([*opening, *chain(*parts)][:limit])
     # No `Overlap` may reach the steps that a test appends.
     for at, step in reversed(list(enumerate(steps))):
         if isinstance(step, Overlap) and step.steps > (left := len(steps) - at - 1):
