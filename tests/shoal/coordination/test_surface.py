@@ -5,6 +5,7 @@ import inspect
 import pickle
 import pydoc
 import re
+import sys
 from pathlib import Path
 
 import jedi
@@ -76,7 +77,10 @@ def test_help_shows_no_former_or_internal_name(cls):
 
 @pytest.mark.slow
 @pytest.mark.parametrize("module", ["shoal", "shoal.sync"])
-def test_an_editor_sees_signatures_and_docstrings(module):
+def test_an_editor_sees_signatures_and_docstrings(module, monkeypatch):
+    # Jedi gets no source from pytest's import hook, which an editor does not have.
+    finders = [each for each in sys.meta_path if not type(each).__module__.startswith("_pytest")]
+    monkeypatch.setattr(sys, "meta_path", finders)
     project = jedi.Project(Path(shoal.__file__).parents[1])
 
     def script(text):
