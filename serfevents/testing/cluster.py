@@ -529,7 +529,8 @@ class Cluster(Network):
     def stepped(self, name: str, machine: Any) -> None:
         """Check the invariants that concern one state machine."""
         assert self.invariants is not None
-        self.invariants.stepped(name, machine.machine, self.now)
+        # During `fast_forward`, timers may be late by the slack.
+        self.invariants.stepped(name, machine.machine, self.now - self._slack)
 
     def _event(self, name: str, event: Any) -> None:
         self.trace.append((self.now, name, event))

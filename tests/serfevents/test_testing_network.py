@@ -208,3 +208,16 @@ def test_run_until_polls_its_condition_and_returns_the_outcome() -> None:
     assert made.now == 4.0
     assert not made.run_until(lambda: False, within=1.0)
     assert made.now == 5.0
+
+
+def test_fast_forward_delays_timers_by_at_most_the_slack() -> None:
+    made = cluster()
+    made.pause("n2")
+    start = made.now
+    for timeout in (0.1, 0.2):
+        made.ask("n1", "ping", b"", timeout=timeout)
+
+    made.fast_forward(2.0, slack=0.9)
+
+    ends = [time - start for time, _, event in made.trace if isinstance(event, QueryFinished)]
+    assert ends == pytest.approx([0.1, 1.0])
