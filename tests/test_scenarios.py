@@ -3,6 +3,7 @@
 import pickle
 import re
 import sys
+from itertools import pairwise
 from pathlib import Path
 from random import Random
 
@@ -117,10 +118,37 @@ def test_fast_forward_delays_timers_by_at_most_the_slack(s, clocks):
 
     s.play([s.FastForward(8.0), s.Wait(1.0)], cluster, heals=False)
 
-    gaps = [round(later - earlier, 6) for earlier, later in zip(ticks, ticks[1:], strict=False)]  # noqa: RUF007
+    gaps = [round(later - earlier, 6) for earlier, later in pairwise(ticks)]
     assert max(gaps) <= 0.1 + 0.4
     assert gaps.count(0.4) >= 15
     assert set(gaps[-10:]) == {0.1}
+
+
+@both
+def test_fast_forward_takes_another_slack(s):
+    cluster = new_cluster(s)
+    s.play([], cluster, heals=False)
+    ticks = node(cluster, "n1").ticks
+    del ticks[:-1]
+
+    cluster.fast_forward(2.0, slack=0.25)
+
+    assert max(later - earlier for earlier, later in pairwise(ticks)) <= 0.1 + 0.25
+    assert ticks[4] - ticks[3] == pytest.approx(0.25)
+
+
+@both
+def test_responses_to_requests_from_outside_the_scenario_are_ignored(s):
+    class Asks:
+        def happen(self, cluster):
+            for outcome in ("yes", "no"):
+                cluster.call("n1", "ask", outcome)
+
+    steps = [s.Call("n1", "ask", ("hang",)), s.Call("n1", "tell"), Asks()]
+
+    history = s.play(steps, new_cluster(s), heals=False)
+
+    assert [(each.returned, each.failure) for each in history] == [(None, None)] * 2
 
 
 @both
@@ -432,6 +460,15 @@ def test_calls_stay_at_the_nodes_that_the_strategy_allows(s):
     found = generated(s.scenarios(st.just(s.Call("n2", "ask"))), 30)
 
     assert {step.name for steps in found for step in steps if isinstance(step, s.Call)} == {"n2"}
+
+
+@both
+@pytest.mark.slow
+def test_a_call_at_the_leader_may_move_to_the_node_that_fails(s):
+    found = generated(s.scenarios(st.just(s.Call("leader", "ask"))), 30)
+
+    names = {step.name for steps in found for step in steps if isinstance(step, s.Call)}
+    assert {"leader"} < names <= {"leader", "n1", "n2", "n3", "n4", "n5"}
 
 
 @pytest.mark.slow

@@ -10,6 +10,7 @@ from raft.statemachine import InlineStateMachine, MemoryStorage
 from raft.testing import Cluster, InvariantBroken
 from raft.testing.strategies import (
     Call,
+    Crash,
     CrashAll,
     CrashOnWrite,
     Isolate,
@@ -165,3 +166,29 @@ def test_the_timeline_shows_the_leaders():
 
     assert timeline.count("leads term") == 2
     assert timeline.count("steps down") == 1
+
+
+def test_a_crashed_server_keeps_no_scheduled_crash():
+    cluster = Cluster(Total, seed=1)
+
+    play([Crash("n2"), CrashOnWrite("n2"), Restart("n2"), Wait(4.0), ADD], cluster, heals=False)
+
+    assert [name for _, name in cluster.crashes] == ["n2"]
+    assert cluster.application("n2").value == 1
+
+
+def test_a_view_may_return_a_stand_in_for_raft():
+    class StandIn:
+        def __init__(self, raft):
+            self._raft = raft
+
+        def __getattr__(self, name):
+            return getattr(self._raft, name)
+
+    cluster = Cluster(seed=1, view=StandIn, check=False)
+    cluster.start(3)
+    cluster.restart("n2")
+
+    leader = cluster.elect()
+
+    assert cluster.machine(leader).leader == leader
