@@ -46,9 +46,10 @@ def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
 
 def test_the_commands_of_the_guide_run(tmp_path):
     [script], ports = blocks(GUIDE, "bash"), {n: three_ports() for n in "123"}
+    # First, because the pattern also matches a free port such as 17302.
+    script = re.sub(r"7(\d)02", lambda found: str(ports[found[1]] + 2), script)
     script = script.replace("7${n}00", "${ports[$n]}")
     script = script.replace("7{1,2,3}00", f"{{{','.join(map(str, ports.values()))}}}")
-    script = re.sub(r"7(\d)02", lambda found: str(ports[found[1]] + 2), script)
     script = f"set -e; ports=(0 {' '.join(map(str, ports.values()))})\n{script}"
     (tmp_path / "examples").symlink_to(ROOT / "examples")
 
