@@ -33,5 +33,5 @@ def unpack(folder, release=LAST, more=()):
 
 def support_up_to(version, monkeypatch):
     """Make servers in this process support no store version after `version`."""
-    for later in [number for number in VERSIONS if number > version]:
+    for later in range(max(VERSIONS), version, -1):  # so that `undo` restores them in order
         monkeypatch.delitem(VERSIONS, later)
