@@ -26,9 +26,10 @@ def test_the_chart_shows_the_rates_of_the_table():
     assert drawn == expected, "run `python -m tests.benchmarks.chart`"
 
 
-def test_the_readme_quotes_the_cost_of_a_command():
+def test_the_readme_quotes_the_rates_of_a_service():
     readme = (chart.PAGE.parents[2] / "README.md").read_text(encoding="utf-8")
-    row = re.search(r"^\| 16 \|(.*)", chart.PAGE.read_text(encoding="utf-8"), re.MULTILINE)[1]
-    leader, _, *peers = re.findall(r"[\d.]+", row)
+    table = chart.PAGE.read_text(encoding="utf-8").partition("`bench_service`")[2].split("\n\n")[1]
+    one, _, many = (re.findall(r"([\d,]+) \(", row) for row in table.splitlines()[2:])
+    quoted = re.search(r"callers \|(.*)", readme)[1]
 
-    assert re.findall(r"([\d.]+) µs", readme) == [leader, *peers]
+    assert re.findall(r"([\d,]*\d) or ([\d,]*\d)", quoted) == list(zip(one, many, strict=True))
