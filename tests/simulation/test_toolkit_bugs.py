@@ -1,7 +1,5 @@
 """`examples/test_toolkit.py` passes the example, and shrinks planted bugs to a few steps."""
 
-from functools import cache
-from math import inf
 from random import Random
 
 import pytest
@@ -67,24 +65,28 @@ def fails(scenario):
     return False
 
 
-def search(bug, *phases):
+def search(bug, *, shrinks=False):
     """Return a scenario that fails with the bug, and passes without it."""
     limits = settings(
-        max_examples=50, database=None, phases=phases, suppress_health_check=list(HealthCheck)
+        max_examples=50,
+        database=None,
+        phases=[Phase.generate],
+        suppress_health_check=list(HealthCheck),
     )
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("hypothesis.internal.conjecture.engine.MAX_SHRINKING_SECONDS", inf)
         patch.setattr(*BUGS[bug])
-        found = find(SCENARIOS.map(tuple), cache(fails), settings=limits, random=Random(1))
+        found = find(SCENARIOS, fails, settings=limits, random=Random(1))
+        if shrinks:  # as `fast_settings` does
+            found = found.shrink_steps(fails)
     run_example(found)
     return found
 
 
 @pytest.mark.parametrize("bug", ["early acknowledgement", "host clocks"])
 def test_a_planted_bug_is_found(bug):
-    assert search(bug, Phase.generate)
+    assert search(bug)
 
 
 @pytest.mark.parametrize("bug", ["local reads", "no fsync"])
 def test_a_planted_bug_shrinks_to_a_few_steps(bug):
-    assert 0 < len(search(bug, Phase.generate, Phase.shrink)) <= 6
+    assert 0 < len(search(bug, shrinks=True)) <= 6
