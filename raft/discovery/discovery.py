@@ -128,7 +128,7 @@ class Discovery(NoShallowCopy):
             alive: The latest announcement of each live server, as text or UTF-8. It may be out of
                 date. None and empty values are ignored, and malformed ones are reported.
             now: The current time.
-            left: The last announcements of servers that have left for good. The leader removes
+            left: The last announcements of servers that have retired. The leader removes
                 each one as soon as a majority of the remaining voters responds.
         """
         now = check_time(now)
