@@ -44,6 +44,7 @@ class MemoryStorage:
         """Store the `Persist`s in order.
 
         Raises:
+            ValueError: The log would have a gap.
             WriteRefused: See `raft.wal.WriteGuard.admit`. Nothing is stored.
         """
         persists = tuple(persists)

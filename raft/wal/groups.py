@@ -243,8 +243,8 @@ class GroupStorage:
         Pass the returned sequence number to `Groups.persisted`.
 
         Raises:
-            ValueError: `writes` is empty, or comes from a removed replica that was added again
-                without its `stored` state. Nothing is written.
+            ValueError: `writes` is empty, would leave a gap in a log, or comes from a removed
+                replica that was added again without its `stored` state. Nothing is written.
             WalFailed: An earlier write failed.
             WriteRefused: See `WriteGuard.admit`. Nothing is written.
         """

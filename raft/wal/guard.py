@@ -53,6 +53,7 @@ class WriteGuard:
         Raises:
             WriteRefused: A write would lower the term, change the vote within a term, lower the
                 commit index below what a restart recovers, or overwrite committed entries.
+            ValueError: A write would leave a gap in the log.
         """
         term, vote, commit, covered, last, runs = self._state
         for persist in persists:
@@ -76,6 +77,11 @@ class WriteGuard:
                 first = entries.first_index
                 if first <= committed:
                     raise _overwrite(first)
+                if first > last + 1:
+                    raise ValueError(
+                        f"the log would have a gap between the indexes {last} and {first}: write"
+                        " every `Persist`, in order, to the storage from which the server started"
+                    )
                 if first <= last or not runs or entries.runs[-1][1] != runs[-1][1]:
                     runs = _before(runs, first) + entries.runs
                 last = max(entries.last_index, covered)

@@ -141,7 +141,8 @@ class WalStorage:
             persists: The writes, in order. At least one is required.
 
         Raises:
-            ValueError: `persists` is empty, an entry is too large, or the log is closed.
+            ValueError: `persists` is empty or would leave a gap, an entry is too large, or the log
+                is closed.
             WalFailed: An earlier write failed.
             WriteRefused: See `WriteGuard.admit`. Nothing is written.
         """

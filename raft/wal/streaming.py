@@ -251,7 +251,7 @@ class StreamingStorage:
         """Make `Persist`s durable; return the `seq` to pass to `Raft.persisted`.
 
         Raises:
-            ValueError: `persists` is empty.
+            ValueError: `persists` is empty, or would leave a gap in the log.
             WalFailed: An earlier write failed.
             WriteRefused: See `WriteGuard.admit`. Nothing is written.
         """

@@ -2,6 +2,7 @@
 
 from contextlib import suppress
 from random import Random
+from unittest.mock import patch
 
 import msgpack
 import pytest
@@ -12,7 +13,7 @@ from raft.groups import PersistGroups
 from raft.testing import STORAGE_CHECKS, SimulatedDisk
 from raft.testing.simulated_disk import DiskStopped
 from raft.testing.storage_checks import PersistModel, essence
-from raft.wal import GroupStorage, WalFailed, WalStorage
+from raft.wal import GroupStorage, WalFailed, WalStorage, WriteGuard
 from raft.wal.groups import _decode
 from tests.raft.vocabulary import entries, snapshot
 
@@ -150,7 +151,11 @@ def test_misuse_raises():
         storage.snapshots("g")
     with pytest.raises(ValueError, match="empty"):
         storage.write([])
-    with pytest.raises(ValueError, match="is not contiguous"):
+
+
+def test_a_gap_that_passes_the_guard_stops_the_storage():
+    storage = open_storage(SimulatedDisk(Random(1)))
+    with patch.object(WriteGuard, "admit"), pytest.raises(ValueError, match="is not contiguous"):
         write(storage, ("g", Persist(1, HardState(1), entries(1, first=5))))
     with pytest.raises(WalFailed):
         write(storage)

@@ -72,6 +72,21 @@ def test_a_regressive_write_is_refused_before_anything_changes(open_storage, reo
     storage.write([Persist(4, HardState(4, None, 9), NO_ENTRIES, snapshot(9, 4), 10)])
 
 
+@pytest.mark.parametrize("open_storage", [wal, streaming, Group])
+def test_a_write_that_leaves_a_gap_is_refused_before_anything_changes(open_storage):
+    storage = open_storage(disk := SimulatedDisk(Random(1)))
+    with pytest.raises(ValueError, match="indexes 0 and 2"):
+        storage.write([Persist(1, STATE, log(2, 1))])
+    storage.write(HISTORY)
+    operations = disk.operations
+    with pytest.raises(ValueError, match="indexes 5 and 7"):
+        storage.write([Persist(4, STATE, log(7, 3))])
+    with pytest.raises(ValueError, match="indexes 4 and 6"):
+        storage.write([Persist(3, STATE, log(6, 3), None, 5)])
+    assert disk.operations == operations
+    storage.write([Persist(3, STATE, log(6, 3))])
+
+
 def test_the_floor_is_what_a_restart_recovers():
     guard = WriteGuard(Stored(hard_state=HardState(1, None, 9), entries=log(1, 1, 1)))
     guard.admit([Persist(1, HardState(1, "a", 2, regressed=True), log(3, 1))])

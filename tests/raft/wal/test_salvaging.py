@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from copy import deepcopy
 from random import Random
+from unittest.mock import patch
 
 import pytest
 
 from raft import Config, Configuration, Entries, HardState, Persist, Raft, Snapshot
 from raft.entries import NO_ENTRIES
 from raft.testing import SimulatedDisk
-from raft.wal import WalForeign, WalStorage, read_log, salvage
+from raft.wal import WalForeign, WalStorage, WriteGuard, read_log, salvage
 from raft.wal.records import HEADER_BYTES, PREAMBLE_BYTES, RecordKind, encode_record, segment_seed
 from tests.support.raft.logs import (
     LOG,
@@ -140,7 +141,8 @@ def test_records_without_a_usable_body_are_skipped(kind, body):
 
 
 def test_entries_after_a_gap_in_the_indexes_are_not_kept():
-    disk, _ = write(*entries(1, 2), *entries(5, 6))
+    with patch.object(WriteGuard, "admit"):  # as in releases that accepted a gap
+        disk, _ = write(*entries(1, 2), *entries(5, 6))
 
     assert last_index(salvaged(disk)) == 2
 
