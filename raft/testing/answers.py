@@ -64,6 +64,10 @@ class Answers:
                 found = self._compare(name, (index, query), kept)
         return found and f"the query {_shown(query)} at index {index} returned {found}"
 
+    def forget_after(self, index: int) -> None:
+        """Forget the reports for later indexes, whose entries are lost."""
+        self._first = {key: first for key, first in self._first.items() if key[0] <= index}
+
     def _compare(self, name: str, key: tuple[int, object], value: Any) -> str:
         first = self._first.get(key)
         if first is None:

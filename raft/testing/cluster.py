@@ -362,14 +362,17 @@ class Cluster(Network):
             origin: The time that the server's clock shows at the start of the simulation.
         """
         assert name not in self.disks, f"server {name} already exists"
-        self.disks[name] = self._make_disk(Random(self.rng.getrandbits(64)))
-        if self._streaming:
-            self.disks[name].snapshots = SnapshotFiles(SimulatedDisk(Random(0)))
-        self._storages[name] = BirthStorage(name, self.disks[name].snapshots)
+        self._give_empty_disk(name)
         self._clocks[name] = Clock(origin)
         self._configs[name] = config or self.config
         self._begin(name)
         return name
+
+    def _give_empty_disk(self, name: str) -> None:
+        self.disks[name] = self._make_disk(Random(self.rng.getrandbits(64)))
+        if self._streaming:
+            self.disks[name].snapshots = SnapshotFiles(SimulatedDisk(Random(0)))
+        self._storages[name] = BirthStorage(name, self.disks[name].snapshots)
 
     def crash(self, name: str) -> None:
         """Crash a server immediately; only a prefix of its unsynced writes survives."""
@@ -469,6 +472,9 @@ class Cluster(Network):
         If the server is paused, the result is None, and the call is queued until the server
         resumes. The call is dropped if the queue is full (see `buffer`). If invariant checks are
         enabled, a call of `read` on a paused server is dropped instead of queued.
+
+        `unsafe_force_configuration` empties the disks of the crashed servers, because they must
+        never restart with their data. Restart them only once every survivor has the configuration.
 
         Raises:
             ValueError: No server with that name is running.
@@ -693,6 +699,9 @@ class Cluster(Network):
             self._on_input(name, method, args)
         if method == "command" and args[0] == "read" and self.invariants is not None:
             return self._give_read(name, args, options)
+        is_forced = method == "command" and args[0] == "unsafe_force_configuration"
+        if is_forced and name in self.machines and name not in self._held:
+            return self._force(name, args, options)
         result = super().give(name, method, args, **options)
         is_reload = method == "command" and args[0] == "reload"
         if is_reload and name in self.machines and name not in self._held:
@@ -715,6 +724,17 @@ class Cluster(Network):
         self.invariants.read_began(name, number, floor)
         self.pump(name)
         return number
+
+    def _force(self, name: str, args: tuple[Any, ...], options: dict[str, Any]) -> Any:
+        """Force a configuration on a running server, and give up the crashed servers' data."""
+        result = self.machines[name].command(*args, self.now, **options)
+        failed = [other for other in self.disks if other not in self.machines]
+        for other in failed:
+            self._give_empty_disk(other)
+        if self.invariants is not None:
+            self._answers.forget_after(self.invariants.forced(name, self.machine(name), failed))
+        self.pump(name)
+        return result
 
     def pump(self, name: str) -> None:
         """Check a server's invariants after an input, and process the server's outputs.

@@ -14,7 +14,7 @@ Source: Raft paper figure 3; dissertation 3.6.3 (safety), 4 (membership), 6.4 (r
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Container, Iterable
 from itertools import combinations
 from typing import Any, TypeAlias
 
@@ -143,6 +143,8 @@ class Invariants:
         self._largest = CONFIGURATION_SIZE
         # Largest index that any client knows to be committed.
         self._known = 0
+        # The index and term of each forced configuration.
+        self._forced: set[tuple[int, int]] = set()
 
     # --- startup
 
@@ -160,6 +162,32 @@ class Invariants:
         for index in range(first, machine.commit_index + 1):
             self.committed.setdefault(index, machine.term_at(index))
         self.commit = max(self.commit, machine.commit_index)
+
+    def forced(self, name: str, machine: Any, failed: Container[str]) -> int:
+        """Make the log of a server that has forced a configuration the committed log.
+
+        Entries, terms and votes that only the `failed` servers knew are forgotten.
+
+        Returns:
+            The highest index up to which the earlier committed log is kept.
+        """
+        life, commit, term = self._lives[name], machine.commit_index, machine.term
+        kept = life.commit
+        while kept < commit - 1 and self.committed.get(kept + 1) == machine.term_at(kept + 1):
+            kept += 1
+        self.committed = {at: found for at, found in self.committed.items() if at <= kept}
+        self.committed |= {at: machine.term_at(at) for at in range(kept + 1, commit + 1)}
+        self.commit = life.commit = commit
+        self._known = min(self._known, kept)
+        self._commits = {term: commit}
+        self._forced.add((commit, term))
+        self._lost.clear()
+        self.leaders = {at: leader for at, leader in self.leaders.items() if at < term}
+        self._entries = {key: known for key, known in self._entries.items() if key[1] < term}
+        self._votes = {key: to for key, to in self._votes.items() if key[0] not in failed}
+        self._snapshots = {at: data for at, data in self._snapshots.items() if at <= kept}
+        self.answers.forget_after(kept)
+        return kept
 
     def born(self, name: str, machine: Any, disk: Disk, applied: int) -> None:
         """Record that a server has started from the state on its disk.
@@ -386,6 +414,8 @@ class Invariants:
         """
         changes = [(at, each) for at, each in entries.marks if each is not None]
         for index, configuration in changes:
+            if (index, entries.term_at(index)) in self._forced:
+                continue
             previous, earlier = machine.configuration, index - 1
             in_force = max(machine.applied_index, machine.configuration_index)
             while earlier > in_force and earlier in life.log:

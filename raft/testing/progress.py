@@ -159,13 +159,17 @@ def _may_sleep(cluster: Cluster, leader: str) -> bool:
     must have `Config.quiescence` enabled.
     """
     configuration = cluster.machine(leader).configuration
-    members = configuration.members
+    members, config = configuration.members, cluster.config_of(leader)
     return (
         cluster.has_input(leader, "quiesce")
         and not configuration.is_joint
         and all(name in cluster.machines for name in members)
         and all(cluster.config_of(name).quiescence for name in members)
         and cluster.agreed()
+        and not (
+            config.priority_transfer
+            and any(cluster.config_of(name).priority > config.priority for name in members)
+        )
         # A removed server that has not learned of its removal campaigns, which wakes the group.
         and not any(
             name not in members and cluster.machine(name).configuration.is_electable(name)

@@ -51,6 +51,16 @@ def test_a_healthy_group_converges_and_sleeps() -> None:
     assert made.machine("n1").status().quiescent
 
 
+def test_a_leader_that_will_hand_over_need_not_sleep() -> None:
+    made = cluster()
+    made.call("n2", "reload", Config(quiescence=True, priority=1))
+
+    check_agreement(made)
+    check_rest(made, 1.0)
+
+    assert made.leader == "n1"
+
+
 def test_a_group_that_may_not_sleep_is_left_awake() -> None:
     made = cluster(config=Config())
 
