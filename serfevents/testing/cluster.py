@@ -131,6 +131,7 @@ class Cluster(Network):
                 every=check_every,
                 coalesced=self.config.coalesce_period > 0,
                 events_max=self.config.event_buffer * 4,
+                intent_timeout=self.config.recent_intent_timeout,
             )
         self._make = make
         self._gossip_nodes = gossip_nodes
@@ -503,7 +504,7 @@ class Cluster(Network):
         `trace` and pass it to `on_event`.
         """
         if self.invariants is not None:
-            self.invariants.saw(name, output)
+            self.invariants.saw(name, output, self.now)
         match output:
             case Broadcast():
                 self._broadcast(name, output)
@@ -659,6 +660,11 @@ class Cluster(Network):
 
     def _report(self, name: str, number: int, report: Report, subject: str, facts: Any) -> None:
         self._newest[name, subject] = number
+        self._deliver_report(name, report, subject, facts)
+
+    def _deliver_report(self, name: str, report: Report, subject: str, facts: Any) -> None:
+        if self.held(name, self._deliver_report, name, report, subject, facts, lossy=False):
+            return
         if report in (Report.JOINED, Report.UPDATED):
             # As in memberlist, the kind of report depends on whether the observer knows the member.
             is_known = subject in self._host(name).alive

@@ -7,6 +7,7 @@ on the simulated links and faults. Those checks would also work on a recorded ru
 
 from __future__ import annotations
 
+from math import inf
 from typing import Any, Final
 
 from serfevents.outputs import (
@@ -65,7 +66,8 @@ class _Life:
         self.asked: set[tuple[int, int, str]] = set()
         self.changes: dict[str, Change] = {}
         self.joins: dict[str, int] = {}
-        self.intents: dict[bytes, int] = {}
+        # How often each intent was queued, and when it first was.
+        self.intents: dict[bytes, tuple[int, float]] = {}
         self.answers: dict[int, tuple[set[str], set[str]]] = {}
         self.deadlines: dict[int, float] = {}
         self.finished: set[int] = set()
@@ -92,11 +94,18 @@ class Invariants:
     Across a restart, the `exactly-once` rule applies only to the events that the member's snapshot
     covers.
 
-    The `rebroadcast` rule has an exception. Each time that a member joins, an intent about that
-    member may be queued once more.
+    Each time that a member joins, an intent about that member may be queued once more. The count
+    restarts after `intent_timeout`, when a member forgets the intents about unknown members.
     """
 
-    def __init__(self, *, every: int = 1, coalesced: bool = False, events_max: int = 512) -> None:
+    def __init__(
+        self,
+        *,
+        every: int = 1,
+        coalesced: bool = False,
+        events_max: int = 512,
+        intent_timeout: float = inf,
+    ) -> None:
         """Initialise with no members.
 
         Args:
@@ -108,7 +117,9 @@ class Invariants:
             events_max: The maximum number of user events that a member is expected to deliver for
                 one input, such as one received message. This number is added to the limit on
                 outputs per input (the `bounded` rule).
+            intent_timeout: The members' `Config.recent_intent_timeout`.
         """
+        self._intent_timeout = intent_timeout
         self._every = every
         self._coalesced = coalesced
         self._outputs_max = OUTPUTS_MAX + events_max
@@ -149,8 +160,8 @@ class Invariants:
         """
         return event in self._lives[name].events
 
-    def saw(self, name: str, output: Any) -> None:
-        """Check one output of member `name` against the invariants, and record the output.
+    def saw(self, name: str, output: Any, now: float = 0.0) -> None:
+        """Check and record one output that member `name` emitted at the time `now`.
 
         Raises:
             InvariantBroken: The output breaks a rule.
@@ -164,7 +175,7 @@ class Invariants:
                 for member in members:
                     self._check_change(name, life, member.name, change)
             case Broadcast(_, payload, Kind.INTENT):
-                self._check_intent(name, life, payload)
+                self._check_intent(name, life, payload, now)
             case QueryReceived(_, ltime, number, source=source):
                 if (ltime, number, source) in life.asked:
                     raise InvariantBroken("query", f"{name} delivered a query twice: {output}")
@@ -239,10 +250,12 @@ class Invariants:
         if change is Change.JOIN:
             life.joins[member] = life.joins.get(member, 0) + 1
 
-    def _check_intent(self, name: str, life: _Life, payload: bytes) -> None:
+    def _check_intent(self, name: str, life: _Life, payload: bytes, now: float) -> None:
         leaves = payload[0] == MessageType.LEAVE
         member = (decode_leave(payload) if leaves else decode_join(payload)).node
-        times = life.intents[payload] = life.intents.get(payload, 0) + 1
+        times, since = life.intents.get(payload, (0, now))
+        times, since = (times + 1, since) if now - since < self._intent_timeout else (1, now)
+        life.intents[payload] = times, since
         if times > 1 + life.joins.get(member, 0):
             raise InvariantBroken(
                 "rebroadcast", f"{name} broadcast the intent {payload!r} too often ({times} times)"

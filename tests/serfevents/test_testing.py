@@ -174,6 +174,18 @@ def test_a_response_to_an_absent_member_is_lost() -> None:
     assert "n1" not in made.machines
 
 
+def test_a_paused_member_gets_the_reports_that_fit_its_view_when_it_resumes() -> None:
+    made = cluster(3, push_pull_interval=0.0)
+    made.pause("n1")
+    for report in Report.FAILED, Report.JOINED, Report.JOINED:
+        made.notify(report, "n2", ["n1"])
+        made.run(2.0)
+
+    made.resume("n1")
+
+    assert made.beliefs("n1")["n2"] == "alive"
+
+
 def test_a_paused_member_gossips_when_it_resumes() -> None:
     made = cluster(3, push_pull_interval=0.0)
     made.fire("n1", "deploy", b"v1")

@@ -245,6 +245,14 @@ def test_an_intent_is_passed_on_once_for_each_time_that_its_member_came(intent: 
     breaks(again, told, "rebroadcast")
 
 
+def test_an_intent_may_be_passed_on_again_once_it_is_forgotten() -> None:
+    told = Broadcast(1, encode(leave("b", 5)), Kind.INTENT)
+    checks = watching(told, intent_timeout=300.0)
+    checks.saw("a", told, 300.0)
+    with pytest.raises(InvariantBroken, match="rebroadcast"):
+        checks.saw("a", told, 599.0)
+
+
 def test_only_intents_are_watched_for_repeats() -> None:
     watching(*[Broadcast(number, b"\x03", Kind.EVENT) for number in range(3)])
 
