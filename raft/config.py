@@ -65,7 +65,8 @@ class Config:
         pre_vote: Whether a server checks that it could win an election before it increments its
             term (dissertation 9.6). With `check_quorum`, a voter denies pre-votes while it is in
             contact with a leader. Without `check_quorum`, a partitioned server whose log is up to
-            date may depose the leader when the partition heals.
+            date may depose the leader when the partition heals. A server without `pre_vote` can
+            prevent the election of servers with a longer `election_timeout`.
         check_quorum: Whether a leader steps down when it loses contact with a quorum (dissertation
             6.2). The setting also enables leader stickiness (dissertation 4.2.3): a server that is
             in contact with a leader denies vote requests, except those from the leader itself or
