@@ -9,6 +9,7 @@ from raft.discovery.bootstrap import BootstrapState, is_bootstrapped, missing_se
 from raft.discovery.peers import Liveness, Peer, Stage, server_name
 from raft.discovery.quorum import has_quorum, responsive
 from raft.raft import Raft
+from raft.server.progress import ProgressState
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.status import Status
 
@@ -61,9 +62,18 @@ class Watchdog:
         self._led_at = max(self._led_at, now if raft.is_quiescent else raft.leader_heard_at)
         if raft.leader == raft.id:
             status = raft.status()
-            if has_quorum(status.configuration, responsive(status, timeout)):
+            answering = responsive(status, timeout)
+            if has_quorum(status.configuration, answering):
                 self._led_at = now
                 return self._check_members(status, peers, now)
+            restoring = sorted(
+                peer.id
+                for peer in status.peers
+                if peer.state is ProgressState.SNAPSHOT and peer.silent_for < timeout
+            )
+            is_due = now >= self._led_at + _NO_LEADER_AFTER * timeout
+            if is_due and has_quorum(status.configuration, answering.union(restoring)):
+                return [f"no command commits until a snapshot has reached {_listed(restoring)}"]
         self._blocked_since.clear()
         if raft.id in raft.configuration.members:
             reason = _explain_no_leader(raft, peers, (now - self._led_at) / timeout)

@@ -102,6 +102,11 @@ class Leader:
         self._appended(size)
         return first
 
+    @property
+    def backlog_size(self) -> int:
+        """The total size of the proposals that are not yet applied."""
+        return self._backlog_size
+
     def _check_room(self, count: int, size: int) -> None:
         """Raise `ProposalDropped` unless `count` new entries totalling `size` bytes can be added.
 

@@ -7,6 +7,8 @@ from typing import Any, Final, NamedTuple
 from raft.raft import Raft
 from raft.statemachine.outputs import FailureCode, RequestFailed
 
+#: A backlog of more bytes is mentioned in a timeout.
+_BACKLOG_LARGE: Final = 1 << 18
 HOW_TO_JOIN: Final = (
     ": a server joins through `initial`, discovery or `add_server` on a member;"
     " after a restart, it needs the same storage"
@@ -34,9 +36,14 @@ def refused(reason: str) -> Failure:
 
 
 def explain_timeout(raft: Raft, reason: str, advice: str = "") -> Failure:
-    """Return a timeout. If this server has not joined a cluster, say so and append `advice`."""
+    """Return a timeout, with its cause if known. `advice` is for a server outside a cluster."""
     # The entry that adds this server takes effect only once it has been received and applied.
     may_be_joining = raft.leader is not None or raft.applied_index < raft.commit_index
     if not may_be_joining and raft.id not in raft.configuration.members:
         reason += f", and {raft.id!r} has not joined a Raft cluster{advice}"
+    elif (leader := raft._server.leader) and leader.backlog_size > _BACKLOG_LARGE:  # noqa: SLF001
+        reason += (
+            f", and the leader has yet to commit {leader.backlog_size} bytes: if the network is"
+            " slow, reduce the load or `Config.uncommitted_size_max`"
+        )
     return Failure(FailureCode.TIMEOUT, reason)

@@ -6,8 +6,10 @@ from functools import partial
 import pytest
 
 from raft import Config
+from raft.codec import decode
 from raft.discovery import Discovery
-from tests.raft.discovery.hosts import Hosts, Journal, new_server, new_storage
+from raft.messages import InstallSnapshot
+from tests.raft.discovery.hosts import STEP, Hosts, Journal, new_server, new_storage
 
 pytestmark = pytest.mark.slow
 
@@ -20,6 +22,29 @@ def problem(hosts, name):
 
 def quoted(hosts, names):
     return ", ".join(repr(hosts.servers[name].raft.id) for name in names)
+
+
+def test_a_leader_that_waits_for_a_snapshot_transfer_says_so():
+    hosts = Hosts("abc").settle()
+    first = hosts.leader
+    second, lagging = sorted({*"abc"} - {first})
+    hosts.crash(lagging)
+    hosts.servers[first].submit(b"x", hosts.now)
+    hosts.run(2)
+    hosts.servers[second].take_snapshot(hosts.now)
+    hosts.run(1)
+    hosts.servers[second].raft.trim_log(hosts.now)
+    hosts.crash(first)
+    hosts.start(lagging)
+    for _ in range(200):
+        hosts.run(STEP)
+        sent = hosts.messages
+        hosts.messages = [each for each in sent if type(decode(each[2])) is not InstallSnapshot]
+
+    assert hosts.problems[second] == [
+        f"no command commits until a snapshot has reached {quoted(hosts, [lagging])}"
+    ]
+    hosts.run_until(lambda: hosts.data(lagging) == b"x" and not hosts.discoveries[second].problems)
 
 
 @pytest.mark.parametrize("remedy", ["restart", "replacement", "remove_server"])

@@ -169,6 +169,17 @@ def test_a_timeout_reports_whether_the_command_may_have_been_executed():
     assert (unsent.reason, unsent.indeterminate) == ("the command timed out", False)
 
 
+def test_a_timeout_names_a_large_backlog():
+    service = Service(request_timeout=2.0)
+    fill(service, 1, "n1")
+    for name in "n2", "n3":
+        service.throttle(name, 100_000)
+
+    requests = [service.call("n1", "submit", b"%10000d" % number) for number in range(100)]
+
+    assert "`Config.uncommitted_size_max`" in service.outcome("n1", requests[-1]).reason
+
+
 def test_a_restarted_server_with_the_same_seed_does_not_adopt_its_old_session():
     disk = Disk()
     results = []
