@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
-from logging import ERROR, INFO
+from logging import ERROR, INFO, WARNING
 from random import Random
 from threading import get_ident
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
@@ -102,7 +102,8 @@ class RaftDriver(Generic[_A]):
             `add_server` adds. A server that has lost its disk needs a new name and no `initial`,
             or it may start a second cluster.
         backup: Returns the `backup` from which a new cluster starts. Pass it to all first servers.
-            A server that restarts, or that discovery adds to a cluster, does not call it.
+            A server that restarts, or that discovery adds to a cluster, does not call it. With
+            `initial`, pass it only once, or a server that loses its disk may restore it again.
         config: The settings of Raft.
         settings: The snapshot policy, timeouts and limits.
         on_event: Called on the loop with each event, such as `raft.LeaderChanged`.
@@ -176,6 +177,8 @@ class RaftDriver(Generic[_A]):
         self._owner, self._is_open = asyncio.current_task(), True
         self._supervisor = self._loop.create_task(self._supervise(runner))
         self._log.write(INFO, f"started as {id_!r}, with a log up to {machine.raft.last_index}")
+        if self._backup is not None and stored.hard_state.term:
+            self._log.write(WARNING, "`backup` is not restored, because the storage has a log")
         return self
 
     def _load(self) -> tuple[str, Stored]:

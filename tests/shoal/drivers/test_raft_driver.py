@@ -495,6 +495,21 @@ async def test_a_backup_needs_a_quorum_unless_it_is_local(cluster):
 
 
 @virtual
+async def test_a_backup_that_is_not_restored_is_reported(cluster, caplog):
+    async with alone() as server:
+        await server.submit(b"7")
+        backup = await server.backup()
+
+    async with Servers(discovered=True, backup=lambda: backup) as servers:
+        await servers.form()
+        assert "is not restored" not in caplog.text
+        await servers.stop("a")
+        await servers.start("a")
+
+    assert "a: `backup` is not restored, because the storage has a log" in caplog.messages
+
+
+@virtual
 async def test_only_the_founders_read_the_backup(cluster):
     async with alone() as server:
         await server.submit(b"7")

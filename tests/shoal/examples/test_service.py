@@ -34,8 +34,7 @@ def three_ports():
 
 @pytest.mark.parametrize("number", [pytest.param(0, marks=pytest.mark.smoke), 1])
 def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
-    readme = (ROOT / "README.md").read_text(encoding="utf-8")
-    total = re.search(r"(?ms)^class Total.*?\n\n\n", readme)[0]
+    [total, *_] = blocks("../raft/README.md", "python")
     (tmp_path / "total.py").write_text(total, encoding="utf-8")
     command = [sys.executable, "-W", "error", "-c", blocks(GUIDE, "python")[number]]
 
