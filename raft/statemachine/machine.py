@@ -426,7 +426,10 @@ class ReplicatedStateMachine(NoShallowCopy):
         pending.
         """
         now = self._clock(now)
-        return self._membership.due == inf and not self._commands.pending and self.raft.quiesce(now)
+        return self._is_idle() and self.raft.quiesce(now)
+
+    def _is_idle(self) -> bool:
+        return self._membership.due == inf and not self._commands.pending
 
     def snapshot_chunk_read(
         self, request: SnapshotChunkRequested, chunk: bytes, now: float

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 from raft.messages import AppendEntries, InstallSnapshot, Message
 from raft.server.window import WINDOW_FIRST
 from raft.statemachine.applier import Applier
+from raft.statemachine.machine import ReplicatedStateMachine
 from raft.testing.invariants import InvariantBroken
 from raft.testing.observer import find_part
 from raft.testing.service import Service
@@ -116,7 +117,7 @@ def check_rest(cluster: Cluster, seconds: float) -> None:
             problem += f". `next_deadline` stays at {min(deadlines)}: does `expire` remove it?"
         raise InvariantBroken("liveness", problem)
     leader = cluster.leader
-    if leader is None or not _may_sleep(cluster, leader):
+    if leader is None or deadlines or not _may_sleep(cluster, leader):
         return
     for _ in range(3):  # A heartbeat that was in flight may wake the group.
         if not cluster.call(leader, "quiesce"):
@@ -156,16 +157,20 @@ def _may_sleep(cluster: Cluster, leader: str) -> bool:
     """Return whether the idle cluster should become quiescent, that is, stop its heartbeats.
 
     Among other conditions, all members must be running, must have caught up with the leader, and
-    must have `Config.quiescence` enabled.
+    must have `Config.quiescence` enabled. No server may have a pending request.
     """
     configuration = cluster.machine(leader).configuration
     members, config = configuration.members, cluster.config_of(leader)
+    servers = (
+        find_part(host.machine, ReplicatedStateMachine) for host in cluster.machines.values()
+    )
     return (
         cluster.has_input(leader, "quiesce")
         and not configuration.is_joint
         and all(name in cluster.machines for name in members)
         and all(cluster.config_of(name).quiescence for name in members)
         and cluster.agreed()
+        and all(server._is_idle() for server in servers if server)  # noqa: SLF001
         and not (
             config.priority_transfer
             and any(cluster.config_of(name).priority > config.priority for name in members)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+import kvstore as kv
 from raft import Config, Message, Raft
 from raft.messages import AppendEntries
 from raft.testing import Birth, Cluster, InvariantBroken
@@ -59,6 +60,24 @@ def test_a_leader_that_will_hand_over_need_not_sleep() -> None:
     check_rest(made, 1.0)
 
     assert made.leader == "n1"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("work", ["timer", "request"])
+def test_a_group_with_pending_work_need_not_sleep(work) -> None:
+    made = Cluster(kv.Replica, seed=1, config=SLEEPY)
+    made.start(3)
+    made.elect("n1")
+    if work == "timer":
+        made.call("n1", "submit", kv.encode_command(kv.Put("a", b"", ttl=8_000)))
+    else:  # The second request supersedes the first, which waits for its timeout.
+        made.call("n1", "add_server", "n2", address="a")
+        made.call("n1", "add_server", "n2", address="b")
+    made.run(1.0)
+
+    check_rest(made, 5.0)
+
+    assert not made.machine("n1").status().quiescent
 
 
 def test_a_group_that_may_not_sleep_is_left_awake() -> None:
