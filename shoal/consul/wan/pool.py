@@ -74,6 +74,7 @@ class WanPool:
             application=self._keys,
         )
         self._requests: dict[str, StoreClient] = {}
+        self._announced = ""
 
     async def start(self) -> int:
         """Start WAN gossip, and return the port that the gossip sockets are bound to.
@@ -85,12 +86,14 @@ class WanPool:
         return int(self._member.address[1])
 
     async def attach(self, node: ConsulNode) -> None:
-        """Announce the RPC port of the local server `node` in the WAN gossip tags."""
+        """Announce the RPC port and the cluster of the local server `node`, if they are new."""
         own = next(peer for peer in node.core.known if peer.name == node.name)
         server = parse_server(own.tags.get(TAG, ""))
         assert server is not None, "only servers may join the WAN pool"
-        tag = server._replace(stage=Stage.MEMBER).encode()
-        await self._member.set_tags(self._tags | {"port": own.tags["port"], TAG: tag})
+        tag = server._replace(stage=Stage.MEMBER, cluster=server.joined).encode()
+        if tag != self._announced:
+            await self._member.set_tags(self._tags | {"port": own.tags["port"], TAG: tag})
+            self._announced = tag
 
     async def close(self) -> None:
         """Stop WAN gossip without leaving the pool, so that the server stays a member."""
@@ -210,9 +213,11 @@ class WanPool:
     async def look(self, node: ConsulNode) -> None:
         """Periodically add any missing servers of the local datacenter to the WAN pool.
 
-        Run until cancelled.
+        Also announce the cluster, which a new server joins after it has started. Run until
+        cancelled.
         """
         while True:
+            await self.attach(node)
             there = {peer.name for peer in self.peers if peer.status is Status.ALIVE}
             for peer in node.core.known:
                 port = read_port(peer.tags.get("wan_join_port", ""))

@@ -48,7 +48,11 @@ def test_a_client_agent_opens_a_new_session_in_the_restored_cluster():
                 assert requests.clusters == {new.agent.node.machine.cluster}
 
 
-def test_agents_open_new_sessions_in_a_restored_remote_datacenter():
+# Three servers join the WAN pool before they know their cluster.
+@pytest.mark.parametrize(
+    "replacement", [{"node_name": "new"}, {"servers": 3}], ids=["one", "three"]
+)
+def test_agents_open_new_sessions_in_a_restored_remote_datacenter(replacement):
     with ExitStack() as stack:
         start = stack.enter_context
         east = start(server(node_name="east"))
@@ -62,7 +66,7 @@ def test_agents_open_new_sessions_in_a_restored_remote_datacenter():
         with urllib.request.urlopen(f"{old.url}/v1/snapshot") as response:
             snapshot = response.read()
         old.stop()
-        new = start(west(node_name="new"))
+        new = start(west(**replacement))
         restore(snapshot, new)
         assert put(new, "local")
 
