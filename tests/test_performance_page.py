@@ -29,7 +29,8 @@ def test_the_chart_shows_the_rates_of_the_table():
 def test_the_readme_quotes_the_rates_of_a_service():
     readme = (chart.PAGE.parents[2] / "README.md").read_text(encoding="utf-8")
     table = chart.PAGE.read_text(encoding="utf-8").partition("`bench_service`")[2].split("\n\n")[1]
-    one, _, many = (re.findall(r"([\d,]+) \(", row) for row in table.splitlines()[2:])
-    quoted = re.search(r"callers \|(.*)", readme)[1]
+    rows = re.findall(r"^\| write \| (?:1|512) (.*)", table, re.MULTILINE)
+    one, many = (re.findall(r"\| ([\d,]+)", row) for row in rows)
 
-    assert re.findall(r"([\d,]*\d) or ([\d,]*\d)", quoted) == list(zip(one, many, strict=True))
+    quoted = re.findall(r"\| ([\d,]+) or ([\d,]+) \|", readme)
+    assert quoted == [(one[0], many[0]), (one[-1], many[-1])]

@@ -2,8 +2,9 @@
 
 Run `python -m tests.benchmarks.bench_memberlist`. It prints this process's CPU time per operation:
 the median and the minimum of several runs. Clusters have 1,000 members unless a row says otherwise,
-and both libraries have their default settings, which include compression. A push/pull is the whole
-exchange at the receiver: it decodes and merges the peer's state, and encodes its own.
+and both libraries have their default settings. Pings and probes run without compression, because
+only Go would try to compress such small packets. A push/pull is the whole exchange at the receiver:
+it decodes and merges the peer's state, and encodes its own.
 
 If `go` is on the `PATH` and Debian's `golang-github-hashicorp-memberlist-dev` is installed, the Go
 library runs the jobs that it shares with this benchmark. The two sides alternate `--rounds` times,
@@ -107,7 +108,8 @@ def receiving(target: Memberlist, make: Callable[[int], list[bytes]]) -> Run:
 
 def ping(members: int = 1000) -> Run:
     packet = [encode_ping(index, "member-00001", PEER, "member-00002") for index in range(256)]
-    return receiving(machine(members), lambda count: (packet * (count // 256 + 1))[:count])
+    target = machine(members, compression=False)
+    return receiving(target, lambda count: (packet * (count // 256 + 1))[:count])
 
 
 def ping_encrypted() -> Run:
@@ -115,7 +117,7 @@ def ping_encrypted() -> Run:
     sealed = sealing(Keyring([bytes(16)]))
     plain = [encode_ping(index, "member-00001", PEER, "member-00002") for index in range(256)]
     packets = [sealed.seal(packet, crc=False) for packet in plain]
-    target = machine(1000, ring)
+    target = machine(1000, ring, compression=False)
     return receiving(target, lambda count: (packets * (count // 256 + 1))[:count])
 
 
@@ -167,7 +169,7 @@ def compound(members: int = 1000) -> Run:
 
 def probe(members: int = 1000) -> Run:
     """Tick a group of machines, then hand each its ack; making the acks is not timed."""
-    group = [machine(members) for _ in range(32)]
+    group = [machine(members, compression=False) for _ in range(32)]
     clock = 10.0
 
     def run(count: int) -> float:

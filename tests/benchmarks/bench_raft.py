@@ -6,11 +6,8 @@ disk: each `Persist` is acknowledged as soon as it is polled. The benchmark repe
 batch and delivers messages until none remain, so that all three servers apply every entry. Results
 are this process's CPU time for all three servers, as the median and minimum of several runs.
 
-The output includes recorded results of other libraries on the same workload, measured on two cores
-with CPython 3.11.7, Go 1.27 and Rust 1.95. The libraries are etcd-io/raft after v3.7.0 with one
-MsgProp per batch, tikv/raft-rs 0.7 with batch_append, hashicorp/raft 1.7.3, PySyncObj 0.3.17 and
-rraft-py 0.2.27. The last section, `builds`, measures the compiled build and etcd-raft on this host.
-Missing a target is not an error.
+The last section, `builds`, compares the pure and the compiled build. Missing a target is not an
+error.
 """
 
 from __future__ import annotations
@@ -34,14 +31,9 @@ from tests.benchmarks import raft_builds
 
 NAMES = ("n1", "n2", "n3")
 
-#: Batch size -> entries per second of etcd-raft, raft-rs, hashicorp, PySyncObj and rraft-py,
-#: followed by this package's minimum target and stretch target.
-OTHERS = {
-    1: (105_000, 271_000, 37_000, 16_300, 6_600, 45_000, 90_000),
-    16: (640_000, 917_000, 231_000, 86_000, 51_000, 400_000, 800_000),
-    256: (1_222_000, 1_318_000, 411_000, 129_000, 80_000, 1_250_000, 2_500_000),
-}
-HEADINGS = ("etcd-raft", "raft-rs", "hashicorp", "PySyncObj", "rraft-py", "must", "aim")
+#: The minimum and the stretch target in entries per second, by batch size.
+TARGETS = {1: (45_000, 90_000), 16: (400_000, 800_000), 256: (1_250_000, 2_500_000)}
+HEADINGS = ("must", "aim")
 
 
 class Group:
@@ -119,9 +111,9 @@ def throughput() -> None:
         for codec in (False, True):
             print(f"\nentries/s, {size}-byte payloads{', through our codec' if codec else ''}")
             print(f"{'batch':>6}{'median':>12}{'best':>12}" + "".join(f"{h:>12}" for h in HEADINGS))
-            for batch, others in OTHERS.items():
+            for batch, targets in TARGETS.items():
                 found = per_entry(batch, size, codec=codec)
-                shown = [1 / statistics.median(found), 1 / found[0], *others]
+                shown = [1 / statistics.median(found), 1 / found[0], *targets]
                 print(f"{batch:>6}" + "".join(f"{value:>12,.0f}" for value in shown))
 
 
@@ -143,7 +135,7 @@ def latency() -> None:
         group.run(0.0)
     median, least = statistics.median(found) * 1e6, min(found) * 1e6
     print(f"\none proposal until its leader applied it: {median:.1f} us, minimum {least:.1f}")
-    print("  target: at most 60; etcd-raft 8, hashicorp 27, PySyncObj 61, rraft-py 106")
+    print("  target: at most 60")
 
 
 def election() -> None:
@@ -166,7 +158,7 @@ def election() -> None:
     for what, times in (("with", found), ("without", plain)):
         median, least = statistics.median(times) * 1e6, min(times) * 1e6
         print(f"election {what} pre-vote, until quiet: {median:.0f} us CPU, minimum {least:.0f}")
-    print("  target: at most 100; raft-rs 7, etcd-raft 18, PySyncObj 79, rraft-py 370")
+    print("  target: at most 100")
 
 
 def memory() -> None:
@@ -186,7 +178,7 @@ def memory() -> None:
     grown = tracemalloc.get_traced_memory()[0] - before
     tracemalloc.stop()
     print(f"\nmemory: {grown / count / 3:.1f} bytes per entry per server, excluding the payload")
-    print("  target: at most 120; etcd-raft 39, hashicorp 178, PySyncObj 202")
+    print("  target: at most 120")
 
 
 def resident() -> int:
@@ -226,7 +218,7 @@ def groups(count: int = 10_000) -> None:
     )
     print(f"\n{count:,} idle groups of three servers: {used * count / 1e9:.2f} GB resident", end="")
     print(f" (target: at most 1.5), {used / 1024:.1f} KiB per group")
-    print(f"  a round of heartbeats: {spent * 1e6:.1f} us per group (etcd-raft 1.7)")
+    print(f"  a round of heartbeats: {spent * 1e6:.1f} us per group")
     print(f"  asleep: {awake} of {3 * len(made):,} servers have a timer")
 
 

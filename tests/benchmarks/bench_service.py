@@ -1,30 +1,41 @@
-"""Commands a second of three server processes: `RaftDriver`, hashicorp/raft and PySyncObj.
+"""Throughput and latency of three server processes: `RaftDriver` and PySyncObj.
 
-    python -m tests.benchmarks.bench_service [--rounds 5] [--seconds 2] [--callers 1 64 512]
+    python -m tests.benchmarks.bench_service [--rounds 5] [--seconds 1] [--baseline CHECKOUT]
 
-The servers use TCP on loopback, without TLS. Commands have 256 bytes, and the callers run in the
-leader's process. After a second of warm-up, a round counts the completed commands. The systems
-alternate, and the figures are medians.
+The servers use TCP on loopback, without TLS, and the callers run in the leader's process. Each
+caller waits for a result before its next request. A write adds the length of a 256-byte command to
+a counter, or puts a 256-byte value under one of 1,000 keys of a `kvstore.Replica`. A read is
+linearizable, and returns the counter or one key.
 
-Shoal has the transport of `examples/service` and a `LogDirectory`. hashicorp/raft has its own
-transport and BoltDB; it needs Debian's golang-go, golang-github-hashicorp-raft-dev and
-golang-github-hashicorp-raft-boltdb-dev. Both sync their logs before they answer. PySyncObj has a
-journal file, which it does not sync, and timers that are tuned for speed.
+Each round starts a new cluster of each system in turn, and measures each job after a warm-up. A
+cell has the medians of the rounds: requests per second, and the 99th percentile of their latency.
+
+Shoal has default settings, the transport of `examples/service` and a `LogDirectory`, which it syncs
+before it answers. PySyncObj has timers that are tuned for speed, and a journal file that it does
+not sync. It has no linearizable reads.
 """
 
 import argparse
 import asyncio
+import json
 import os
 import select
 import subprocess
 import sys
 import tempfile
+import threading
 import time
+from collections import defaultdict
 from contextlib import ExitStack
+from functools import partial
+from itertools import cycle
 from pathlib import Path
 from statistics import median
 
+ROOT = Path(__file__).resolve().parents[2]
 COMMAND = bytes(256)
+WARM_UP = 0.3
+SYSTEMS = ("counter", "kvstore", "PySyncObj")
 
 
 class Total:
@@ -41,33 +52,57 @@ class Total:
         self.value = int(data)
 
 
-async def shoal_server(own, directory, callers, seconds, places):
+def summary(latencies, start):
+    """Return the requests per second, and the 99th percentile in milliseconds."""
+    rate = len(latencies) / (time.monotonic() - start)
+    return rate, 1000 * sorted(latencies)[len(latencies) * 99 // 100]
+
+
+def workload(system):
+    """Return the application, its commands and its read."""
+    if system == "counter":
+        return Total(), [COMMAND], lambda total: total.value
+    import kvstore as kv  # noqa: PLC0415
+
+    puts = [kv.encode_command(kv.Put(f"key/{number}", COMMAND)) for number in range(1000)]
+    return kv.Replica(), puts, lambda replica: replica.store.get("key/0").value
+
+
+async def shoal_server(system, own, places, directory, loads):
     from examples.service.transport import Transport  # noqa: PLC0415
     from shoal.disk import LogDirectory  # noqa: PLC0415
     from shoal.drivers import RaftDriver  # noqa: PLC0415
 
-    async def call(end):
-        done = 0
-        while time.monotonic() < end:
-            await server.submit(COMMAND)
-            done += 1
-        return done
+    async def measure(request, arguments, callers, seconds):
+        async def call():
+            now = time.monotonic()
+            while (begun := now) < start + seconds:
+                await request(next(arguments))
+                latencies.append((now := time.monotonic()) - begun)
 
+        latencies, start = [], time.monotonic()
+        await asyncio.gather(*(call() for _ in range(callers)))
+        return summary(latencies, start)
+
+    application, commands, read = workload(system)
     addresses = {place: ("127.0.0.1", int(place.rpartition(":")[2])) for place in places}
-    transport = Transport(addresses[own], None, None)
-    server = RaftDriver(Total(), own, LogDirectory(directory), send=transport.send, initial=places)
+    transport, log = Transport(addresses[own], None, None), LogDirectory(directory)
+    server = RaftDriver(application, own, log, send=transport.send, initial=places)
     transport.addresses, transport.on_message = addresses, server.receive
     async with transport, server:
         while server.leader != own:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
-        for length in 1, seconds:
-            start = time.monotonic()
-            done = sum(await asyncio.gather(*(call(start + length) for _ in range(callers))))
-        print(round(done / (time.monotonic() - start)), flush=True)
+        jobs = {"write": (server.submit, cycle(commands)), "read": (server.read, cycle([read]))}
+        results = []
+        for name, job in jobs.items():
+            for callers, seconds in loads:
+                await measure(*job, callers, WARM_UP)
+                results.append((name, callers, *await measure(*job, callers, seconds)))
+        print(json.dumps(results), flush=True)
         await asyncio.sleep(60)
 
 
-def pysyncobj_server(own, directory, callers, seconds, places):
+def pysyncobj_server(own, places, directory, loads):
     from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated  # noqa: PLC0415
 
     class Replicated(SyncObj):
@@ -78,78 +113,103 @@ def pysyncobj_server(own, directory, callers, seconds, places):
             self.value += len(command)
             return b"ok"
 
-    def on_result(_, error):
-        nonlocal done
-        done += error == FAIL_REASON.SUCCESS
-        total.add(COMMAND, callback=on_result)
+    def measure(callers, seconds):
+        def on_result(begun, _, error):
+            now = time.monotonic()
+            if error == FAIL_REASON.SUCCESS:
+                latencies.append(now - begun)
+            if now < start + seconds:
+                total.add(COMMAND, callback=partial(on_result, now))
+            else:
+                finished.release()
+
+        latencies, start, finished = [], time.monotonic(), threading.Semaphore(0)
+        for _ in range(callers):
+            total.add(COMMAND, callback=partial(on_result, time.monotonic()))
+        for _ in range(callers):
+            finished.acquire()
+        return summary(latencies, start)
 
     files = {"journalFile": f"{directory}.log", "fullDumpFile": f"{directory}.dump"}
     config = SyncObjConf(**files, autoTickPeriod=0.001, appendEntriesPeriod=0.002)
-    total, done = Replicated(own, [place for place in places if place != own], config), 0
+    total, results = Replicated(own, [place for place in places if place != own], config), []
     while not total._isLeader():
         time.sleep(0.1)
-    for _ in range(callers):
-        total.add(COMMAND, callback=on_result)
-    time.sleep(1)
-    start, before = time.monotonic(), done
-    time.sleep(seconds)
-    print(round((done - before) / (time.monotonic() - start)), flush=True)
+    for callers, seconds in loads:
+        measure(callers, WARM_UP)
+        results.append(("write", callers, *measure(callers, seconds)))
+    print(json.dumps(results), flush=True)
     time.sleep(60)
 
 
-def serve(system, number, directory, callers, seconds, *places):
-    arguments = places[int(number)], directory, int(callers), float(seconds), places
-    if system == "shoal":
-        asyncio.run(shoal_server(*arguments))
-    else:
+def serve(system, *arguments):
+    if system == "PySyncObj":
         pysyncobj_server(*arguments)
+    else:
+        asyncio.run(shoal_server(system, *arguments))
 
 
-def rate(program, callers, seconds):
+def run_cluster(system, checkout, loads):
+    """Return the job, the callers, the rate and the latency of each measurement."""
     from tests.support.ports import free_place  # noqa: PLC0415
 
     places = [free_place() for _ in range(3)]
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        outputs = []
-        for number in range(3):
-            words = [str(number), f"{folder}/{number}", str(callers), str(seconds), *places]
+        outputs, errors = [], Path(folder, "errors")
+        for number, own in enumerate(places):
+            arguments = json.dumps([system, own, places, f"{folder}/{number}", loads])
             server = subprocess.Popen(
-                [*program, *words], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL
+                [sys.executable, "-P", __file__, "serve", arguments],
+                env=os.environ | {"PYTHONPATH": str(checkout)},
+                stdout=subprocess.PIPE,
+                stderr=stack.enter_context(errors.open("a")),
             )
             stack.enter_context(server)
             stack.callback(server.kill)
             outputs.append(server.stdout)
-        ready, _, _ = select.select(outputs, [], [], 30 + seconds)
-        return int(ready[0].readline())
+        ready, _, _ = select.select(outputs, [], [], 60 + 2 * sum(each for _, each in loads))
+        if not (line := ready and ready[0].readline()):
+            sys.exit(f"{system} gave no result:\n{errors.read_text()}")
+        return json.loads(line)
 
 
-def build_go(folder):
-    source = Path(__file__).with_name("peers") / "hashicorp_service.go"
-    environment = os.environ | {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode"}
-    subprocess.run(["go", "build", "-o", f"{folder}/server", source], env=environment, check=True)
-    return [f"{folder}/server"]
+def report(names, cells):
+    print("| Request | Callers |", " | ".join(names), "|")
+    for (job, callers), row in cells.items():
+        medians = (list(map(median, zip(*row.get(name, ()), strict=True))) for name in names)
+        texts = (" {:,.0f} ({:.1f} ms) |".format(*each) if each else " |" for each in medians)
+        print(f"| {job} | {callers} |{''.join(texts)}")
+    print("\nThe range of the rates:")
+    for (job, callers), row in cells.items():
+        rates = {name: [rate for rate, _ in rounds] for name, rounds in row.items()}
+        texts = [f"{name} {min(each):,.0f} to {max(each):,.0f}" for name, each in rates.items()]
+        if {"counter", "baseline"} <= rates.keys():
+            ratio = median(rates["counter"]) / median(rates["baseline"])
+            texts.append(f"counter / baseline {ratio:.2f}")
+        print(f"{job}, {callers}:", "; ".join(texts))
 
 
 def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=float, default=2)
-    parser.add_argument("--callers", type=int, nargs="+", default=[1, 64, 512])
+    parser.add_argument("--seconds", type=float, default=1)
+    parser.add_argument("--callers", type=int, nargs="+", default=[1, 16, 512])
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
+    parser.add_argument("--baseline", type=Path, help="also run the counter on this checkout")
     options = parser.parse_args()
-    own = [sys.executable, "-m", "tests.benchmarks.bench_service", "serve"]
-    with tempfile.TemporaryDirectory() as folder:
-        programs = {"hashicorp/raft": build_go(folder)}
-        programs |= {"Shoal": [*own, "shoal"], "PySyncObj": [*own, "pysyncobj"]}
-        for callers in options.callers:
-            rates = {name: [] for name in programs}
-            for _ in range(options.rounds):
-                for name, program in programs.items():
-                    rates[name].append(rate(program, callers, options.seconds))
-            for name, found in rates.items():
-                ratio = median(found) / median(rates["hashicorp/raft"])
-                spread = f"{min(found):,} to {max(found):,}"
-                print(f"{callers:4} {name:15} {median(found):8,.0f} ({ratio:.2f}), {spread}")
+    clusters = {system: (system, ROOT) for system in options.systems}
+    if options.baseline:
+        if not (options.baseline / "shoal").is_dir():
+            parser.error(f"{options.baseline} is not a checkout of Shoal")
+        clusters["baseline"] = "counter", options.baseline
+    loads = [(callers, options.seconds) for callers in options.callers]
+    cells = defaultdict(dict)
+    for _ in range(options.rounds):
+        for name, cluster in clusters.items():
+            for job, callers, *figures in run_cluster(*cluster, loads):
+                cells[job, callers].setdefault(name, []).append(figures)
+    report(clusters, cells)
 
 
 if __name__ == "__main__":
-    serve(*sys.argv[2:]) if sys.argv[1:2] == ["serve"] else main()
+    serve(*json.loads(sys.argv[2])) if sys.argv[1:2] == ["serve"] else main()

@@ -1,28 +1,24 @@
-"""Compare the CPU time of a command in `raft.statemachine`, PySyncObj and hashicorp/raft.
+"""Compare the CPU time of a command in `raft.statemachine` and PySyncObj.
 
 Each library runs three servers in one process, keeps its log in memory, and passes messages as
 objects. The caller submits 16-byte commands one by one, and waits for the results after each batch.
 All three servers apply every command. The libraries alternate; the table has each one's lowest
 mean, garbage collection included.
 
-Shoal and hashicorp/raft have their default settings; `peers/raft_pysyncobj.py` describes
-PySyncObj's. Only Shoal deduplicates retried commands. hashicorp/raft needs Debian's `golang-go` and
-`golang-github-hashicorp-raft-dev`.
+Shoal has its default settings; `peers/raft_pysyncobj.py` describes PySyncObj's. Only Shoal
+deduplicates retried commands, and only PySyncObj pickles them.
 """
 
 import argparse
-import shutil
 import time
 from collections import deque
 from importlib import import_module
 from importlib.util import find_spec
-from pathlib import Path
 from random import Random
-from tempfile import TemporaryDirectory
 
 from raft import Persist, SendMessage
 from raft.statemachine import InlineStateMachine, RequestCompleted
-from tests.benchmarks.raft_builds import BATCHES, GO_PATH, build_go
+from tests.benchmarks.raft_builds import BATCHES
 
 NAMES = ("n1", "n2", "n3")
 COMMANDS = 4096
@@ -92,12 +88,7 @@ def main():
         jobs["PySyncObj"] = lambda: [1e6 / peer.measure(batch, 1) for batch in BATCHES]
     else:
         print("PySyncObj is not installed")
-    with TemporaryDirectory() as folder:
-        if shutil.which("go") and (GO_PATH / "src/github.com/hashicorp/raft").is_dir():
-            jobs["hashicorp/raft"] = build_go(Path(folder), "hashicorp_raft", *map(str, BATCHES))
-        else:
-            print("hashicorp/raft is not installed")
-        results = [{name: job() for name, job in jobs.items()} for _ in range(rounds)]
+    results = [{name: job() for name, job in jobs.items()} for _ in range(rounds)]
     print("CPU us per command", *(f"{name:>15}" for name in jobs))
     for at, batch in enumerate(BATCHES):
         lowest = (min(result[name][at] for result in results) for name in jobs)

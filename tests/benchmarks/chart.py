@@ -9,7 +9,7 @@ from matplotlib.figure import Figure
 
 PAGE = Path(__file__).parents[2] / "docs/concepts/performance.md"
 CHART = PAGE.with_name("servers.svg")
-SYSTEMS = ("etcd", "ZooKeeper", "Consul")
+SYSTEMS = ("etcd 3.4", "ZooKeeper 3.8", "Consul 1.7")
 ROW = re.compile(
     r"^\| ([^|]+) \| (\w+) \| (\d+) \| ([\d,]+) / ([\d,]+) \| ([\d.]+) \|", re.MULTILINE
 )

@@ -1,4 +1,4 @@
-"""Compare the pure and compiled builds of `raft`, and etcd's raft if installed.
+"""Compare the pure and compiled builds of `raft`.
 
 Both builds are made from copies of the checkout. The compiled build uses the command in
 `raft/README.md`, which needs a C compiler and takes a minute or two. Each implementation runs in a
@@ -21,8 +21,6 @@ from tempfile import TemporaryDirectory
 ROOT = Path(__file__).parents[2]
 BATCHES = (1, 16, 256)
 PASSES = 5
-#: The GOPATH into which Debian's `golang-etcd-server-dev` installs its source.
-GO_PATH = Path("/usr/share/gocode")
 
 #: Prints the CPU time per entry for each batch, in microseconds, garbage collection included.
 OURS = """
@@ -63,17 +61,6 @@ def run(program: str, folder: Path) -> list[float]:
     return found
 
 
-def build_go(folder: Path, name: str, *arguments: str) -> Callable[[], list[float]]:
-    """Build `peers/NAME.go`, and return a function that runs it."""
-    program = folder / name
-    subprocess.run(
-        ["go", "build", "-o", program, ROOT / f"tests/benchmarks/peers/{name}.go"],
-        env=os.environ | {"GO111MODULE": "off", "GOPATH": str(GO_PATH)},
-        check=True,
-    )
-    return lambda: json.loads(subprocess.check_output([program, *arguments]))
-
-
 def main() -> None:
     """Print microseconds per entry for each batch size, and the ratio to the compiled build."""
     with TemporaryDirectory() as temporary:
@@ -82,8 +69,6 @@ def main() -> None:
             "compiled": partial(run, OURS, copy(Path(temporary, "compiled"), compiled=True)),
             "pure": partial(run, OURS, pure),
         }
-        if shutil.which("go") and (GO_PATH / "src/go.etcd.io/etcd/raft").is_dir():
-            programs["etcd-raft"] = build_go(Path(temporary), "etcd_raft")
         passes = [{name: measure() for name, measure in programs.items()} for _ in range(PASSES)]
     print("\nus per entry through three servers, 16-byte payloads; ratio to the compiled build")
     print(f"{'batch':>6}" + "".join(f"{name:>20}" for name in programs))

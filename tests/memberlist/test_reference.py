@@ -72,8 +72,9 @@ def test_an_idle_member_sends_two_packets_a_second() -> None:
     cluster = Cluster(seed=1, check=False)
     cluster.start(20)
     cluster.run(120.0)
-    before = cluster.messages
+    before, bytes_before = cluster.messages, cluster.bytes
 
     cluster.run(60.0)
 
     assert cluster.messages - before == 20 * 60 * 2
+    assert round((cluster.bytes - bytes_before) / (20 * 60), -1) == 90

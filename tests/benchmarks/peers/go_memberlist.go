@@ -76,6 +76,7 @@ func measuredPings(encrypted bool) func(int) float64 {
 		key = theKey
 	}
 	m, _ := measuredMember(1000, key)
+	m.config.EnableCompression = false
 	packets := make([][]byte, 256)
 	for index := range packets {
 		message, err := encode(pingMsg, &ping{uint32(index), "member-00001", peer.IP, 7946, "member-00002"})
@@ -105,6 +106,7 @@ func measuredProbes() func(int) float64 {
 	group := make([]*Memberlist, 32)
 	for index := range group {
 		m, transport := measuredMember(1000, nil)
+		m.config.EnableCompression = false
 		buffer, err := encode(ackRespMsg, &ackResp{1 << 31, nil})
 		checkMeasured(err)
 		ack := buffer.Bytes()
