@@ -81,8 +81,10 @@ class Outbox:
                     core, forwarding, leader, self._retry_at, self._on_rejected, now=now
                 )
             pipeline.add(entry, now)
-            if pipeline.due < self.due:  # noqa: PLR1730  # hot path
-                self.due = pipeline.due
+            if pipeline.due < self.due:
+                if pipeline.due <= now:  # Its timer does not fire while no entry is pending.
+                    pipeline.probe(now)
+                self.due = min(self.due, pipeline.due)
             return inf
         return now + self._pause(entry)
 
