@@ -264,7 +264,7 @@ class Token:
     """
 
     accessor: str = field(validator=_check_name)
-    secret: str = ""
+    secret: str = field(default="", repr=False)
     policies: tuple[str, ...] = field(default=(), validator=_check_links)
     roles: tuple[str, ...] = field(default=(), validator=_check_links)
     rules: tuple[Rule, ...] = field(default=(), validator=_check_rules)
