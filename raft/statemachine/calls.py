@@ -20,6 +20,11 @@ _ARGUMENTS: Final = {
 #: The value that a method also accepts as its next positional argument, under any name.
 _POSITIONAL: Final = {"apply": "version", "upgrade": "version", "expire": "now"}
 _WITH_TIME: Final = ("apply", "expire", "restore", "restore_chunks", "backup_restored")
+#: Shoal 0.6 passes these no version, so an optional `version` may be the application's own.
+_AMBIGUOUS: Final = (
+    *("query", "state_digest", "next_deadline"),
+    *("save_checkpoint", "append_checkpoint"),
+)
 
 
 class Extras(NamedTuple):
@@ -66,6 +71,8 @@ def resolve(application: Any, *, has_versions: bool, has_time: bool) -> dict[str
             found[name] = extras = _extras(name, form, has_versions, has_time)
             if has_time and name in ("apply", "expire"):
                 _check_takes_time(application, name, form, extras)
+            if has_versions and extras.default_version and name in _AMBIGUOUS:
+                _warn_of_optional_version(application, name)
     apply = found["apply"]
     if not has_time:
         _check_needs_no_time(application, 2 + len(apply.by_position))
@@ -154,6 +161,15 @@ def _check_needs_no_time(application: Any, arguments: int) -> None:
         _warn(
             f"the server never {omission}: set `time_from_version` to a version that the cluster"
             " has not run (1 in a new cluster), or to None if the application needs no time"
+        )
+
+
+def _warn_of_optional_version(application: object, name: str) -> None:
+    if getattr(application, name) != getattr(application, "snapshot", None):  # not an alias
+        _warn(
+            f"`{type(application).__name__}.{name}` receives the cluster's version in its optional"
+            " parameter `version`: remove the default, or rename the parameter if it means"
+            " something else"
         )
 
 

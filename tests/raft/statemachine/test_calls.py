@@ -102,6 +102,26 @@ def test_the_forms_of_query(query, expected):
     assert result(server, "query") == expected
 
 
+@pytest.mark.parametrize(
+    "query", [lambda query, version=None: version, lambda query, *, version=1: version]
+)
+def test_an_optional_version_warns_and_receives_the_clusters(query):
+    with pytest.warns(RuntimeWarning, match="query` receives the cluster's version"):
+        server = start(application(apply=lambda i, c, v: None, query=query, **VERSIONS))
+
+    assert result(server, "query") == 3
+    assert result(start(application(query=query)), "query") == query(b"")
+
+
+def test_a_digest_with_an_optional_version_warns_unless_it_is_the_snapshot():
+    class Aliased(New):
+        state_digest = snapshot = WithDefault.state_digest
+
+    Applier(Aliased())
+    with pytest.warns(RuntimeWarning, match="`WithDefault.state_digest` receives"):
+        Applier(WithDefault())
+
+
 class Recorder:
     supported_versions, time_from_version = (1, 3), 1
 
@@ -214,11 +234,13 @@ def mismatches(kinds, corrupt=None):
         (OnPreviousRelease, WithDefault, WithDefault),
     ],
 )
+@pytest.mark.filterwarnings("ignore:.*optional parameter `version`")
 def test_no_healthy_server_diverges_during_an_upgrade(kinds):
     assert mismatches(kinds) == set()
 
 
 @pytest.mark.parametrize("kinds", [(Old, Old, New), (Old, Old, WithDefault), (WithDefault,) * 3])
+@pytest.mark.filterwarnings("ignore:.*optional parameter `version`")
 def test_a_versioned_digest_still_reveals_a_diverged_server(kinds):
     assert mismatches(kinds, corrupt="n3") == {"n3"}
 
