@@ -118,7 +118,9 @@ INTERNAL = {
     "raft.statemachine.InlineStateMachine": f"{_SERVER_HOOKS} finished",
     "raft.statemachine.ReplicatedStateMachine": _SERVER_HOOKS,
     "raft.statemachine.Applier": "results upgrade start_digest requires begin apply_entries halt"
-    " check_supported adopt header",
+    " check_supported adopt header open_snapshot",
+    "raft.statemachine.Extended": "apply query upgrade next_deadline expire snapshot restore"
+    " snapshot_chunks restore_chunks",
 }
 
 #: Members that few programs other than the runtime call. They come last.

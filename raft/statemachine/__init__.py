@@ -44,6 +44,7 @@ b'5'
 # - `tasks`: the order of `Apply` and `Restore` tasks, and their backlog.
 # - `state`: the formats of entries and snapshots, and the session table; `applier`: runs the tasks;
 #   `calls`: the arguments of the application's methods; `checkpoints`: durable applications.
+# - `chunks`: chunked and concurrent snapshots; `extended`: two applications on one log.
 # - `inline`: both halves on one thread; `draining`, `driver`: `pump`; `memory`: `MemoryStorage`.
 # - `snapshots`: when to compact the log (5.1); `membership`: adding and removing servers (4.2.1).
 # - `control`: the replicated record of versions and digests; `monitor`: the entries that change it.
@@ -89,6 +90,7 @@ if TYPE_CHECKING:
     )
     from raft.statemachine.applier import Applier
     from raft.statemachine.driver import pump
+    from raft.statemachine.extended import Extended, for_extension
     from raft.statemachine.inline import InlineStateMachine
     from raft.statemachine.memory import MemoryStorage
 
@@ -100,6 +102,7 @@ __all__ = [
     "ChunkedApplication",
     "Control",
     "DigestMismatch",
+    "Extended",
     "FailureCode",
     "Halted",
     "InlineStateMachine",
@@ -123,6 +126,7 @@ __all__ = [
     "TakeSnapshot",
     "Task",
     "VersionActivated",
+    "for_extension",
     "pump",
 ]
 
@@ -131,9 +135,9 @@ def _load(name: str) -> object:
     """Load on first use what a program with its own replica and driver does not need."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
-    from raft.statemachine import application, driver, inline, memory  # noqa: PLC0415
+    from raft.statemachine import application, driver, extended, inline, memory  # noqa: PLC0415
 
-    return (vars(application) | vars(driver) | vars(inline) | vars(memory))[name]
+    return (vars(application) | vars(driver) | vars(extended) | vars(inline) | vars(memory))[name]
 
 
 def __dir__() -> list[str]:

@@ -52,6 +52,10 @@ class ChunkedApplication(Protocol):
 
     A state that is larger than memory also needs a `raft.wal.StreamingStorage`; otherwise the
     chunks are joined in memory.
+
+    If `snapshot_chunks` takes an immutable view of the state before it yields its first chunk, set
+    `concurrent_snapshots = True` in the class that defines it. `shoal.drivers.RaftDriver` then runs
+    commands and reads between the chunks. A subclass that overrides the method must set it again.
     """
 
     def apply(self, index: int, command: bytes, /, *args: Any, **kwargs: Any) -> bytes | None:

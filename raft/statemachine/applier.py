@@ -5,7 +5,7 @@ Each such unit of work is a `Task`: an `Apply`, `Query`, `TakeSnapshot` or `Rest
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Generator, Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain
 from math import inf, isnan
@@ -21,6 +21,7 @@ from raft.statemachine.application import A_co
 from raft.statemachine.backups import BackupHeader, write_backup
 from raft.statemachine.calls import Extras, check_time_from_version, has_methods, resolve
 from raft.statemachine.checkpoints import Checkpoints
+from raft.statemachine.chunks import OpenSnapshot, is_chunked, is_concurrent
 from raft.statemachine.clock import STAMP, STAMP_SIZE
 from raft.statemachine.control import (
     CHECK,
@@ -69,7 +70,8 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             such a storage.
 
     Raises:
-        TypeError: The application lacks a required method, or is a class instead of an instance.
+        TypeError: The application lacks a required method, is a class instead of an instance, or
+            overrides `snapshot` and `restore` but inherits their chunked forms.
         ValueError: `supported_versions` or `time_from_version` is invalid.
 
     Attributes:
@@ -86,7 +88,9 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         "_extras",
         "_has_deadlines",
         "_is_chunked",
+        "_is_concurrent",
         "_members",
+        "_open",
         "_preloaded",
         "_requests",
         "_snapshots",
@@ -119,9 +123,8 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         self._tail: LogTail | None = None
         self._preloaded: Preloaded | None = None
         self._snapshots = snapshots
-        self._is_chunked = has_methods(application, "snapshot_chunks", "restore_chunks")
-        if not self._is_chunked:
-            has_methods(application, "snapshot", "restore", required=True)
+        self._is_chunked, self._is_concurrent = is_chunked(application), is_concurrent(application)
+        self._open: OpenSnapshot | None = None
         appends = hasattr(application, "append_checkpoint")
         is_durable = has_methods(
             application, "load_checkpoint", "save_checkpoint", required=appends
@@ -192,7 +195,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                     self._tail = task.tail
                     self.check(task.stored)
                 return self._apply_all(entries)
-            case Query() | TakeSnapshot() if self.halted is not None:
+            case Query() if self.halted is not None:
                 return None  # the state machine fails the request
             case Query(_, query):
                 try:
@@ -200,10 +203,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                 except Exception as error:  # noqa: BLE001  # A query changes nothing.
                     return error
             case TakeSnapshot(index):
-                if self.index < index:
-                    raise self._not_reached(index)
-                # A durable state can be ahead of the log that is being replayed.
-                return self._take_snapshot() if self.index == index and not self._is_early else None
+                return self._take_snapshot() if self._has_state_at(index) else None
             case Restore(snapshot):
                 if task.stored is not None:
                     self._tail = task.tail
@@ -410,7 +410,25 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         header = BackupHeader(version, self.index, self._cluster_id, members, commands, time)
         return write_backup(header, self._application_chunks(self.control))
 
-    def _application_chunks(self, control: Control) -> Iterator[bytes]:
+    def open_snapshot(self, task: TakeSnapshot) -> OpenSnapshot | None:
+        """Begin a task whose chunks the driver stores itself. None means that it is skipped."""
+        if not self._has_state_at(task.index):
+            return None
+        chunks = self._application_chunks(self.control)
+        self._open = OpenSnapshot(self.header(), chunks, is_concurrent=self._is_concurrent)
+        return self._open
+
+    def _has_state_at(self, index: int) -> bool:
+        if self.halted is not None:
+            return False
+        if self.index < index:
+            raise self._not_reached(index)
+        # A durable state can be ahead of the log that is being replayed.
+        return self.index == index and not self._is_early
+
+    def _application_chunks(self, control: Control) -> Generator[bytes, None, None]:
+        if self._open is not None:
+            self._open.detach()
         if self._is_chunked:
             for chunk in self._call("snapshot_chunks", control):
                 yield _check_bytes(chunk, "snapshot_chunks")
@@ -441,6 +459,8 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         self.adopt(control)
 
     def _restore_application(self, chunks: Iterator[bytes], control: Control) -> None:
+        if self._open is not None:
+            self._open.close()
         if self._is_chunked:
             self._call("restore_chunks", control, chunks)
         else:

@@ -450,7 +450,8 @@ class ReplicatedStateMachine(NoShallowCopy):
 
         Args:
             task: The task, as `poll` returned it.
-            result: The value that `Applier.run` returned for the task.
+            result: The value that `Applier.run` returned for the task. For a `TakeSnapshot`, pass
+                the exception that it raised to keep the log and get a new task at once.
             now: The current time.
 
         Raises:
@@ -468,6 +469,9 @@ class ReplicatedStateMachine(NoShallowCopy):
         elif type(task) is TakeSnapshot:
             if task != self._snapshots.task:
                 raise out_of_order(task)
+            if isinstance(result, Exception):
+                self._snapshots.retry(self._log_tasks.dispatched)
+                return
             if self._exclusion is WITNESS and self._monitor.is_early:
                 result = b""  # It never sees an activation, but must compact its log.
             self._snapshots.finished(task.index, result, now)

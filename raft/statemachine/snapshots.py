@@ -67,6 +67,11 @@ class Snapshots:
             self.task, self.size = TakeSnapshot(dispatched), 0
             self._emit(self.task)
 
+    def retry(self, dispatched: int) -> None:
+        """Replace a failed task. Requests and new servers keep waiting for a snapshot."""
+        self.task = None
+        self.start(dispatched)
+
     def finished(self, index: int, data: SnapshotData | SnapshotFile | None, now: float) -> None:
         """Compact the log with the task's result, unless a later snapshot has been installed."""
         if index < self._raft.compaction_index:

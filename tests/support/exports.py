@@ -240,6 +240,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "Applier",
         "Apply",
         "ChunkedApplication",
+        "Extended",
         "FailureCode",
         "InlineStateMachine",
         "MemoryStorage",
@@ -261,6 +262,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "SupportsVersions",
         "TakeSnapshot",
         "Task",
+        "for_extension",
         "pump",
     ),
     "raft.testing": (

@@ -1,0 +1,274 @@
+"""Two applications on one log.
+
+    command, query   the base's bytes, or `_PREFIX` and the extension's
+    snapshot         `_PREFIX`, the extension's chunks, each after its size (8 bytes, big-endian),
+                     a size of 0, and the base's snapshot
+
+Before `from_version`, commands, snapshots and digests are those of the base alone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from itertools import chain
+from math import isnan
+from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+
+from raft.copying import NoShallowCopy
+from raft.statemachine.application import AnyApplication
+from raft.statemachine.calls import check_time_from_version, has_methods, resolve
+from raft.statemachine.chunks import is_chunked, is_concurrent
+from raft.statemachine.control import check_range
+from raft.statemachine.state import NEVER
+
+_B = TypeVar("_B", bound=AnyApplication)
+_E = TypeVar("_E", bound=AnyApplication)
+
+#: Neither msgpack nor UTF-8 begins with this byte.
+_PREFIX: Final = b"\xc1ext"
+_WORD: Final = 8
+
+
+def for_extension(data: bytes) -> bytes:
+    """Address a command or a query to the extension of an `Extended`."""
+    if not isinstance(data, bytes):
+        raise TypeError(f"data must be bytes, not {type(data).__name__}")
+    return _PREFIX + data
+
+
+class Extended(NoShallowCopy, Generic[_B, _E]):
+    """An application that runs your own beside another, such as a `kvstore.Replica`.
+
+    Commands and queries from `for_extension` go to the extension, and all others to the base. Both
+    share the cluster's version and time, and each snapshot, digest and backup covers both. Other
+    attributes, such as a replica's `watches`, are those of the base.
+
+    Only the server calls the methods.
+
+    Args:
+        base: An `Application`.
+        extension: Another one, whose snapshot fits in memory. It may read the base's state.
+        from_version: The version that adds the extension. A new cluster may use 1, but one that
+            runs the base alone needs a new version.
+
+    Raises:
+        TypeError: An application lacks a required method or has checkpoints, or only one of them
+            has `state_digest`.
+        ValueError: The applications support no common version from `from_version` on.
+
+    Attributes:
+        base: The base.
+        extension: The extension.
+    """
+
+    def __init__(self, base: _B, extension: _E, *, from_version: int = 1) -> None:
+        if type(from_version) is not int or from_version < 1:
+            raise ValueError(f"from_version must be a positive integer, not {from_version!r}")
+        if isinstance(base, Extended):
+            raise TypeError("the base is already extended: nest `Extended` as the extension")
+        self.base, self.extension = base, extension
+        self._base, self._extension = parts = _Part(base, 1), _Part(extension, from_version)
+        self.supported_versions = _common_versions(*parts)
+        first = min(part.time_from_version for part in parts)
+        self.time_from_version = None if first == NEVER else first
+        # The server finds these by name, and their presence changes what it writes to the log.
+        if any(part.has("state_digest") for part in parts):
+            for part in parts:
+                has_methods(part.application, "state_digest", required=True)
+            self.state_digest = self._state_digest
+        if any(part.has("backup_restored") for part in parts):
+            self.backup_restored = self._backup_restored
+
+    if not TYPE_CHECKING:  # a type checker would otherwise accept any name
+
+        def __getattr__(self, name: str) -> Any:
+            if name.startswith("_"):
+                raise AttributeError(name)
+            return getattr(self._base.application, name)
+
+    @property
+    def concurrent_snapshots(self) -> bool:
+        """Whether the base declares it. An extension that does not is serialized in one step."""
+        return self._base.is_concurrent
+
+    def _parts(self, version: int) -> tuple[_Part, ...]:
+        is_added = version >= self._extension.from_version
+        return (self._base, self._extension) if is_added else (self._base,)
+
+    def _route(self, data: bytes, version: int) -> tuple[_Part, bytes]:
+        if data.startswith(_PREFIX) and version >= self._extension.from_version:
+            return self._extension, data[len(_PREFIX) :]
+        return self._base, data
+
+    def apply(self, index: int, command: bytes, version: int, now: float = 0.0) -> Any:
+        """Execute a command of either application."""
+        part, command = self._route(command, version)
+        return part.call("apply", version, now, index, command)
+
+    def query(self, query: bytes, version: int) -> Any:
+        """Evaluate a query of either application."""
+        part, query = self._route(query, version)
+        return part.call("query", version, 0.0, query)
+
+    def upgrade(self, version: int) -> None:
+        """Migrate both applications."""
+        for part in self._parts(version):
+            if part.versions and part.has("upgrade"):
+                part.call("upgrade", version, 0.0)
+
+    def next_deadline(self, version: int) -> float | None:
+        """Return the earlier of the applications' deadlines."""
+        deadlines = self._base.deadline(version), self._extension.deadline(version)
+        return min((each for each in deadlines if each is not None), default=None)
+
+    def expire(self, index: int, now: float, version: int) -> None:
+        """Call `expire` of each application whose deadline has passed."""
+        for part in self._parts(version):
+            if (deadline := part.deadline(version)) is not None and deadline <= now:
+                part.call("expire", version, now, index)
+
+    def _backup_restored(self, index: int, version: int, now: float = 0.0) -> None:
+        for part in self._parts(version):
+            if part.has("backup_restored"):
+                part.call("backup_restored", version, now, index)
+
+    def _state_digest(self, version: int) -> bytes:
+        *others, last = (
+            part.checked("state_digest", part.call("state_digest", version, 0.0))
+            for part in self._parts(version)
+        )
+        return b"".join((*map(_frame, others), last))
+
+    def snapshot(self, version: int) -> bytes:
+        """Return the state of both applications."""
+        return b"".join(self.snapshot_chunks(version))
+
+    def snapshot_chunks(self, version: int) -> Iterator[bytes]:
+        """Yield a `snapshot` in chunks."""
+        base = self._base.chunks(version)
+        if version >= self._extension.from_version:
+            # Both states must be fixed before the first chunk.
+            base = chain([next(base, b"")], base)
+            own = self._extension.chunks(version)
+            taken = [next(own, b"")] if self._extension.is_concurrent else list(own)
+            yield _PREFIX
+            for chunk in chain(taken, own):
+                yield chunk and _frame(chunk)
+            yield _frame(b"")
+        yield from base
+
+    def restore(self, data: bytes, version: int, now: float = 0.0) -> None:
+        """Restore a `snapshot`, or a snapshot of the base alone."""
+        self.restore_chunks([data], version, now)
+
+    def restore_chunks(self, chunks: Iterable[bytes], version: int, now: float = 0.0) -> None:
+        """Like `restore`, for a snapshot in chunks."""
+        reader = _Reader(chunks)
+        if (start := reader.read(len(_PREFIX))) != _PREFIX:
+            self._base.restore(chain([start], reader.rest()), version, now)
+            return
+        own = []
+        while size := int.from_bytes(reader.read_exactly(_WORD)):
+            own.append(reader.read_exactly(size))
+        self._base.restore(reader.rest(), version, now)
+        self._extension.restore(iter(own), version, now)
+
+
+class _Part:
+    """Calls one of the two applications as an `Applier` would."""
+
+    def __init__(self, application: Any, from_version: int) -> None:
+        if isinstance(application, type):
+            raise TypeError(f"application must be an instance, not the class {application!r}")
+        self.application, self.from_version = application, from_version
+        self.name = type(application).__name__
+        has_methods(application, "apply", required=True)
+        if any(map(self.has, ("load_checkpoint", "save_checkpoint", "append_checkpoint"))):
+            raise TypeError(f"{self.name} has checkpoints, which cannot cover both applications")
+        declared = getattr(application, "supported_versions", None)
+        self.versions = None if declared is None else check_range(declared, "supported_versions")
+        first = check_time_from_version(application, self.versions or (1, from_version))
+        self.time_from_version, has_time = max(first, from_version), first != NEVER
+        self._extras = resolve(application, has_versions=bool(self.versions), has_time=has_time)
+        self._has_deadlines = has_time and has_methods(application, "next_deadline", "expire")
+        self._is_chunked, self.is_concurrent = is_chunked(application), is_concurrent(application)
+
+    def has(self, name: str) -> bool:
+        return hasattr(self.application, name)
+
+    def call(self, name: str, version: int, now: float, *arguments: object) -> Any:
+        method = getattr(self.application, name)
+        if (extras := self._extras.get(name)) is None:
+            return method(*arguments)
+        values = {"version": version, "now": now if version >= self.time_from_version else 0.0}
+        named = {key: values[key] for key in extras.by_name}
+        return method(*arguments, *[values[key] for key in extras.by_position], **named)
+
+    def checked(self, method: str, value: object) -> bytes:
+        if not isinstance(value, bytes):
+            raise TypeError(f"`{self.name}.{method}` must return bytes, not {type(value).__name__}")
+        return value
+
+    def deadline(self, version: int) -> float | None:
+        if not self._has_deadlines or version < self.time_from_version:
+            return None
+        deadline = self.call("next_deadline", version, 0.0)
+        if deadline is None or (isinstance(deadline, (int, float)) and not isnan(deadline)):
+            return deadline
+        raise TypeError(
+            f"`{self.name}.next_deadline` must return seconds or None, not {deadline!r}"
+        )
+
+    def chunks(self, version: int) -> Iterator[bytes]:
+        if self._is_chunked:
+            for chunk in self.call("snapshot_chunks", version, 0.0):
+                yield self.checked("snapshot_chunks", chunk)
+        else:
+            yield self.checked("snapshot", self.call("snapshot", version, 0.0))
+
+    def restore(self, chunks: Iterator[bytes], version: int, now: float) -> None:
+        if self._is_chunked:
+            self.call("restore_chunks", version, now, chunks)
+        else:
+            self.call("restore", version, now, b"".join(chunks))
+
+
+def _common_versions(base: _Part, extension: _Part) -> tuple[int, int] | None:
+    """An application that declares no versions is the same in all of them."""
+    first = extension.from_version
+    declared = [(part.from_version, *part.versions) for part in (base, extension) if part.versions]
+    lowest = max((low for start, low, _ in declared if low > start), default=1)
+    highest = min((high for _, _, high in declared), default=first)
+    if highest < max(lowest, first):
+        raise ValueError(
+            f"{base.name} and {extension.name} support no common version from {first} on: correct"
+            " `supported_versions` or `from_version`"
+        )
+    return (lowest, highest) if declared or first > 1 else None
+
+
+def _frame(data: bytes) -> bytes:
+    return len(data).to_bytes(_WORD) + data
+
+
+class _Reader:
+    """Reads bytes across the boundaries of chunks."""
+
+    def __init__(self, chunks: Iterable[bytes]) -> None:
+        self._chunks, self._unread = iter(chunks), memoryview(b"")
+
+    def read(self, size: int) -> bytes:
+        parts = []
+        while len(self._unread) < size and (chunk := next(self._chunks, None)) is not None:
+            parts.append(self._unread)
+            size, self._unread = size - len(self._unread), memoryview(chunk)
+        last, self._unread = self._unread[:size], self._unread[size:]
+        return b"".join((*parts, last))
+
+    def read_exactly(self, size: int) -> bytes:
+        if len(data := self.read(size)) < size:
+            raise ValueError("the snapshot ends within the extension's state")
+        return data
+
+    def rest(self) -> Iterator[bytes]:
+        return chain([bytes(self._unread)], self._chunks)
