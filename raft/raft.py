@@ -32,9 +32,9 @@ from raft.membership.configuration import Configuration
 from raft.messages import Message, TransferLeadership
 from raft.outputs import Cause, Output, Role, SendMessage, SnapshotChunkRequested
 from raft.server.forcing import (
+    begin_log,
     complete_configuration,
     force_configuration,
-    force_snapshot,
     with_cluster_id,
 )
 from raft.server.server import Server
@@ -644,13 +644,8 @@ class Raft(NoShallowCopy):
         if payloads and data is None:
             raise ValueError("the first commands need a state")
         self._core.clock(now)
-        self._server.elections.become_follower(1, None, Cause.FORCED)
         configuration = with_cluster_id(core, configuration, data, index, payloads)
-        if data is None:
-            force_configuration(core, self._server.durability, configuration)
-        else:
-            snapshot = Snapshot(index, 1, configuration, index, data)
-            force_snapshot(core, self._server.durability, snapshot, payloads)
+        begin_log(self._server, configuration, data, index, payloads)
 
     def change(
         self,

@@ -107,7 +107,8 @@ class Discovery(NoShallowCopy):
     def may_block(self) -> bool:
         """Whether `update` may use the storage or the backup. False once the server has joined."""
         state, has_log = self._identity
-        return not (has_log and state.cluster and state.cluster == self._server.raft.cluster_id)
+        has_joined = has_log and state.cluster and state.cluster == self._server.raft.cluster_id
+        return not has_joined or self._restore.is_incomplete
 
     def next_timeout(self) -> float:
         """Return the time at which `update` is due, even if no announcement changes."""
@@ -224,7 +225,8 @@ class Discovery(NoShallowCopy):
             peers[raft.id] = own._replace(liveness=liveness)
             state = self._next_state(state, peers, now)
         state = self._identity.state
-        if state.founds and not raft.cluster_id and is_chosen(state, peers):
+        is_due = state.founds and self._restore.is_incomplete
+        if is_due and (raft.cluster_id or is_chosen(state, peers)):
             self._restore.bootstrap(state, peers, now)
 
     def _next_state(

@@ -1,7 +1,8 @@
 """Reads the backup from which the first servers start a new cluster.
 
 A server reads its backup twice, so that it never holds all of it in memory: to put the digest into
-its promise, and to write its first snapshot.
+its promise, and to write its first snapshot. A first server that has voted before then expects the
+snapshot from the leader, and reads its own backup only if that leader falls silent.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from typing import Final
 from raft.discovery.bootstrap import BootstrapState, is_bootstrapped
 from raft.discovery.peers import Liveness, Peer, Stage
 from raft.membership.configuration import Configuration
+from raft.server.forcing import begin_log, complete_log
 from raft.statemachine.initial import InitialBackup
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.state import ReplicaStatus
@@ -24,7 +26,7 @@ from raft.wal.streaming import SnapshotFiles
 _PAUSE_MAX: Final = 16
 #: Election timeouts for which a restarted server waits for a snapshot from a running cluster.
 _WAIT_FOR_LEADER: Final = 5
-#: Election timeouts without a leader after which a server reports that it has no snapshot.
+#: Election timeouts without a leader after which a server reports that it lacks the backup.
 _REPORT_AFTER: Final = 10
 _DIGITS: Final = 16
 _START_AGAIN: Final = "if no server has a log, empty the storages of all first servers"
@@ -44,7 +46,14 @@ class Restore:
         self._server, self._read = server, read
         self._digest = "" if read is None else None
         self._problem = ""
+        self._voted_at = inf
         self._started_at, self._retry_at, self._pause = server.now, -inf, 1
+
+    @property
+    def is_incomplete(self) -> bool:
+        """Whether the log lacks any of the entries with which its cluster starts."""
+        raft = self._server.raft
+        return raft.last_index < max(1, raft.configuration.bootstrap_index)
 
     def relevant(self, peers: dict[str, Peer]) -> dict[str, Peer]:
         """Omit the servers that have left another cluster, which would prevent a restore."""
@@ -71,8 +80,11 @@ class Restore:
     def bootstrap(self, state: BootstrapState, peers: Mapping[str, Peer], now: float) -> None:
         """Start Raft in the cluster that has been chosen, unless this server lacks its backup."""
         server, promised = self._server, state.kept_promise.backup
-        if server.raft.term:
-            return  # This server has a log, or has voted for a leader that will send one.
+        raft = server.raft
+        if raft.term:
+            self._voted_at = min(self._voted_at, now)
+            if now < max(self._voted_at, raft.leader_heard_at) + raft.config.election_timeout:
+                return
         first = Configuration(voters=state.founders, cluster_id=state.cluster)
         if bool(promised) != bool(self._read):
             self._problem = (
@@ -80,7 +92,8 @@ class Restore:
                 f" previous `backup` argument; or, {_START_AGAIN}"
             )
         elif not promised:
-            server.bootstrap(first, now)
+            server.handle_timeout(now)
+            begin_log(raft._server, first)  # noqa: SLF001
         elif now >= self._retry_at and not self._awaits_leader(state, peers, now):
             try:
                 self._restore(first, InitialBackup(self._chunks(promised)), now)
@@ -92,12 +105,12 @@ class Restore:
     ) -> Iterator[str]:
         """Yield the reasons for which the backups keep this server from forming a cluster."""
         raft = self._server.raft
-        if state.founds and state.kept_promise.backup and raft.term and not raft.last_index:
+        if state.founds and state.kept_promise.backup and raft.term and self.is_incomplete:
             since = max(self._started_at, raft.leader_heard_at)
             if now >= since + _REPORT_AFTER * raft.config.election_timeout:
                 yield (
-                    "this server voted before it had restored the backup, and no leader has sent"
-                    f" it a snapshot: restart the first servers that are down; or, {_START_AGAIN}"
+                    "this server has not restored the backup, and no leader has sent it: restart"
+                    " the first servers that are down, or correct this server's `backup`"
                 )
         own = peers[raft.id]
         if raft.cluster_id or (is_bootstrapped(peers) and not self._problem):
@@ -118,10 +131,18 @@ class Restore:
 
     def _restore(self, first: Configuration, backup: InitialBackup, now: float) -> None:
         server, chunks = self._server, backup.snapshot(self._status)
-        files = getattr(server.storage, "snapshots", None)
-        data = files.write(chunks) if isinstance(files, SnapshotFiles) else b"".join(chunks)
-        server.raft.bootstrap(first, now, state=data, index=backup.index, commands=backup.commands)
-        server.handle_timeout(now)  # The state machine follows the new configuration.
+        files, raft = getattr(server.storage, "snapshots", None), server.raft
+        server.handle_timeout(now)
+        if raft.last_index:
+            deque(chunks, maxlen=0)  # verifies the digest
+            complete_log(raft._server, backup.commands)  # noqa: SLF001
+        else:
+            data = (
+                files.write(chunks).reference()
+                if isinstance(files, SnapshotFiles)
+                else b"".join(chunks)
+            )
+            begin_log(raft._server, first, data, backup.index, backup.commands)  # noqa: SLF001
 
     def _awaits_leader(self, state: BootstrapState, peers: Mapping[str, Peer], now: float) -> bool:
         timeout = self._server.raft.config.election_timeout
@@ -129,7 +150,11 @@ class Restore:
             peer.is_alive and peer.stage is Stage.MEMBER and peer.cluster == state.cluster
             for peer in peers.values()
         )
-        return is_led and now < self._started_at + _WAIT_FOR_LEADER * timeout
+        return (
+            is_led
+            and not self._server.raft.term
+            and now < self._started_at + _WAIT_FOR_LEADER * timeout
+        )
 
     def _chunks(self, promised: str | None) -> Iterator[bytes]:
         """Yield the backup, then record its digest. Every failure is a `ValueError`."""

@@ -109,7 +109,10 @@ class Bootstrap:
         )
         index, voters = self.first_index, [self.replica(host) for host in self.hosts]
         configuration = Configuration(
-            voters=voters, metadata=dict.fromkeys(voters, INITIAL), cluster_id=cluster_id
+            voters=voters,
+            metadata=dict.fromkeys(voters, INITIAL),
+            cluster_id=cluster_id,
+            bootstrap_index=index + len(self.commands) if self.commands else 0,
         )
         entries = [Entry(1, 1, b"", EntryKind.CONFIGURATION, configuration)]
         if data is not None:

@@ -65,6 +65,7 @@ from raft.groups.tombstones import Tombstones
 from raft.membership.configuration import Configuration
 from raft.outputs import Persist, ReplicaCreated, ReplicaRemoved, SendMessage
 from raft.raft import Raft
+from raft.server.forcing import complete_log
 from raft.statemachine.outputs import FailureCode, RequestFailed
 from raft.stored import HardState, Stored
 from raft.wal.groups import DISK, GroupStorage, all_records, group_of, suspended_name, unverified
@@ -311,6 +312,7 @@ class Replicas(Generic[M]):
             self._fail_request(name, request, FailureCode.STOPPED, _failure(current.error))
         elif current.raft.last_index or current.id != server:
             bootstrap.check_same(bootstrap.cluster_id(), current.cluster_id)
+            complete_log(current.raft._server, bootstrap.commands)  # noqa: SLF001
             self.touch(current)
             current.request(request, now)
         else:  # Invited, but still without the state, which the inviter may never send.

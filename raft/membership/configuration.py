@@ -70,9 +70,12 @@ field, and disagree with the other servers about which servers form a quorum.
 _NONE: Mapping[str, Any] = ByServer[str]({})
 _VOTE_FIELDS = 6
 _DETAILS = ("addresses", "metadata", "cluster_id", "removed")
-# `removed_witnesses` is encoded at the start of `removed`, with this prefix on each ID. Servers
-# that do not know the attribute then still decode the configuration.
+# Three attributes are encoded at the start of `removed`, with these prefixes. Servers that do not
+# know the attributes then still decode the configuration.
 _WITNESS_PREFIX = "\0witness "
+_PREDECESSOR_PREFIX = "\0predecessor "
+_BOOTSTRAP_PREFIX = "\0bootstrap "
+PREDECESSORS_MAX = 8
 _ID_SIZE = ID_BYTES_MAX + 3
 _DETAILS_SIZE = 2 * _ID_SIZE + ADDRESS_BYTES_MAX + METADATA_BYTES_MAX + 6
 _ENCODED_BYTES_MAX = MEMBERS_MAX * (6 * _ID_SIZE + 3 * _DETAILS_SIZE) + 256
@@ -104,6 +107,24 @@ def _short_id(server: str) -> str:
     """Return `server`, or its hash if the ID is too long to follow `_WITNESS_PREFIX`."""
     data = server.encode()
     return server if len(data) + len(_WITNESS_PREFIX) <= ID_BYTES_MAX else sha256(data).hexdigest()
+
+
+def _predecessors(clusters: Iterable[tuple[str, int]]) -> tuple[tuple[str, int], ...]:
+    found = dict.fromkeys((check_cluster_id(id_), _number(origin)) for id_, origin in clusters)
+    return tuple(found)[:PREDECESSORS_MAX]
+
+
+def _number(value: int) -> int:
+    if type(value) is not int or not 0 <= value < 1 << 63:
+        raise ValueError("an index or an origin must be an integer from 0 to 2**63 - 1")
+    return value
+
+
+def _take(ids: list[str], prefix: str) -> list[str]:
+    """Remove the leading IDs that have `prefix`, and return them without it."""
+    taken = [id_[len(prefix) :] for id_ in takewhile(lambda id_: id_.startswith(prefix), ids)]
+    del ids[: len(taken)]
+    return taken
 
 
 def _auto_leave(value: bool) -> bool:
@@ -166,9 +187,13 @@ class Configuration:
             list, unless `Config.reuse_ids` is set.
         removed_witnesses: The IDs of the last 512 removed witnesses, which may rejoin only as
             witnesses. They count towards the limit of `removed`.
+        predecessors: The ID and origin of up to 8 clusters from whose backups this one descends,
+            latest first. An unknown origin is 0.
+        bootstrap_index: In a first configuration, the index of the last of `Raft.bootstrap`'s
+            `commands`, or 0. A server with a shorter log does not campaign.
 
     The lists of members are sorted, so the order in which IDs are passed does not affect equality.
-    Comparison ignores `cluster_id`, `removed` and `removed_witnesses`.
+    Comparison ignores `cluster_id` and the attributes after it.
 
     Raises:
         ValueError: A value is invalid, an ID is listed twice, or attributes contradict each other.
@@ -190,6 +215,10 @@ class Configuration:
     removed_witnesses: tuple[str, ...] = field(
         default=(), converter=_removed_ids, kw_only=True, eq=False, repr=False
     )
+    predecessors: tuple[tuple[str, int], ...] = field(
+        default=(), converter=_predecessors, kw_only=True, eq=False, repr=False
+    )
+    bootstrap_index: int = field(default=0, converter=_number, kw_only=True, eq=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
         voters, outgoing = set(self.voters), set(self.voters_outgoing)
@@ -310,7 +339,8 @@ class Configuration:
         )
         marked = [id_ for id_ in witnesses if id_ not in rejoined][-MEMBERS_MAX // 2 :]
         former = () if reuse_ids else (*previous.removed, *previous.members)
-        gone = [id_ for id_ in former if id_ not in members][len(marked) - MEMBERS_MAX :]
+        room = MEMBERS_MAX - len(marked) - len(self.predecessors)
+        gone = [id_ for id_ in former if id_ not in members][-room:]
         return attrs.evolve(self, removed=gone, removed_witnesses=marked)
 
     def simple(self, changes: Iterable[SingleChange]) -> Configuration:
@@ -371,6 +401,7 @@ class Configuration:
             cluster_id=self.cluster_id,
             removed=self.removed,
             removed_witnesses=self.removed_witnesses,
+            predecessors=self.predecessors,
         )
 
     # --- encoding
@@ -391,7 +422,10 @@ class Configuration:
             self.witnesses,
             self.auto_leave,
         )
-        removed = (*(_WITNESS_PREFIX + id_ for id_ in self.removed_witnesses), *self.removed)
+        removed = [_WITNESS_PREFIX + id_ for id_ in self.removed_witnesses]
+        removed += [f"{_PREDECESSOR_PREFIX}{origin} {id_}" for id_, origin in self.predecessors]
+        removed += [f"{_BOOTSTRAP_PREFIX}{self.bootstrap_index}"] if self.bootstrap_index else []
+        removed += self.removed[len(removed) - MEMBERS_MAX :]
         identity = ("", ()) if portable else (self.cluster_id, removed)
         details = (dict(self.addresses), dict(self.metadata), *identity)
         elements = (ENCODING_VERSION, *votes, *details) if any(details) else (1, *votes)
@@ -407,10 +441,11 @@ class Configuration:
         elements = _unpack_elements(data)
         try:
             details = dict(zip(_DETAILS, elements[_VOTE_FIELDS:], strict=False))
-            removed = _removed_ids(details.get("removed", ()))
-            marked = list(takewhile(lambda id_: id_.startswith(_WITNESS_PREFIX), removed))
-            details["removed"] = removed[len(marked) :]
-            details["removed_witnesses"] = [id_[len(_WITNESS_PREFIX) :] for id_ in marked]
+            details["removed"] = removed = list(_removed_ids(details.get("removed", ())))
+            details["removed_witnesses"] = _take(removed, _WITNESS_PREFIX)
+            clusters = [each.split(" ", 1) for each in _take(removed, _PREDECESSOR_PREFIX)]
+            details["predecessors"] = [(id_, int(origin)) for origin, id_ in clusters]
+            details["bootstrap_index"] = max(map(int, _take(removed, _BOOTSTRAP_PREFIX)), default=0)
             configuration = cls(*elements[:_VOTE_FIELDS], **details)
         except (ValueError, TypeError):
             raise ValueError("the encoded configuration has invalid members") from None
@@ -541,6 +576,7 @@ class _Draft:
             cluster_id=self.cluster_id,
             removed=before.removed,
             removed_witnesses=before.removed_witnesses,
+            predecessors=before.predecessors,
         )
 
     def _update(self, change: AddVoter | AddLearner | AddWitness | UpdateMember) -> None:

@@ -185,14 +185,15 @@ class Elections:
         """Whether this server may start an election.
 
         The server must be a voter, but not a witness, and its term must be below `TERM_MAX`. The
-        server must not have lost entries that it acknowledged. It must also not be writing a
-        snapshot from a leader to disk.
+        server must not have lost entries that it acknowledged, or lack any of the cluster's first
+        commands. It must also not be writing a snapshot from a leader to disk.
         """
         core = self._core
         return (
             core.is_electable
             and core.term < TERM_MAX
             and not core.regressed
+            and core.log.last_index >= core.configuration.bootstrap_index
             and self._durability.snapshot_due is None
         )
 

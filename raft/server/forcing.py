@@ -1,4 +1,10 @@
-"""Sets the cluster's membership without consensus: at bootstrap, and after a lost quorum."""
+"""Sets the cluster's membership without consensus: at bootstrap, and after a lost quorum.
+
+The entries of term 1 are committed without a quorum, so the election restriction (Raft paper 5.4.1)
+does not protect them. A leader sends the first snapshot and the commands after it separately, and a
+server that has only a part of them must not be elected; see `Configuration.bootstrap_index`. Every
+leader's log therefore begins with these entries, and a server may add them to its own at any time.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +14,11 @@ from zlib import crc32
 from attrs import evolve
 
 from raft.membership.configuration import Configuration
+from raft.outputs import Cause
 from raft.server.core import Core
 from raft.server.durability import Durability
 from raft.server.log import Log
+from raft.server.server import Server
 from raft.stored import Snapshot, SnapshotData, SnapshotFile
 
 
@@ -32,6 +40,8 @@ def complete_configuration(core: Core, configuration: Configuration) -> Configur
         addresses={**addresses, **configuration.addresses},
         metadata={**metadata, **configuration.metadata},
         cluster_id=core.cluster_id or configuration.cluster_id,
+        predecessors=last.predecessors,
+        bootstrap_index=0,
     )
     return completed.retiring(last, reuse_ids=core.config.reuse_ids)
 
@@ -50,7 +60,7 @@ def with_cluster_id(
     """
     if configuration.cluster_id:
         return configuration
-    seed = configuration.encode()
+    seed = evolve(configuration, predecessors=()).encode()  # Shoal 0.7 derives the same ID.
     if configuration.members == (core.id,):
         seed += b"%d" % core.nonce
     if state is not None:
@@ -61,16 +71,39 @@ def with_cluster_id(
     return evolve(configuration, cluster_id=sha256(seed).hexdigest()[:16])
 
 
-def force_snapshot(
-    core: Core, durability: Durability, snapshot: Snapshot, commands: tuple[bytes, ...]
+def begin_log(
+    server: Server,
+    configuration: Configuration,
+    state: SnapshotData | None = None,
+    index: int = 1,
+    commands: tuple[bytes, ...] = (),
 ) -> None:
-    """Begin an empty log with `snapshot` and `commands`, as if a leader had committed them."""
-    core.log = Log(snapshot.index, snapshot.term)
-    durability.replaced(snapshot, 0)
-    if commands:
-        core.log.append(snapshot.term, commands)
-    core.snapshot, core.commit = snapshot, core.log.last_index
-    core.cluster_id = snapshot.configuration.cluster_id
+    """Give an empty log the entries of term 1, as if a leader had committed them."""
+    core, durability = server.core, server.durability
+    if not core.term:
+        server.elections.become_follower(1, None, Cause.FORCED)
+    configuration = evolve(configuration, bootstrap_index=index + len(commands) if commands else 0)
+    if state is None:
+        core.log.append_mark(1, configuration)
+        durability.changed()
+    else:
+        core.log = Log(index, 1)
+        core.snapshot = snapshot = Snapshot(index, 1, configuration, index, state)
+        durability.replaced(snapshot, 0)
+        if commands:
+            core.log.append(1, commands)
+    core.commit, core.cluster_id = core.log.last_index, configuration.cluster_id
+
+
+def complete_log(server: Server, commands: tuple[bytes, ...]) -> None:
+    """Append those of the cluster's first `commands` that no leader has sent."""
+    core = server.core
+    end = 0 if core.snapshot is None else core.snapshot.configuration.bootstrap_index
+    if core.log.last_index < end:
+        core.log.append(1, commands[core.log.last_index - end :])
+        server.durability.changed()
+        server.applying.commit(end)
+        server.elections.rearm()
 
 
 def force_configuration(core: Core, durability: Durability, configuration: Configuration) -> None:
