@@ -54,7 +54,7 @@ MODULES = {
     "vivaldi": "Client Config Coordinate",
     "vivaldi.testing": "Simulation",
     "vivaldi.measured": "",
-    "shoal.drivers": "RaftDriver RequestError ServerStatus",
+    "shoal.drivers": "RaftDriver RaftClient RequestError ServerStatus",
     "shoal.drivers.asyncio_driver": "Driver",
     "shoal.drivers.selectors_driver": "",
     "shoal.drivers.threads_driver": "",

@@ -1,0 +1,138 @@
+"""Runs a `raft.sessions.RemoteClient` on asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Collection
+from random import Random
+from typing import Self
+
+from raft.sessions import Attempt, CommandFailed, CommandFinished, RemoteClient
+
+
+class RaftClient:
+    """Submits commands to a cluster from outside it, over your transport.
+
+    The client finds the leader, and retries without applying a command twice. It belongs to the
+    event loop that first uses it. Close it with `async with` or `aclose`.
+
+    Examples:
+        >>> import asyncio, kvstore as kv
+        >>> from raft.statemachine import MemoryStorage
+        >>> from shoal.drivers import RaftDriver
+        >>> async def main():
+        ...     server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
+        ...     client = RaftClient(["a"], lambda name, data: server.execute(data))
+        ...     async with server, client:
+        ...         return await client.submit(kv.encode_command(kv.Increment("visits")))
+        >>> kv.decode_result(asyncio.run(main())).entry.value
+        b'1'
+
+    Args:
+        servers: The servers' names. It may be a `dict` of addresses that you keep up to date.
+        call: An async function that carries bytes to the named server's `RaftDriver.execute`, and
+            returns the result. It must not retry, and needs no timeout. An exception counts as a
+            lost reply; one caused by `ConnectionRefusedError`, as an undelivered request.
+        request_timeout: Seconds after which a command fails.
+        retry_timeout: Seconds without a reply after which the client tries another server.
+    """
+
+    def __init__(
+        self,
+        servers: Collection[str],
+        call: Callable[[str, bytes], Awaitable[bytes]],
+        *,
+        request_timeout: float = 10.0,
+        retry_timeout: float = 1.0,
+    ) -> None:
+        if not callable(call):
+            raise TypeError(f"`call` must be an async function, not {type(call).__name__}")
+        self._call = call
+        self._client = RemoteClient(
+            servers, rng=Random(), request_timeout=request_timeout, retry_timeout=retry_timeout
+        )
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._timer: asyncio.TimerHandle | None = None
+        self._pending: dict[int, asyncio.Future[CommandFinished]] = {}
+        self._calls: set[asyncio.Task[None]] = set()
+        self._last_error: Exception | None = None
+        self._is_closed = False
+
+    async def __aenter__(self) -> Self:
+        """Return the client."""
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        """Close the client."""
+        await self.aclose()
+
+    async def submit(self, command: bytes) -> bytes:
+        """Execute a command at most once, and return the result of `apply`.
+
+        Concurrent commands may be executed in any order. A cancelled command is not retried, but
+        may still take effect.
+
+        Raises:
+            raft.sessions.CommandFailed: The command ended without a result.
+        """
+        loop = self._own_loop()
+        if self._is_closed:
+            raise CommandFailed("the client is closed", "cancelled", indeterminate=False)
+        request = self._client.submit(command, loop.time())
+        self._pending[request] = future = loop.create_future()
+        self._pump()
+        try:
+            outcome = (await future).outcome
+        except asyncio.CancelledError:
+            self._client.cancel(request, loop.time())
+            self._pump()
+            raise
+        if isinstance(outcome, CommandFailed):
+            raise outcome from self._last_error
+        return outcome
+
+    async def aclose(self) -> None:
+        """Fail the pending commands with the code "cancelled", and cancel their calls."""
+        now, self._is_closed = self._own_loop().time(), True
+        for request in reversed(self._pending):  # newest first, so that none leaves the queue
+            self._client.cancel(request, now)
+        self._pump()
+        for call in self._calls:
+            call.cancel()
+        await asyncio.gather(*self._calls, return_exceptions=True)
+
+    def _own_loop(self) -> asyncio.AbstractEventLoop:
+        loop = asyncio.get_running_loop()
+        if self._loop not in (None, loop):  # Forked copies of a session would mix up results.
+            raise RuntimeError("the client belongs to another event loop: create one for each")
+        self._loop = loop
+        return loop
+
+    def _pump(self) -> None:
+        loop = self._own_loop()
+        while (output := self._client.poll()) is not None:
+            if isinstance(output, Attempt):
+                self._calls.add(call := loop.create_task(self._attempt(output)))
+                call.add_done_callback(self._calls.discard)
+            elif not (future := self._pending.pop(output.request)).done():
+                future.set_result(output)
+        if self._timer is not None:
+            self._timer.cancel()
+        if (due := self._client.next_timeout()) is not None:
+            self._timer = loop.call_at(due, self._on_timer)
+
+    def _on_timer(self) -> None:
+        self._client.handle_timeout(self._own_loop().time())
+        self._pump()
+
+    async def _attempt(self, attempt: Attempt) -> None:
+        reply: bytes | Exception
+        try:
+            async with asyncio.timeout(attempt.timeout):
+                reply = bytes(memoryview(await self._call(attempt.server, attempt.data)))
+            self._last_error = None
+        except Exception as error:  # noqa: BLE001  # Each transport has its own exceptions.
+            self._last_error, cause = error, error.__cause__
+            reply = cause if isinstance(cause, ConnectionRefusedError) else error
+        self._client.receive(attempt, reply, self._own_loop().time())
+        self._pump()

@@ -1,0 +1,92 @@
+"""`RaftClient` against drivers in memory, in virtual time."""
+
+import asyncio
+from random import Random
+
+import pytest
+
+from raft.sessions import CommandFailed
+from shoal.drivers import RaftClient
+from tests.shoal.drivers.test_raft_driver import NAMES, Servers, alone, idle, value, virtual
+
+pytestmark = pytest.mark.slow
+
+
+async def failure(request):
+    with pytest.raises(CommandFailed) as caught:
+        await request
+    return caught.value
+
+
+@virtual
+async def test_each_command_is_applied_once_despite_lost_replies_and_a_new_leader(cluster):
+    async def call(name, data):
+        reply = await servers[name].execute(data)
+        if rng.random() < 0.1:
+            raise EOFError
+        return await idle() if rng.random() < 0.05 else bytearray(reply)
+
+    rng, results = Random(1), []
+    async with Servers() as servers, RaftClient(NAMES, call, request_timeout=60) as client:
+        leader, follower, _ = await servers.form()
+        for _ in range(2):
+            results += await asyncio.gather(*(client.submit(b"1") for _ in range(30)))
+            await servers.stop(leader)
+
+        assert sorted(map(int, results)) == list(range(1, 61))
+        assert await servers[follower].read(value) == 60
+
+
+@pytest.mark.parametrize("cause", [ConnectionRefusedError, ConnectionResetError])
+@virtual
+async def test_a_failure_is_indeterminate_unless_the_connections_were_refused(cluster, cause):
+    async def call(name, data):
+        if data.endswith(b"fails"):
+            raise LookupError from cause()
+        return await server.execute(data)
+
+    async with alone() as server, RaftClient(["a"], call) as client:
+        error = await failure(client.submit(b"fails"))
+
+    assert (error.code, error.indeterminate) == ("timeout", cause is ConnectionResetError)
+    assert isinstance(error.__cause__, LookupError)
+
+
+@virtual
+async def test_a_cancelled_command_is_not_retried(cluster):
+    server = alone()
+    async with RaftClient(["a"], lambda _, data: server.execute(data)) as client:
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(client.submit(b"100"), 1)
+        async with server:
+            await asyncio.sleep(5)
+
+            assert await client.submit(b"1") == b"1"
+
+
+@virtual
+async def test_closing_fails_the_pending_commands_and_leaves_no_task(cluster):
+    async def call(name, data):
+        return await (idle() if data.endswith(b"hangs") else server.execute(data))
+
+    async with alone() as server:
+        tasks = asyncio.all_tasks()
+        async with RaftClient(["a"], call) as client:
+            await client.submit(b"1")
+            pending = asyncio.gather(*(failure(client.submit(b"hangs")) for _ in range(1100)))
+            await asyncio.sleep(0.1)
+        sent, *_, queued = await pending
+
+        assert (sent.code, sent.indeterminate, queued.indeterminate) == ("cancelled", True, False)
+        assert "closed" in str(await failure(client.submit(b"1")))
+        assert asyncio.all_tasks() <= tasks
+
+
+def test_misuse_raises():
+    with pytest.raises(TypeError, match="`call` must be an async function"):
+        RaftClient(NAMES, "http://a")
+    client = RaftClient(NAMES, lambda *_: asyncio.sleep(0, "text"), request_timeout=0.5)
+    with pytest.raises(CommandFailed, match="bytes-like"):
+        asyncio.run(client.submit(b"1"))
+    with pytest.raises(RuntimeError, match="another event loop"):
+        asyncio.run(client.submit(b"1"))
