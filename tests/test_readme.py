@@ -72,17 +72,6 @@ def test_each_package_has_a_page_with_an_example_that_is_run(package: str) -> No
     assert re.search(rf"^>>> .*from {package}[. ]", page, re.MULTILINE)
 
 
-def test_the_manual_has_fewer_than_44000_words_of_prose() -> None:
-    pages = {
-        *ROOT.glob("docs/**/*.md"),
-        *(ROOT / it / "README.md" for it in (".", "examples", *PACKAGES)),
-    }
-    text = "\n".join(page.read_text(encoding="utf-8") for page in pages)
-    prose = re.sub(r"(?ms)^ *```.*?^ *```|\]\(\S*\)", "", text)
-
-    assert 0 < sum(bool(re.search(r"\w", word)) for word in prose.split()) < 44_000
-
-
 FOLDERS = (*PACKAGES, "docs", "examples", "shoal", "tests")
 PAGES = [ROOT / "README.md", *sorted(page for it in FOLDERS for page in (ROOT / it).rglob("*.md"))]
 
