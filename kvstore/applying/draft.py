@@ -34,6 +34,8 @@ from kvstore.entry import (
 from kvstore.keys import first_of
 from kvstore.refusals import Refusal
 from kvstore.state.directories import NO_DIRECTORY
+from kvstore.state.ordered import OrderedKeys
+from kvstore.state.past_keys import PastKeys
 from kvstore.state.state import Move, State
 
 _NOT_YET = -1
@@ -164,17 +166,18 @@ class Draft:
         link = tree.tombstones.get(key, NO_LINK) if before is None else NO_LINK
         return tree.history.past(before, link, revision)
 
-    def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
-        """Return the records of the keys in [`low`, `high`) as of `revision`, in key order.
+    def past_keys(self, low: str, high: str | None, revision: int) -> OrderedKeys | PastKeys:
+        """Return a set that has the keys of `revision` within [`low`, `high`).
 
         A `high` of None means no upper bound. The transaction's uncommitted writes are ignored.
         """
         tree = self.state.tree
+        if not self._before:
+            return tree.past_keys(low, high, revision)
         low = first_of(low)
         written = [key for key in self._before if key >= low and (high is None or key < high)]
         keys = {*tree.keys.between(low, high), *tree.deleted_keys.between(low, high), *written}
-        found = (self.past(key, revision) for key in sorted(keys))
-        return [record for record in found if record is not None]
+        return OrderedKeys(key for key in keys if self.past(key, revision) is not None)
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
         """Return (key, deletion revision) for the keys that were deleted after revision `since`.

@@ -13,10 +13,10 @@ agent/consul/kvs_endpoint.go (grouping, filtering).
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable
 from itertools import chain, starmap
 from operator import itemgetter
-from typing import Final, TypeAlias
+from typing import Final, TypeAlias, cast
 
 from kvstore.acl.authorizer import Authorizer
 from kvstore.acl.rules import ANONYMOUS, Level
@@ -39,6 +39,7 @@ from kvstore.keys import HIDDEN, VISIBLE, first_of, prefix_end
 from kvstore.refusals import Compacted, Denied, Future, Malformed, Refusal
 from kvstore.results import CountOk, GetOk, KeysOk, RangeOk
 from kvstore.state.ordered import OrderedKeys
+from kvstore.state.past_keys import PastKeys
 from kvstore.state.quotas import key_size
 from kvstore.state.state import State
 
@@ -89,6 +90,8 @@ def range_(writer: Writer, command: Range) -> RangeOk | Refusal:
         low, high = _behind(after, low, high, command.descending)
     is_in_key_order = command.sort == "key" and not _has_filters(command)
     wanted = limit + 1 if is_in_key_order and limit is not None else None
+    if is_in_key_order and command.max_bytes is not None:
+        wanted = _enough(source, low, high, command)
     found = source.between(low, high, wanted, reverse=is_in_key_order and command.descending)
     is_whole = after is None and len(found) != wanted
     total = len(found) if is_whole else source.keys.count(*source.bounds)
@@ -164,7 +167,7 @@ class _Source:
     """
 
     __slots__ = (
-        "_records",
+        "_record",
         "bounds",
         "filtered",
         "index",
@@ -187,12 +190,11 @@ class _Source:
         self.index = writer.index_to_wait(tree.index_below(tree.directories.enclosing(*bounds)))
         self.filtered = False
         self.is_now = revision is None or writer.is_now(revision)
-        self.keys = tree.keys
-        self._records: Mapping[str, Record] = tree.records
+        self.keys: OrderedKeys | PastKeys = tree.keys
+        self._record: Callable[[str], Record | None] = tree.records.get
         if revision is not None and not self.is_now:
-            past = writer.past_between(*bounds, revision)
-            self._records = {record[KEY]: record for record in past}
-            self.keys = OrderedKeys(list(self._records))
+            self.keys = writer.past_keys(*bounds, revision)
+            self._record = lambda key: writer.past(key, revision)
         if readable is not None:
             # Key rules apply only to ordinary keys. If the range includes hidden keys, `_readable`
             # has already checked the permission to read the hidden keys.
@@ -215,10 +217,10 @@ class _Source:
         if high == low + VISIBLE and low and self.readable is None:
             # This range covers a single key, as in most reads by etcd's clients. It cannot contain
             # another key, because a key has no NUL after its first character.
-            record = self._records.get(low)
+            record = self._record(low)
             return [] if record is None else [record]
         found = self.keys.between(low, high, limit, reverse=reverse)
-        return list(map(self._records.__getitem__, found))
+        return cast("list[Record]", list(map(self._record, found)))
 
 
 def revision_fault(state: State, revision: int) -> Refusal | None:
@@ -384,6 +386,17 @@ def _filter_and_sort(records: list[Record], command: Range) -> list[Record]:
     return found
 
 
+def _enough(source: _Source, low: str, high: str | None, command: Range) -> int:
+    """Return a number of records that exceeds the page's size, by a bounded factor."""
+    wanted = _BATCH_MAX
+    while command.limit is None or 4 * wanted < command.limit:
+        found = source.between(low, high, wanted, reverse=command.descending)
+        if len(found) < wanted or _cut(found, command)[1]:
+            return wanted
+        wanted *= 4
+    return command.limit + 1
+
+
 def _cut(records: list[Record], command: Range) -> tuple[list[Record], bool]:
     """Return the records that fit in `limit` and `max_bytes`, and whether any were omitted.
 
@@ -420,7 +433,7 @@ def _deleted(writer: Writer, source: _Source, since: int) -> tuple[tuple[str, in
 
 
 def _fold(
-    keys: OrderedKeys, bounds: Bounds, prefix: str, separator: str, limit: int | None
+    keys: OrderedKeys | PastKeys, bounds: Bounds, prefix: str, separator: str, limit: int | None
 ) -> list[str]:
     """Return the first `limit` names (all if None) of a directory-style listing of a key range.
 

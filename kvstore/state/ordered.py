@@ -97,9 +97,9 @@ class OrderedKeys:
         found = self._keys.irange(low, high, (True, False), reverse)
         return list(found if limit is None else islice(found, min(limit, len(self._keys))))
 
-    def iterate(self, low: str, high: str | None) -> Iterator[str]:
+    def iterate(self, low: str, high: str | None, *, reverse: bool = False) -> Iterator[str]:
         """Iterate from `low` (inclusive) to `high` (exclusive), while the set is unchanged."""
-        keys: Iterator[str] = self._keys.irange(low, high, (True, False))
+        keys: Iterator[str] = self._keys.irange(low, high, (True, False), reverse)
         return keys
 
     def has(self, low: str, high: str | None) -> bool:

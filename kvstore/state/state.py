@@ -33,6 +33,8 @@ from kvstore.refusals import Denied, Refusal, TooLarge
 from kvstore.state.deadlines import Deadlines
 from kvstore.state.directories import Directories
 from kvstore.state.history import History
+from kvstore.state.ordered import OrderedKeys
+from kvstore.state.past_keys import PastKeys
 from kvstore.state.quotas import SPARED_BYTES, Quotas, key_size, weight
 from kvstore.state.sequences import Sequences
 from kvstore.state.sessions import Sessions
@@ -265,9 +267,9 @@ class State:
         """Return the record that a key had at `revision`, or None if the key was absent."""
         return self.tree.past(key, revision)
 
-    def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
-        """Return the records that the keys in [`low`, `high`) had at `revision`, in key order."""
-        return self.tree.past_between(low, high, revision)
+    def past_keys(self, low: str, high: str | None, revision: int) -> OrderedKeys | PastKeys:
+        """Return a set that has the keys of `revision` within [`low`, `high`)."""
+        return self.tree.past_keys(low, high, revision)
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
         """Return (key, deletion revision) for the keys in a range that were deleted after `since`.

@@ -20,6 +20,7 @@ from kvstore.keys import HIDDEN, VISIBLE, prefix_end
 from kvstore.state.directories import Directories, directory_of
 from kvstore.state.history import FREED_MAX, History
 from kvstore.state.ordered import OrderedKeys
+from kvstore.state.past_keys import PastKeys
 from kvstore.state.quotas import key_size
 
 
@@ -351,16 +352,17 @@ class Tree:
                 index = max(index, history.at(tombstones[key])[REVISION])
         return index
 
-    def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
-        """Return the records that the keys in [`low`, `high`) had at `revision`, in key order.
+    def past_keys(self, low: str, high: str | None, revision: int) -> OrderedKeys | PastKeys:
+        """Return a set that has the keys of `revision` within [`low`, `high`).
 
-        Complexity: O(keys in the range, including tombstones, and their changes since `revision`).
+        Complexity: O(changes since `revision`), or O(keys in the range) if they are much fewer.
         """
-        keys = self.keys.between(low, high)
-        if deleted_keys := self.deleted_keys.between(low, high):
-            keys = sorted(keys + deleted_keys)
-        found = (self.past(key, revision) for key in keys)
-        return [record for record in found if record is not None]
+        first = self.history.first_after(revision)
+        few = (self.history.sequence - first) // 4  # Tracing a key costs as much as four changes.
+        keys = self.keys.between(low, high, few) + self.deleted_keys.between(low, high, few)
+        if len(keys) < few:
+            return OrderedKeys(key for key in keys if self.past(key, revision) is not None)
+        return PastKeys(self.keys, self.history.since(first))
 
     def deleted_between(self, low: str, high: str | None, since: int) -> list[tuple[str, int]]:
         """Return (key, deletion revision) for the keys in a range that were deleted after `since`.
