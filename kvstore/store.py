@@ -51,6 +51,7 @@ from kvstore.state.invariants import check_invariants
 from kvstore.state.revoking import revoke_sessions
 from kvstore.state.sessions import Session
 from kvstore.state.state import State
+from kvstore.state.tables_digest import TablesDigest
 from kvstore.steps import Steps, complete
 
 CommandT = TypeVar("CommandT", bound=Command)
@@ -124,7 +125,7 @@ class Store(NoShallowCopy):
     (1, True, b'80')
     """
 
-    __slots__ = ("_digest", "_first_time", "_pending", "_records", "_state")
+    __slots__ = ("_digest", "_first_time", "_pending", "_records", "_state", "_tables_digest")
 
     def __init__(self, config: Config | None = None) -> None:
         config = Config() if config is None else config
@@ -133,6 +134,7 @@ class Store(NoShallowCopy):
         self._state = State(config)
         self._records = self._state.tree.records
         self._digest = EntriesDigest()
+        self._tables_digest = TablesDigest()
         # This is set to None after the first command that has a `now`.
         self._first_time: FirstTime | None = FirstTime()
         self._pending: list[Change] | None = None
@@ -466,7 +468,7 @@ class Store(NoShallowCopy):
             FutureRevision: `revision` is greater than the newest readable revision.
             ValueError: The arguments conflict, or one has the wrong type or is out of range.
 
-        Complexity: O(log n + entries returned) at the current revision.
+        Complexity: O(log n + entries returned + changes since `revision`).
         """
         rest = (start, end, revision, limit, after)
         if type(prefix) is str and rest == _NOTHING:
@@ -712,15 +714,14 @@ class Store(NoShallowCopy):
     def digest(self) -> int:
         """Return a 64-bit hash that is the same on replicas in the same state.
 
-        The first call hashes all keys, unless writing an incremental snapshot has already hashed
-        them. A later call hashes the changes since the previous one, or all keys if fewer. Every
-        call also hashes tables such as the sessions, TTL deadlines and ACL tokens in full. The
-        change history is not hashed.
+        The first call hashes the whole state, except the change history. A later call hashes only
+        the keys, TTLs, sessions and tokens that have changed, and small tables such as the quotas.
         """
-        entries = self._digest.value(self.state.tree)
-        with View(self.state) as view:
-            rest = (rows_hash(section, rows) for section, rows in view.small_batches())
-            return total(entries, *rest, header_hash(view.header))
+        state = self.state
+        large = self._digest.value(state.tree), self._tables_digest.value(state)
+        with View(state) as view:
+            rest = (rows_hash(*batch) for batch in view.small_batches(omit=TablesDigest.SECTIONS))
+            return total(*large, *rest, header_hash(view.header))
 
     def view(self) -> View:
         """Open a point-in-time view, which can be exported row by row while writes continue.
@@ -816,6 +817,11 @@ class Store(NoShallowCopy):
         store._first_time = None
         store._records = state.tree.records
         return store
+
+    def _become(self, other: Store) -> None:
+        """Take over the state of `other`, which must not be written afterwards."""
+        for name in Store.__slots__:
+            setattr(self, name, getattr(other, name))
 
     def _list(self, prefix: str) -> RangeOk:
         """Return all entries under a prefix at the current revision."""

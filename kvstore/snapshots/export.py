@@ -52,7 +52,7 @@ from a full export, and `Continuation` applies an incremental export to an exist
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Container, Iterable, Iterator
 from itertools import islice
 from typing import Any, Final, Self, TypeAlias, TypeVar
 
@@ -274,12 +274,14 @@ class View:
             for rows in sections[name]:
                 yield name, rows
 
-    def small_batches(self) -> Iterator[Batch]:
+    def small_batches(self, *, omit: Container[str] = ()) -> Iterator[Batch]:
         """Yield (section name, rows) pairs for the snapshot's small sections.
 
-        These are all sections except "entries", "directories" and "changes".
+        These are all sections except "entries", "directories", "changes" and those in `omit`.
         """
         for name, batches in self._small().items():
+            if name in omit:
+                continue
             for rows in self._while_open(batches):
                 if rows:
                     yield name, rows

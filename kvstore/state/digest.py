@@ -28,7 +28,7 @@ _MASK: Final = (1 << 64) - 1
 
 #: Sections of the export that the digest excludes, because they are derived from the entries and
 #: the history. A store's digest takes the entries from `EntriesDigest`, and the remaining sections
-#: from `View.small_batches`.
+#: from `TablesDigest` and `View.small_batches`.
 LEFT_OUT: Final = frozenset({"directories", "changes"})
 
 

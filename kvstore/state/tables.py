@@ -11,6 +11,7 @@ dict becomes empty.
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from math import inf
 from typing import Generic, TypeVar
 
 KeyT = TypeVar("KeyT")
@@ -32,11 +33,13 @@ class Frozen(Generic[ValueT]):
     Attributes:
         saved: The original value of each key that has been written since the view was opened. None
             means that the key was originally absent.
+        limit: The view closes itself when `saved` has more keys than this.
     """
 
-    __slots__ = ("_rows", "saved")
+    __slots__ = ("_rows", "limit", "saved")
 
-    def __init__(self, rows: Table[ValueT]) -> None:
+    def __init__(self, rows: Table[ValueT], limit: float = inf) -> None:
+        self.limit = limit
         self._rows = rows
         self.saved: dict[str, ValueT | None] = {}
 
@@ -95,9 +98,9 @@ class Table(dict[str, ValueT], Generic[ValueT]):
             self._save(key)
         return self.pop(key, None)
 
-    def freeze(self) -> Frozen[ValueT]:
+    def freeze(self, limit: float = inf) -> Frozen[ValueT]:
         """Open a view of the current contents of the table. Complexity: O(1)."""
-        frozen = Frozen(self)
+        frozen = Frozen(self, limit)
         self._frozen.append(frozen)
         return frozen
 
@@ -105,6 +108,12 @@ class Table(dict[str, ValueT], Generic[ValueT]):
         """Close a point-in-time view of the table that `freeze` returned."""
         self._frozen = [view for view in self._frozen if view is not frozen]
 
+    def is_open(self, frozen: Frozen[ValueT]) -> bool:
+        """Return whether `frozen` is an open view of this table."""
+        return frozen in self._frozen
+
     def _save(self, key: str) -> None:
         for frozen in self._frozen:
             frozen.saved.setdefault(key, self.get(key))
+            if len(frozen.saved) > frozen.limit:
+                self.thaw(frozen)

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from kvstore import Put, Range, Store, Txn
+from kvstore import Count, Delete, Keys, Put, Range, SessionOpen, SessionRenew, Store, Txn
 
 
 def calls_of(function):
@@ -43,3 +43,45 @@ def test_a_transaction_without_sessions_or_quotas_checks_no_limits(store):
 def test_count_does_not_compute_an_index(store):
     assert store.count("a/") == 3
     assert "index_below" not in calls_of(lambda: store.count("a/"))
+
+
+def filled(count, **options):
+    store = Store()
+    for number in range(count):
+        store.apply(Put(f"a/{number:05}", b"old", **options), now=0)
+    return store
+
+
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda at: Range("a/", limit=10, after="a/00100", revision=at),
+        lambda at: Range("a/", limit=10, descending=True, revision=at),
+        lambda at: Range("a/", max_bytes=100, revision=at),
+        lambda at: Keys("a/", limit=10, revision=at),
+        lambda at: Count("a/", revision=at),
+        lambda at: Txn(then=(Range("a/", limit=10, revision=at),)),
+    ],
+)
+def test_the_cost_of_a_page_at_a_revision_does_not_grow_with_the_range(read):
+    def cost(count):
+        store = filled(count)
+        store.apply(Put("a/new"))
+        store.apply(Delete("a/00105"))
+        assert store.query(read(count))
+        return len(calls_of(lambda: store.query(read(count))))
+
+    assert cost(2400) < 1.2 * cost(600)
+
+
+def test_a_digest_hashes_only_the_ttls_and_sessions_that_changed():
+    def hashes(count):
+        store = filled(count, ttl=60_000)
+        for _ in range(count):
+            session = store.apply(SessionOpen(ttl=60_000)).result.session.id
+        store.digest()
+        store.apply(Put("a/00001", b"new", ttl=60_000), now=1)
+        store.apply(SessionRenew((session,)))
+        return calls_of(store.digest).count("_hash")
+
+    assert 0 < hashes(200) == hashes(20)
