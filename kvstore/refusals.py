@@ -8,19 +8,24 @@ and `str()` returns an explanation.
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import ClassVar, Final
 
 import attrs
 
+from kvstore.config import FEATURE_LEVEL
 from kvstore.entry import Entry
 from kvstore.plain import Plain
+
+#: The reason given for every unreadable log entry. Replicas must return the same result, and
+#: different versions of msgpack may report different causes.
+UNREADABLE: Final = "this release cannot read it"
 
 
 class Refusal(Plain):
     """Base class of the results that report a failed command. A refusal is falsy.
 
     Every other result is truthy, except the `TxnOk` of a transaction whose conditions (`Txn.when`)
-    were not met.
+    were not met, and a `RenewOk` whose sessions are all missing.
 
     Attributes:
         code: A stable identifier of the kind of refusal.
@@ -412,7 +417,7 @@ class Malformed(Refusal):
 
 @attrs.frozen(eq=False, repr=False)
 class Unsupported(Refusal):
-    """The store does not recognise this command.
+    """The store does not recognise this command, or its `Config.feature_level` lacks it.
 
     The store also returns this refusal if a `Configure` command requests a higher `feature_level`
     than this release of Shoal supports. Inside a `TxnFailed`, this refusal reports a command that
@@ -428,7 +433,14 @@ class Unsupported(Refusal):
     reason: str
 
     def __str__(self) -> str:
-        return f"{self.kind} is not supported: {self.reason}"
+        reason = self.reason
+        if reason == UNREADABLE and self.kind.startswith("command "):
+            # The fields are a replicated result, which must not depend on the replica's release.
+            reason = (
+                "it needs a higher feature level, as in"
+                f" Store(Config(feature_level={FEATURE_LEVEL})), or a later release"
+            )
+        return f"{self.kind} is not supported: {reason}"
 
 
 @attrs.frozen(eq=False, repr=False)

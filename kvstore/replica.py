@@ -60,7 +60,7 @@ class Replica(NoShallowCopy):
 
     @property
     def store(self) -> Store:
-        """This replica's data, for reads that may be stale. A restore replaces the object."""
+        """This replica's data, for reads that may be stale. It is always the same object."""
         return self._store
 
     def apply(self, index: int, command: bytes, now: float) -> bytes:
@@ -140,18 +140,20 @@ class Replica(NoShallowCopy):
         reader = SnapshotReader(begin)
         for chunk in chunks:
             reader.feed(chunk)
-        store = self._store = reader.finish()
+        store = reader.finish()
         if type(log_index) is int:
             self._log_index = log_index
         else:
             self._log_index, now = store.applied_index, now or 0.0
             Store.upgrade(store, evolve(store.config, feature_level=LEVEL))
+        self.watches.advance(store)
+        self._store._become(store)  # noqa: SLF001  # Callers may have saved `self.store`.
+        self.watches._store = self._store  # noqa: SLF001
         if now is not None:
             self._rebase(now)
         self._tokens = Deadlines()
         for accessor in store.acl.tokens:
             self._schedule(accessor)
-        self.watches.advance(store)
 
     def _execute(self, index: int, command: Command, now: int, actor: str | None) -> Result:
         store, step = self._store, max(1, index - self._log_index)

@@ -333,7 +333,7 @@ class SessionOk:
 
 @attrs.frozen
 class RenewOk:
-    """Sessions were renewed.
+    """The result of a renewal. It is falsy if every session is missing.
 
     Attributes:
         deadlines: A (session ID, new deadline) pair for each renewed session, in request order. The
@@ -343,6 +343,9 @@ class RenewOk:
 
     deadlines: tuple[tuple[str, int | None], ...]
     missing: tuple[str, ...]
+
+    def __bool__(self) -> bool:
+        return bool(self.deadlines) or not self.missing
 
 
 @attrs.frozen

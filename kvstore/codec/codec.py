@@ -26,8 +26,8 @@ from __future__ import annotations
 
 from typing import Any, Final, TypeAlias
 
+from kvstore import refusals
 from kvstore.applying.mistakes import check_actor, check_types, time_error
-from kvstore.codec import wire
 from kvstore.codec.command_forms import COMMAND_FORMS, COMMANDS
 from kvstore.codec.packing import number_or_type, pack, unpack, unpack_head
 from kvstore.codec.result_forms import RESULT_FORMS, RESULTS
@@ -39,7 +39,7 @@ from kvstore.results import Result
 
 VERSION: Final = 1
 
-UNREADABLE: Final = wire.UNREADABLE
+UNREADABLE: Final = refusals.UNREADABLE
 #: Largest message that is decoded by default, in bytes.
 MESSAGE_SIZE_MAX: Final = 1 << 26
 

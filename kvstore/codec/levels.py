@@ -6,9 +6,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 from kvstore.codec.command_forms import COMMAND_FORMS, OPERATION_FORMS
-from kvstore.codec.wire import UNREADABLE, Form, by_class
+from kvstore.codec.wire import Form, by_class
 from kvstore.commands import Txn
-from kvstore.refusals import Unsupported
+from kvstore.refusals import UNREADABLE, Unsupported
 
 # The highest `Config.operations_max`. Every configuration refuses a larger transaction.
 _OPERATIONS_MAX: Final = 1_000_000

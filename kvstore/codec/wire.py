@@ -36,10 +36,6 @@ BOOL: Final = (bool,)
 TEXT_OR_NONE: Final = (str, NoneType)
 INTEGER_OR_NONE: Final = (int, NoneType)
 
-#: The reason given for every unreadable log entry. Replicas must return the same result, and
-#: different versions of msgpack may report different causes.
-UNREADABLE: Final = "this release cannot read it"
-
 #: The sentinel default of a required field.
 REQUIRED: Final = object()
 

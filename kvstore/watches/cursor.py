@@ -114,8 +114,12 @@ class WatchCursor:
         """Return the revision up to which the watch has reported all changes.
 
         If compaction has discarded the next change that the watch would read, the exact revision
-        may be unknown. This method returns 0 if the revision is unknown.
+        may be unknown, and the result is lower. It never precedes the watch's start, which a
+        lagging store has not reached.
         """
+        return max(self._position(history, newest), (self.spec.from_revision or 1) - 1)
+
+    def _position(self, history: History, newest: int) -> int:
         if self.pending:
             return self.pending[0][REVISION] - 1
         if self.place is None or self.place >= history.sequence:
