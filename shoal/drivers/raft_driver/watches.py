@@ -12,7 +12,9 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
+from shoal.drivers.raft_driver.health import has_leader, state_error
 from shoal.drivers.raft_driver.runner import Runner
+from shoal.drivers.raft_driver.status import own_problems
 
 if TYPE_CHECKING:
     from kvstore import WatchBatch, Watches, WatchSpec
@@ -33,18 +35,23 @@ class Watch:
         return self
 
     async def __anext__(self) -> WatchBatch:
-        while self._batch is None:
-            if self.is_over:
-                raise StopAsyncIteration
-            if self._hub.runner.is_stopped:
-                raise self._hub.runner.stop_error()
+        hub = self._hub
+        while self._batch is not None or not self.is_over:
+            if error := state_error(hub.runner):
+                raise error
+            batch, self._batch = self._batch, None
+            if batch is not None:
+                if batch.kind != "progress" or hub.is_current():
+                    return batch
+                continue
+            if hub.runner.is_stopped:
+                raise hub.runner.stop_error()
             if not self._is_asked:
                 self._is_asked = True
-                self._hub.ask(self)
+                hub.ask(self)
             self._changed.clear()
             await self._changed.wait()
-        batch, self._batch = self._batch, None
-        return batch
+        raise StopAsyncIteration
 
     def put(self, batch: WatchBatch) -> None:
         self._batch, self._is_asked = batch, False
@@ -74,6 +81,8 @@ class WatchHub:
     @asynccontextmanager
     async def open(self, spec: WatchSpec) -> AsyncIterator[AsyncIterator[WatchBatch]]:
         watch, runner = Watch(self), self.runner
+        if error := state_error(runner):
+            raise error
         self._open.add(watch)
         try:
             await runner.call(runner.worker, partial(self._start, watch, spec))
@@ -87,8 +96,20 @@ class WatchHub:
     def ask(self, watch: Watch) -> None:
         self.runner.worker.run(partial(self._ask, watch), _ignore)
 
+    def is_current(self) -> bool:
+        """Return whether new changes reach this server, as a progress notification implies."""
+        runner = self.runner
+        return has_leader(runner.machine.raft, self._loop.time()) and not any(own_problems(runner))
+
+    def on_event(self) -> None:
+        if state_error(self.runner):
+            self._wake()
+
     def stop(self) -> None:
         self._arm(None)
+        self._wake()
+
+    def _wake(self) -> None:
         for watch in self._open:
             watch.wake()
 
@@ -114,7 +135,8 @@ class WatchHub:
     def _ask(self, watch: Watch) -> None:
         assert watch.id is not None
         self._asking[watch.id] = watch
-        self._deliver()
+        self._poll(watch.id)
+        self._set_timer()
 
     def _expire(self) -> None:
         self._due = None
@@ -122,22 +144,24 @@ class WatchHub:
         self._deliver()
 
     def _deliver(self) -> None:
-        if not self._asking:
-            return
-        watches, post = self._watches, self.runner.mailbox.post
-        for id_ in watches.ready():
-            # A poll may return None and leave the watch ready, if it only skipped events.
-            while id_ in self._asking:
-                if (batch := cast("WatchBatch | None", watches.poll(id_))) is not None:
-                    watch = self._asking.pop(id_)
-                    if batch.final:
-                        watch.id = None
-                    post(watch.put, batch)
-                elif id_ not in watches.ready():
-                    break
-        if (due := watches.next_timeout()) != self._due:
+        if self._asking:
+            for id_ in filter(self._asking.__contains__, self._watches.ready()):
+                self._poll(id_)
+            self._set_timer()
+
+    def _poll(self, id_: int) -> None:
+        # The first poll may only skip events that the actor may not read.
+        found = self._watches.poll(id_) or self._watches.poll(id_)
+        if (batch := cast("WatchBatch | None", found)) is not None:
+            watch = self._asking.pop(id_)
+            if batch.final:
+                watch.id = None
+            self.runner.mailbox.post(watch.put, batch)
+
+    def _set_timer(self) -> None:
+        if (due := self._watches.next_timeout()) != self._due:
             self._due = due
-            post(self._arm, due)
+            self.runner.mailbox.post(self._arm, due)
 
 
 def _ignore(_: Any) -> None:
