@@ -34,6 +34,7 @@ class ServerStatus:
         applied_index: The last index that the application has applied.
         snapshot_index: The last index that the latest snapshot covers, or 0.
         version: The application's version in force.
+        versions_held: Whether `RaftDriver.hold_versions` keeps newer versions from activating.
         lag: On the leader, the number of entries that each other member lacks, by name.
         is_ready: Whether the server is ready; see `RaftDriver.ready`.
         problems: The conditions that an operator should correct.
@@ -52,6 +53,7 @@ class ServerStatus:
     applied_index: int
     snapshot_index: int
     version: int
+    versions_held: bool = False
     lag: dict[str, int]
     is_ready: bool
     problems: tuple[str, ...]
@@ -77,6 +79,7 @@ def status_of(runner: Runner, *, is_ready: bool) -> ServerStatus:
         applied_index=machine.applied_index,
         snapshot_index=raft.snapshot_index,
         version=machine.control.version(runner.applier.name),
+        versions_held=machine.control.is_held,
         lag=lag,
         is_ready=is_ready,
         problems=_problems(runner),
@@ -93,6 +96,7 @@ def _problems(runner: Runner) -> tuple[str, ...]:
 def unreported_problems(runner: Runner) -> Iterator[str]:
     """Yield the problems that no event keeps reporting. Each text lasts as long as its cause."""
     yield from own_problems(runner)
+    yield from _cluster_problems(runner)
     machine, name = runner.machine, runner.applier.name
     raft, control = machine.raft, machine.control
     limit = _PROBLEM_AFTER * raft.config.election_timeout
@@ -107,6 +111,21 @@ def unreported_problems(runner: Runner) -> Iterator[str]:
             yield f"{peer.id!r} has not responded for over {limit:g} s"  # Discovery says more.
         elif peer.stalled_for > limit and "rejected" in peer.waiting_for:
             yield f"{peer.id!r} cannot catch up: {peer.waiting_for}"
+
+
+def _cluster_problems(runner: Runner) -> Iterator[str]:
+    control, name = runner.machine.control, runner.applier.name
+    if index := control.disputed.get(name):
+        yield (
+            f"the servers differ at index {index}, and no state has a majority: make the"
+            " application deterministic, and restore one server's backup"
+        )
+    if control.is_held:
+        members = runner.machine.raft.configuration
+        replicas = set(members.members).difference(members.witnesses)
+        common = min((control.range_of(each, name)[1] for each in replicas), default=0)
+        if common > control.version(name):
+            yield f"version {common} is held back: call `hold_versions(False)` on the leader"
 
 
 def own_problems(runner: Runner) -> Iterator[str]:
@@ -132,6 +151,8 @@ def is_stalled(runner: Runner, worker: Worker) -> bool:
 def families(runner: Runner, status: ServerStatus) -> Iterator[Family]:
     """Yield the metrics of a server."""
     stats = runner.machine.raft.stats
+    control, application = runner.machine.control, runner.applier.name
+    has_diverged = status.id in control.diverged.get(application, ())
     for name, text, value in (
         ("ready", "Whether this server is ready.", status.is_ready),
         ("problems", "Conditions that an operator should correct.", len(status.problems)),
@@ -146,6 +167,10 @@ def families(runner: Runner, status: ServerStatus) -> Iterator[Family]:
         ("applied_index", "Index of the last applied entry.", status.applied_index),
         ("snapshot_index", "Last index of the latest snapshot.", status.snapshot_index),
         ("version", "The application's version in force.", status.version),
+        ("versions_held", "Whether newer versions are held back.", status.versions_held),
+        ("halted", "Whether this server cannot apply its log.", runner.applier.halted is not None),
+        ("diverged", "Whether this server differs from the majority.", has_diverged),
+        ("disputed", "Whether servers differ without a majority.", application in control.disputed),
         ("pending_requests", "Requests without an outcome.", runner.pending),
     ):
         yield gauge(f"shoal_raft_{name}", text, int(value))

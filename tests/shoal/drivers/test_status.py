@@ -1,0 +1,53 @@
+"""The status, the metrics and the log show disputed digests and held versions."""
+
+import asyncio
+
+import pytest
+
+from tests.shoal.drivers.test_raft_driver import NAMES, Servers, Total, Versioned, virtual
+
+pytestmark = pytest.mark.slow
+
+
+class Digested(Total):
+    state_digest = Total.snapshot
+
+
+@virtual
+async def test_replicas_that_all_differ_are_a_problem_until_they_agree(cluster):
+    async with Servers(Digested) as servers:
+        await servers.form()
+        for values, disputed in ((1, 2, 3), 1), ((1, 1, 1), 0):
+            for name, value in zip(NAMES, values, strict=True):
+                servers.applications[name].value = value
+            await asyncio.sleep(20)
+
+            for server in servers.drivers.values():
+                assert str(server.status().problems).count("no state has a majority") == disputed
+                assert f"shoal_raft_disputed {disputed}\n" in server.metrics()
+        servers.applications["a"].value = 2
+        await asyncio.sleep(20)
+        assert [it for it in NAMES if "shoal_raft_diverged 1" in servers[it].metrics()] == ["a"]
+
+
+@virtual
+async def test_a_hold_is_a_problem_once_every_server_is_upgraded(cluster, caplog):
+    async with Servers() as servers:
+        leader, *_ = await servers.form()
+        await servers[leader].hold_versions(True)
+        servers.make = Versioned
+        for name in NAMES:
+            assert servers["a"].status().problems == ()
+            await servers.stop(name)
+            await (await servers.start(name)).ready()
+            await asyncio.sleep(3)
+            assert servers[name].status().versions_held
+            assert "shoal_raft_versions_held 1\n" in servers[name].metrics()
+        [problem] = servers["a"].status().problems
+        await servers[servers["a"].leader].hold_versions(False)
+        await asyncio.sleep(3)
+        status = servers["a"].status()
+
+    assert problem.startswith("version 2 is held back")
+    assert f"a: {problem}" in caplog.messages
+    assert (status.version, status.versions_held, status.problems) == (2, False, ())
