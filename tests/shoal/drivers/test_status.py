@@ -4,6 +4,7 @@ import asyncio
 
 import pytest
 
+from raft.statemachine import Settings
 from tests.shoal.drivers.test_raft_driver import NAMES, Servers, Total, Versioned, virtual
 
 pytestmark = pytest.mark.slow
@@ -15,18 +16,18 @@ class Digested(Total):
 
 @virtual
 async def test_replicas_that_all_differ_are_a_problem_until_they_agree(cluster):
-    async with Servers(Digested) as servers:
+    async with Servers(Digested, settings=Settings(digest_interval=1)) as servers:
         await servers.form()
         for values, disputed in ((1, 2, 3), 1), ((1, 1, 1), 0):
             for name, value in zip(NAMES, values, strict=True):
                 servers.applications[name].value = value
-            await asyncio.sleep(20)
+            await asyncio.sleep(8)
 
             for server in servers.drivers.values():
                 assert str(server.status().problems).count("no state has a majority") == disputed
                 assert f"shoal_raft_disputed {disputed}\n" in server.metrics()
         servers.applications["a"].value = 2
-        await asyncio.sleep(20)
+        await asyncio.sleep(8)
         assert [it for it in NAMES if "shoal_raft_diverged 1" in servers[it].metrics()] == ["a"]
 
 
