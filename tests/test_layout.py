@@ -7,6 +7,7 @@ checked. `THIRD_PARTY` restricts a package's third-party imports.
 from __future__ import annotations
 
 import ast
+import fnmatch
 import re
 import shutil
 import subprocess
@@ -413,6 +414,17 @@ def test_an_upward_import_is_found():
     graph |= {"shoal.command.b": {"shoal.etcd.a"}, "shoal.node.c": set()}
 
     assert upward_imports(graph) == ["shoal.etcd.a imports shoal.command.b"]
+
+
+def test_the_glue_imports_nothing_of_the_runtime():
+    patterns = (ROOT / ".ci" / "glue.txt").read_text().split()
+    patterns = [each.removesuffix(".py").replace("/*", "*").replace("/", ".") for each in patterns]
+    graph = dependencies(runtime())
+    glue = {name for pattern in patterns for name in fnmatch.filter(graph, pattern)}
+
+    assert [pattern for pattern in patterns if not fnmatch.filter(graph, pattern)] == []
+    assert {"shoal.drivers", "shoal.disk", "shoal.metrics", "shoal.serf.agent"} <= glue
+    assert {name: graph[name] - glue for name in glue if graph[name] - glue} == {}
 
 
 def test_the_runtimes_decision_logic_and_its_imports_are_pure() -> None:
