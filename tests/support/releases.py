@@ -8,13 +8,17 @@ from pathlib import Path
 
 import pytest
 
-from shoal.node.state.versions import VERSIONS
-
 #: CI runs the tests in a copy without history, and names the checkout here.
 REPOSITORY = os.environ.get("SHOAL_REPOSITORY") or Path(__file__).parents[2]
 
 #: The commit of each release that tests run, oldest first.
-RELEASES = {"0.3.3": "4f11e044", "0.4.0": "3acec254", "0.5.0": "1e79c297", "0.6.0": "46c94b4c"}
+RELEASES = {
+    "0.3.3": "4f11e044",
+    "0.4.0": "3acec254",
+    "0.5.0": "1e79c297",
+    "0.6.0": "46c94b4c",
+    "0.7.0": "3bceaced",
+}
 LAST = list(RELEASES)[-1]
 
 
@@ -29,9 +33,3 @@ def unpack(folder, release=LAST, more=()):
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
         files.extractall(folder, filter="data")
     return folder
-
-
-def support_up_to(version, monkeypatch):
-    """Make servers in this process support no store version after `version`."""
-    for later in range(max(VERSIONS), version, -1):  # so that `undo` restores them in order
-        monkeypatch.delitem(VERSIONS, later)

@@ -9,7 +9,7 @@ import pytest
 
 from kvstore.config import FEATURE_LEVEL
 from shoal.consul.testing import server
-from tests.support.releases import support_up_to
+from tests.support.store_versions import support_up_to
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 

@@ -135,7 +135,9 @@ wait_until = partial(waiting.wait_until, ignore=UNAVAILABLE)
 
 
 @pytest.mark.parametrize("kind", [Etcd, Zookeeper, Consul])
-@pytest.mark.parametrize(("release", "version"), [("0.4.0", 2), ("0.5.0", 3), ("0.6.0", 3)])
+@pytest.mark.parametrize(
+    ("release", "version"), [("0.4.0", 2), ("0.5.0", 3), ("0.6.0", 3), ("0.7.0", 3)]
+)
 def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind, release, version):
     old, servers = unpack(tmp_path / "release", release), kind()
     processes, acknowledged, is_over = {}, [[], [], []], threading.Event()

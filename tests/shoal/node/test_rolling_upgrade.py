@@ -23,7 +23,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 QUOTA, HISTORY = 64 << 20, 50_000
 
 
-@pytest.mark.parametrize(("release", "version"), [("0.4.0", 2), ("0.5.0", 3), ("0.6.0", 3)])
+@pytest.mark.parametrize(
+    ("release", "version"), [("0.4.0", 2), ("0.5.0", 3), ("0.6.0", 3), ("0.7.0", 3)]
+)
 def test_no_write_and_no_setting_is_lost(tmp_path, release, version):
     old, processes, acknowledged = unpack(tmp_path / "release", release), {}, []
     addresses, pages = ([f"127.0.0.1:{free_port()}" for _ in range(3)] for _ in range(2))

@@ -20,7 +20,7 @@ from shoal.node.state.replica import STORE, Replica
 from tests.support.admin import cluster, is_ready, store
 from tests.support.divergence import corrupt
 from tests.support.nodes import node, play, where
-from tests.support.releases import support_up_to
+from tests.support.store_versions import support_up_to
 from tests.support.waiting import until
 
 

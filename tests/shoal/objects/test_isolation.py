@@ -21,7 +21,7 @@ from tests.support.admin import _no_signal_handlers, store  # noqa: F401
 from tests.support.nodes import node, play
 from tests.support.objects.editions import Edited, Old
 from tests.support.objects.serving import serve
-from tests.support.releases import support_up_to
+from tests.support.store_versions import support_up_to
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]

@@ -14,7 +14,7 @@ import pytest
 import shoal
 import shoal.testing
 from tests.shoal.testing.support import simulate
-from tests.support.releases import support_up_to
+from tests.support.store_versions import support_up_to
 
 pytestmark = [pytest.mark.slow, pytest.mark.simulation]
 

@@ -16,7 +16,7 @@ from shoal.zookeeper.serving import Server
 from shoal.zookeeper.settings import ConfigurationError, make_settings
 from tests.support.certificates import Authority
 from tests.support.ports import free_port
-from tests.support.releases import support_up_to
+from tests.support.store_versions import support_up_to
 
 pytestmark = pytest.mark.real_time
 
