@@ -18,7 +18,12 @@ stage_types() { .venv/bin/mypy; }
 
 stage_api() { "$python" -m tests.api_changes; }
 
-stage_manual() { "$python" docs/site/build.py "$work/manual"; }
+# The extra `test` would hide a dependency that the extra `docs` lacks.
+stage_manual() {
+  python3 -m venv "$work/docs"
+  "$work/docs/bin/pip" install --quiet '.[docs]'
+  "$work/docs/bin/python" docs/site/build.py "$work/manual"
+}
 
 # The list of durations shows tests that should be marked `slow`.
 stage_tests() { $pytest --durations=15 --durations-min=0.25; }
