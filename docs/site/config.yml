@@ -13,9 +13,12 @@ nav:
       - how-to/asyncio-service.md
       - how-to/simulators.md
       - examples/index.md
+  - Concepts:
       - concepts/architecture.md
       - concepts/contract.md
       - concepts/guarantees.md
+      - concepts/*
+      - glossary.md
   - raft:
       - Guide: raft/index.md
       - how-to/sharding.md
@@ -36,7 +39,7 @@ nav:
   - vivaldi:
       - Guide: vivaldi/index.md
       - API: [api/vivaldi*]
-  - Drivers:
+  - The glue:
       - how-to/driver.md
       - API: [api/shoal.drivers*, api/shoal.disk*, api/shoal.serf*, api/shoal.metrics*]
   - Operations:
@@ -61,7 +64,7 @@ nav:
       - Servers: [servers/*, reference/*-settings.md]
       - Reference: [reference/errors.md, reference/*]
       - API: [api/*]
-  - Project: [concepts/*, glossary.md, project/*]
+  - Project: [project/*]
 
 theme:
   font: false
