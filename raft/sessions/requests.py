@@ -12,6 +12,8 @@ Source: Raft dissertation 6.3.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from functools import partial
 from typing import Any, ClassVar, NoReturn, TypeAlias, assert_never
 
 import msgpack
@@ -153,6 +155,26 @@ def decode_request(data: bytes) -> Request:
     """
     request = read_request(data)
     return Command(*request) if isinstance(request, tuple) else request
+
+
+def read_columns(requests: Iterable[bytes]) -> tuple[tuple[Any, ...], ...] | None:
+    """Decode commands into one tuple per field; return None if a request is of another form.
+
+    Unlike `read_request`, this does not check the ranges of `session` and `acknowledged`.
+    """
+    unpack = partial(msgpack.unpackb, use_list=False, max_array_len=6, max_map_len=0)
+    try:
+        rows = map(unpack, requests)
+        versions, kinds, sessions, serials, acknowledged, payloads = zip(*rows, strict=True)
+        is_valid = (
+            versions.count(_VERSION) == kinds.count(_COMMAND) == len(payloads)
+            and type(sum(sessions + serials + acknowledged)) is int
+            and max(serials) <= _SERIAL_MAX
+            and set(map(type, payloads)) == {bytes}
+        )
+    except (ValueError, TypeError):
+        return None
+    return (sessions, serials, acknowledged, payloads) if is_valid else None
 
 
 def read_request(data: bytes) -> CommandFields | Register | Close:

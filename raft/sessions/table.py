@@ -214,6 +214,29 @@ class Sessions(NoShallowCopy):
             self._drop_responses(size_max)
         return expired
 
+    def _record_run(self, session: int, serials: range, responses: Iterable[bytes]) -> None:
+        """Do the work of `apply` and `executed` for the successors of the last accepted command.
+
+        They must have that command's session and acknowledgement. Taking an item from `responses`
+        executes one. The caller passes those that are not taken to `apply`.
+        """
+        record = self._records.get(session)
+        if (
+            record is None
+            or serials.stop > record.acknowledged + self._outstanding_max
+            or not record.responses.keys().isdisjoint(serials)
+        ):
+            return
+        stored, limit = record.responses, self._retained_bytes_max
+        self._executing = Execute(session, serials.start, b"")  # It remains after an exception.
+        for serial, response in zip(serials, responses, strict=True):
+            if (size := self._retained_bytes + len(response)) > limit:
+                self._executing.serial = serial
+                self.executed(response)  # This may expire the session.
+                return
+            stored[serial], self._retained_bytes = response, size
+        self._executing = None
+
     def _drop_responses(self, size_max: int) -> None:
         target = size_max - size_max // 4  # The margin makes scans rare.
         stored = [(each.responses, n) for each in self._records.values() for n in each.responses]

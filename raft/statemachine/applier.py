@@ -34,6 +34,7 @@ from raft.statemachine.control import (
 )
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
 from raft.statemachine.preloaded import Preloaded
+from raft.statemachine.runs import RUN_MIN, Run, find_runs
 from raft.statemachine.state import (
     CONTROL_APPLIED,
     NEVER,
@@ -253,6 +254,40 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         if outcome is CONTROL_APPLIED:
             return None
         return outcome.response if type(outcome) is Duplicate else outcome
+
+    def _apply_runs(self, entries: Entries) -> tuple[object, ...] | Results:
+        """Like `apply_entries`, for entries that are all new commands."""
+        payloads, first = entries.payloads, entries.first_index
+        results: list[object] = []
+
+        def apply_until(end: int) -> None:
+            for at in range(len(results), end):
+                results.append(self.apply(first + at, payloads[at]))  # noqa: PERF401  # may raise
+
+        try:
+            for run in find_runs(payloads):
+                apply_until(run.start)
+                if type(results[-1]) is bytes:  # The session has accepted the first command.
+                    responses = self._execute_run(run, results)
+                    self.sessions._record_run(run.session, run.serials, responses)  # noqa: SLF001
+            apply_until(len(payloads))
+        except CannotApply as error:
+            self.halt(first + len(results), error)
+        return self.results(results)
+
+    def _execute_run(self, run: Run, results: list[object]) -> Iterator[bytes]:
+        execute = self._execute if self._apply_extras else self.application.apply
+        requests = self._requests
+        for index, command in enumerate(run.commands, self.index + 1):
+            self.index = index
+            if type(result := execute(index, command)) is not bytes:
+                result = b"" if result is None else _check_bytes(result, "apply")
+            if requests is not None:
+                if (entry := self._batch.payloads[len(results)])[:1] == STAMP:
+                    entry = self._tick(index, entry)
+                requests.append((index, entry, result))
+            results.append(result)
+            yield result
 
     @property
     def _marks_restores(self) -> bool:
@@ -494,7 +529,13 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                 if index == 1 >= self.index and len(configuration.members) > 1:
                     self._preloaded, self._has_news = self._measure(), True
         self._batch = entries
-        results = self.apply_entries(entries)
+        may_have_runs = (
+            len(entries.payloads) >= RUN_MIN
+            and not entries.marks
+            and entries.first_index > included
+            and type(self) is Applier  # A subclass may override `apply`.
+        )
+        results = self._apply_runs(entries) if may_have_runs else self.apply_entries(entries)
         self._batch = NO_ENTRIES
         last = entries.last_index if self.halted is None else self.halted.index - 1
         if last > included:
