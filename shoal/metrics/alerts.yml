@@ -1,4 +1,5 @@
-# Alerts for Prometheus (`rule_files`), for both Shoal nodes and Shoal's Consul agents.
+# Alerts for Prometheus (`rule_files`), which treat each job as one cluster. The group `shoal` is for
+# nodes and Consul agents, and `shoal-raft` for services on `RaftDriver`.
 groups:
   - name: shoal
     rules:
@@ -115,6 +116,94 @@ groups:
         expr: >
           histogram_quantile(0.99, sum by (job, instance, le) (rate(shoal_store_sync_seconds_bucket[5m]))) > 0.1
           or max by (job, instance) (consul_raft_leader_dispatchLog{quantile="0.99"}) > 100
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the p99 disk sync latency exceeds 0.1 s, which can delay writes"
+
+  - name: shoal-raft
+    rules:
+      - alert: RaftNoLeader
+        expr: sum by (job) (shoal_raft_leads) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: the cluster has no leader, so writes fail"
+
+      - alert: RaftNoServerScraped
+        expr: >
+          count by (job) (count_over_time(shoal_raft_leads[1d]))
+          unless count by (job) (shoal_raft_leads)
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: Prometheus cannot scrape any server, so the cluster may be down"
+
+      - alert: RaftNoServerMayFail
+        expr: >
+          sum by (job) (shoal_raft_ready) <= floor(max by (job) (shoal_raft_voters) / 2) + 1
+          and max by (job) (shoal_raft_voters) > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the cluster will lose its quorum if one more server fails"
+
+      - alert: RaftServerNotReady
+        expr: shoal_raft_ready == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the server is not ready; its log says why"
+
+      - alert: RaftServerHasProblems
+        expr: shoal_raft_problems > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the server reports a problem; see its status or its log"
+
+      - alert: RaftServerHalted
+        expr: shoal_raft_halted > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the server cannot apply its log; see its status"
+
+      - alert: RaftStateDiverged
+        expr: shoal_raft_diverged > 0 or shoal_raft_disputed > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the application's state differs between servers"
+
+      - alert: RaftVersionsHeld
+        expr: max by (job) (shoal_raft_versions_held) > 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: versions have been held for a day; call `hold_versions(False)` on the leader"
+
+      - alert: RaftLeadersChange
+        expr: changes((max by (job) (shoal_raft_term))[15m:1m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: more than three elections in 15 minutes; check disks, CPU and network"
+
+      - alert: RaftRequestsTimeOut
+        expr: rate(shoal_raft_failures_total{code="timeout"}[3m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: requests keep timing out"
+
+      - alert: RaftOverloaded
+        expr: rate(shoal_raft_failures_total{code="busy"}[3m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: the server keeps refusing requests; reduce the load, or find the slow disk, link or command"
+
+      - alert: RaftSlowDisk
+        expr: histogram_quantile(0.99, rate(shoal_raft_sync_seconds_bucket[5m])) > 0.1
         for: 5m
         labels: {severity: warning}
         annotations:

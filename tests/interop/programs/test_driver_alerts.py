@@ -1,0 +1,77 @@
+"""promtool evaluates the alert rules on the series that a real `RaftDriver` exports."""
+
+import asyncio
+import json
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import shoal.metrics
+from tests.interop.programs.running import find
+from tests.shoal.drivers.test_raft_driver import alone
+
+pytestmark = pytest.mark.interop
+RULES = Path(shoal.metrics.__file__).with_name("alerts.yml")
+
+#: A series, its values at each step, and the alerts that fire after ten steps.
+CASES = [
+    ("ready", "1x20", ""),
+    ("ready", "1x8 0x2", ""),
+    ("term", "1 2 3 4x20", ""),
+    ('failures_total{code="busy"}', "0x4 900x20", ""),
+    ("leads", "1 0x20", "RaftNoLeader"),
+    ("leads", "1x7 stale", "RaftNoServerScraped"),
+    ("voters", "4x20", "RaftNoServerMayFail"),
+    ("ready", "0x20", "RaftServerNotReady RaftNoServerMayFail"),
+    ("problems", "1x20", "RaftServerHasProblems"),
+    ("halted", "1x20", "RaftServerHalted"),
+    ("diverged", "1x20", "RaftStateDiverged"),
+    ("disputed", "1x20", "RaftStateDiverged"),
+    ("versions_held", "1x20", "RaftVersionsHeld"),
+    ("term", "1+1x20", "RaftLeadersChange"),
+    ('failures_total{code="timeout"}', "0+1x20", "RaftRequestsTimeOut"),
+    ('failures_total{code="busy"}', "0+1x20", "RaftOverloaded"),
+    ('sync_seconds_bucket{le="+Inf"}', "99+9x20", "RaftSlowDisk"),
+]
+
+
+@pytest.fixture(scope="module")
+def healthy():
+    async def scrape():
+        async with alone() as server:
+            await server.ready()
+            return server.metrics()
+
+    samples = re.findall(r"(?m)^shoal_raft_(\S+) (\S+)$", asyncio.run(scrape()))
+    return {name: f"{float(value):f}x20" for name, value in samples} | {"voters": "3x20"}
+
+
+@pytest.mark.parametrize(("changed", "values", "expected"), CASES)
+def test_exactly_the_expected_alerts_fire(healthy, changed, values, expected, tmp_path):
+    assert changed in healthy
+    step, inputs = 180 if changed == "versions_held" else 1, []
+    for series, each in (healthy | {changed: values}).items():
+        name, _, labels = series.rstrip("}").partition("{")
+        inputs += [
+            {"series": f'shoal_raft_{name}{{job="j", instance="{it}", {labels}}}', "values": each}
+            for it in "abc"
+        ]
+    firing = {
+        "expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
+        "eval_time": f"{10 * step}m",
+        "exp_samples": [{"labels": f'{{alertname="{it}"}}', "value": 1} for it in expected.split()],
+    }
+    test = {"interval": f"{step}m", "input_series": inputs, "promql_expr_test": [firing]}
+    suite = {"rule_files": [str(RULES)], "evaluation_interval": f"{step}m", "tests": [test]}
+    (file := tmp_path / "test.yml").write_text(json.dumps(suite))
+
+    promtool = find("promtool", "apt-get install prometheus")
+    subprocess.run([promtool, "test", "rules", file], check=True)
+
+
+def test_every_alert_has_a_case():
+    tested = {alert for *_, expected in CASES for alert in expected.split()}
+
+    assert set(re.findall(r"alert: (Raft\w+)", RULES.read_text())) == tested
