@@ -17,13 +17,12 @@ from math import inf
 from random import Random
 from typing import Any
 
-from attrs import define
-
 from raft.entries import Entries
 from raft.raft import Raft
 from raft.sessions.client import ClientSession, SessionFull
 from raft.sessions.outcomes import SessionRegistered
 from raft.sessions.requests import Register, encode_request
+from raft.statemachine.admission import BUSY, CANCELLED, Admission, Request
 from raft.statemachine.clock import unstamped
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import FailureCode, Output, RequestCompleted
@@ -31,33 +30,12 @@ from raft.statemachine.reasons import HOW_TO_JOIN, Failure, explain_timeout
 from raft.statemachine.state import milliseconds, request_entry
 
 
-@define
-class _Command:
-    """One pending command.
-
-    Attributes:
-        session: The Raft client session in which the command was sent; None while the command is
-            queued.
-        maybe_skipped: Whether this server has restored a snapshot since the command was sent. If
-            so, the snapshot may include the command's effect although this server never saw the
-            command's entry.
-    """
-
-    number: int
-    payload: bytes
-    context: Any
-    deadline: float
-    session: ClientSession | None = None
-    serial: int = 0
-    entry: bytes = b""
-    maybe_skipped: bool = False
-
-
 class Commands:
     """The pending commands of one server.
 
     Args:
         outbox: Delivers the commands' entries to the leader.
+        admission: Decides when a command is sent.
         rng: Generates a nonce for each `Register` request. Such a request opens the client session
             that deduplicates this server's commands. No other server, and no earlier process of
             this server, may generate the same nonces.
@@ -69,14 +47,15 @@ class Commands:
         is_paused: Whether commands stay queued.
     """
 
-    def __init__(self, outbox: Outbox, rng: Random, emit: Callable[[Output], None]) -> None:
+    def __init__(
+        self, outbox: Outbox, admission: Admission, rng: Random, emit: Callable[[Output], None]
+    ) -> None:
         self._outbox = outbox
+        self._admission = admission
         self._rng = rng
         self._emit = emit
-        self.pending: OrderedDict[int, _Command] = OrderedDict()
-        # Commands that wait for a session, or for the session to have fewer commands in flight.
-        self._queued: OrderedDict[int, _Command] = OrderedDict()
-        self._sent: dict[bytes, _Command] = {}
+        self.pending: OrderedDict[int, Request] = OrderedDict()
+        self._sent: dict[bytes, Request] = {}
         self._session: ClientSession | None = None
         self.registration: bytes | None = None
         self.is_paused = False
@@ -88,27 +67,22 @@ class Commands:
 
     def submit(self, number: int, payload: bytes, context: Any, timeout: float, now: float) -> None:
         """Send the command `payload` under the request number `number`, or queue it."""
-        command = self.pending[number] = _Command(number, payload, context, now + timeout)
-        if self._queued or not self._try_send(command, now):
-            self._queued[number] = command
-            if self._session is None:  # Otherwise, whatever makes room sends the queue.
-                self.send(now)
+        command = self.pending[number] = Request(self, number, payload, context, now, timeout)
+        admission = self._admission
+        if (  # `is_open`, without the call
+            admission.queue.length
+            or admission.count >= admission.count_max
+            or admission.size >= admission.size_max
+            or not self.try_send(command, now)
+        ):
+            admission.enqueue(command, now)
 
-    def send(self, now: float) -> None:
-        """Send queued commands to the leader, up to the session's limit on commands in flight.
-
-        Commands need a Raft client session. If commands are queued and there is no session yet,
-        propose a `Register` request to open one.
-        """
-        queued = self._queued
-        if queued and self._session is None and self.registration is None:
+    def try_send(self, command: Request, now: float) -> bool:
+        """Send a command if the session has room. Without a session, start to register one."""
+        session = self._session
+        if session is None and self.registration is None:
             self.registration = request_entry(encode_request(Register()), self._rng.getrandbits(63))
             self._outbox.add(self.registration, now)
-        while queued and self._try_send(next(iter(queued.values())), now):
-            queued.popitem(last=False)
-
-    def _try_send(self, command: _Command, now: float) -> bool:
-        session = self._session
         if session is None or self.is_paused:
             return False
         try:
@@ -116,14 +90,15 @@ class Commands:
         except SessionFull:
             return False
         command.session = session
-        command.entry = entry = request_entry(request, milliseconds(now))
+        entry = request_entry(request, milliseconds(now))
+        self._admission.on_sent(command, entry, now)
         self._sent[entry] = command
         self._outbox.add_command(entry, now)
         return True
 
-    def on_applied(self, entries: Entries, results: Iterable[object], now: float) -> None:
-        """Handle the results of those entries that this server submitted."""
-        sent = self._sent
+    def on_applied(self, entries: Entries, results: Iterable[object]) -> Request | None:
+        """Handle the results of this server's entries, and return the last completed command."""
+        sent, last = self._sent, None
         for (_, entry), result in zip(entries.commands(), results):  # noqa: B905  # fewer if halted
             command = sent.get(entry) or sent.get(unstamped(entry))
             if command is None:
@@ -134,10 +109,20 @@ class Commands:
                 del self.pending[command.number]
                 self._withdraw(command)
                 self._emit(RequestCompleted(command.number, result, command.context))
+                last = command
             else:
                 self._on_session_expired(command)
-        if self._queued:
-            self.send(now)
+        return last
+
+    def cancel(self, command: Request, now: float) -> None:
+        """Drop a command, unless it is on its way to the log."""
+        self._admission.queue.on_loss(command, now)
+        if not command.entry or self._outbox.is_waiting(command.entry):
+            self._fail(command, CANCELLED)
+
+    def refuse(self, command: Request, failure: Failure) -> None:
+        del self.pending[command.number]
+        self._emit(failure.of(command.number, command.context))
 
     def on_restored(self) -> None:
         """Send the commands in flight again, because this server restored a snapshot.
@@ -153,8 +138,11 @@ class Commands:
     def handle_timeout(self, raft: Raft, now: float) -> None:
         """Fail the commands whose deadline has passed."""
         while self.due <= now:
-            failure = explain_timeout(raft, "the command timed out", HOW_TO_JOIN)
-            self._fail(next(iter(self.pending.values())), failure)
+            command = next(iter(self.pending.values()))
+            if self._admission.on_timeout(command, now):
+                self._fail(command, BUSY)
+            else:
+                self._fail(command, explain_timeout(raft, "the command timed out", HOW_TO_JOIN))
         if not self.pending:
             self._end_registration()
 
@@ -164,7 +152,7 @@ class Commands:
             self._fail(command, failure)
         self._end_registration()
 
-    def _on_session_expired(self, command: _Command) -> None:
+    def _on_session_expired(self, command: Request) -> None:
         """Handle a command whose Raft client session has expired.
 
         If the command may already have been executed, fail the command. Otherwise, queue the
@@ -177,18 +165,18 @@ class Commands:
             self._fail(command, Failure(FailureCode.SESSION_EXPIRED, reason))
         else:
             self._withdraw(command)
-            self._queued[command.number] = command
+            self._admission.queue.add(command)
 
-    def _fail(self, command: _Command, failure: Failure) -> None:
+    def _fail(self, command: Request, failure: Failure) -> None:
         was_sent = command.session is not None
         del self.pending[command.number]
         if was_sent:
             self._withdraw(command)
         else:
-            del self._queued[command.number]
+            self._admission.release(command)
         self._emit(failure.of(command.number, command.context, indeterminate=was_sent))
 
-    def _withdraw(self, command: _Command) -> None:
+    def _withdraw(self, command: Request) -> None:
         """Stop resending a command, and detach the command from its Raft client session.
 
         The session marks the command as finished, as if a response to the command had arrived.
@@ -198,6 +186,7 @@ class Commands:
         command.session = None
         del self._sent[command.entry]
         self._outbox.discard(command.entry)
+        self._admission.release(command)
 
     def _end_registration(self) -> None:
         if self.registration is not None:

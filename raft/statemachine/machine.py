@@ -19,7 +19,7 @@ from typing import Any, ClassVar, Final
 
 from attrs import evolve
 
-from raft.arguments import JUMP_MIN, TIME_MAX, check_change, check_type, later_time
+from raft.arguments import JUMP_MIN, TIME_MAX, check_change, check_payload, check_type, later_time
 from raft.config import Config
 from raft.copying import NoShallowCopy
 from raft.entries import Entries, LogId
@@ -43,6 +43,7 @@ from raft.outputs import (
     SnapshotNeeded,
 )
 from raft.raft import DEFAULT_CONFIG, Raft
+from raft.statemachine.admission import Admission, Request
 from raft.statemachine.commands import Commands
 from raft.statemachine.control import HOLD, UNDECLARED, Control, control_entry
 from raft.statemachine.draining import LoadableStorage, drain, load
@@ -176,6 +177,8 @@ class ReplicatedStateMachine(NoShallowCopy):
     #: The outputs that `poll` passes to `_run_inline` instead of returning them.
     _INLINE: ClassVar[frozenset[type]] = frozenset()
     _run_inline: Callable[..., None]
+    #: False for an owner that has its own admission control, and relies on the order of `execute`.
+    _queues_proposals = True
 
     def __init__(
         self,
@@ -220,9 +223,10 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._origin = (
             Origin(raft, nonces, status, tasks.applied) if status.records_origin else None
         )
-        self._proposals = Proposals(self._origin, emit)
-        self._queries = Queries(raft, emit)
-        self._commands = Commands(self._outbox, nonces, emit)
+        self._admission = admission = Admission(settings.request_timeout, tasks.applied)
+        self._proposals = Proposals(raft, admission, self._origin, emit)
+        self._queries = Queries(raft, emit, settings.request_timeout)
+        self._commands = Commands(self._outbox, admission, nonces, emit)
         self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
         self._monitor = Monitor(raft, emit, settings.digest_interval)
         self._timekeeper = Timekeeper(raft)
@@ -276,6 +280,14 @@ class ReplicatedStateMachine(NoShallowCopy):
     def problem(self) -> str:
         """Why this server fails requests: it has halted or diverged. "" if it is ready to serve."""
         return self._monitor.problem.reason if self._monitor.problem else ""
+
+    def apply_delay(self) -> float:
+        """Return the seconds for which the oldest committed entry has waited to be applied."""
+        return 0.0 if self._log_tasks.is_halted else self._admission.apply_delay(self.now)
+
+    def command_delay(self) -> float:
+        """Return the seconds from request to result of the latest command; 0 if none is recent."""
+        return self._admission.command_delay(self.now)
 
     def may_promote(self, server: str) -> bool:
         """Return whether a learner is known to support the versions that are active."""
@@ -360,9 +372,10 @@ class ReplicatedStateMachine(NoShallowCopy):
         commands, membership, outbox = self._commands, self._membership, self._outbox
         if commands.pending or commands.registration is not None or membership.due != inf:
             commands.handle_timeout(self.raft, now)
-            commands.send(now)
             membership.handle_timeout(now)
             outbox.handle_timeout(now)
+        if self._admission.queue.length:
+            self._admission.send(now)
 
     # --- inputs from the driver
 
@@ -396,12 +409,16 @@ class ReplicatedStateMachine(NoShallowCopy):
         ):
             return  # The sender retransmits, as after a lost message.
         self._raft_server.receive(message, now)
+        if self._raft_core.applied > self._admission.committed:
+            self._admission.on_committed(self._raft_core.applied, self.now)
         if self._raft_core.has_changed:
             self._follow_leader()
 
     def persisted(self, seq: int, now: float) -> None:
         """Report that every `Persist` up to and including number `seq` is durable."""
         self._raft_server.persisted(seq, now if now is self.now else self._clock(now))
+        if self._raft_core.applied > self._admission.committed:
+            self._admission.on_committed(self._raft_core.applied, self.now)
         if self._snapshots.writes:
             self._snapshots.persisted(seq)
         if self._raft_core.has_changed:
@@ -465,7 +482,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         if type(task) is Apply:
             self._on_applied(task.entries, result, now)
         elif type(task) is Query:
-            self._queries.finished(task, result, self._monitor.problem)
+            self._queries.finished(task, result, self._monitor.problem, now)
         elif type(task) is TakeSnapshot:
             if task != self._snapshots.task:
                 raise out_of_order(task)
@@ -481,6 +498,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._on_restored(task, result, now)
         else:
             raise TypeError(f"task must be a Task, not {type(task).__name__}")
+        self._queries.worked_at = now
 
     def update(self, status: ReplicaStatus, now: float) -> None:
         """Report a change of `SessionState.supported` or `digested` that no task has made."""
@@ -547,7 +565,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         Any server accepts commands, unless `Settings.forwarding` is false. The server forwards the
         command to the leader and retries until `Settings.request_timeout` expires. The request
         fails if this server is a witness, which is a voter without application state. Commands that
-        are pending at the same time may be executed in any order.
+        are pending at the same time may be executed in any order. Under overload, the request may
+        fail with `FailureCode.BUSY`, as may those of `query` and `execute`.
 
         Args:
             command: The argument of the application's `apply`.
@@ -641,10 +660,32 @@ class ReplicatedStateMachine(NoShallowCopy):
                 request = origin.to_log(request)
             elif origin.is_restoring(self._log_tasks.applied):
                 raise _too_many("the snapshot is still being restored")
-        entry = self.raft.propose(request_entry(request, milliseconds(now)), now)
-        self._number = number = self._number + 1
-        self._proposals.add(entry, number, context, now + self.settings.request_timeout)
+        proposals, core, number = self._proposals, self._raft_core, self._number + 1
+        entry = request_entry(request, milliseconds(now))
+        pending = Request(proposals, number, request, context, now, self.settings.request_timeout)
+        if not self._queues_proposals or self._admission.is_open() or core.leader != core.id:
+            proposals.propose(pending, entry, now)
+        else:
+            check_payload(entry, core.config.payload_size_max)
+            if self._admission.queue.length >= core.config.uncommitted_entries_max:
+                raise ProposalDropped(Drop.TOO_MANY)
+            proposals.enqueue(pending, now)
+        self._number = number
         return number
+
+    def cancel(self, request: int, now: float) -> None:
+        """Report that nobody waits for a `submit`, `execute` or `query` request any more.
+
+        A command that waits to be sent, or a query that has no task yet, fails with
+        `FailureCode.CANCELLED`. Any other request ends as usual. From these calls, an overloaded
+        server learns how long its callers wait.
+        """
+        check_type(request, int, "request")
+        now = self._clock(now)
+        for owner in self._commands, self._proposals:
+            if (pending := owner.pending.get(request)) is not None:
+                owner.cancel(pending, now)
+        self._queries.cancel(request, now)
 
     def propose_internal(self, command: bytes, now: float) -> LogId:
         """Propose a command that the leader itself generates, such as a clock tick.
@@ -698,10 +739,11 @@ class ReplicatedStateMachine(NoShallowCopy):
         now = self._clock(now)
         if self._monitor.problem:
             raise self._monitor.not_serving()
-        entry = self.raft.propose(control_entry(HOLD, self.control.hold_generation + 1, held), now)
-        number = self._next_number()
-        self._proposals.add(entry, number, context, now + self.settings.request_timeout)
-        return number
+        entry = control_entry(HOLD, self.control.hold_generation + 1, held)
+        proposals, timeout = self._proposals, self.settings.request_timeout
+        request = Request(proposals, self._number + 1, entry, context, now, timeout)
+        proposals.propose(request, entry, now)
+        return self._next_number()
 
     def add_server(
         self,
@@ -822,6 +864,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         leadership = (core.leader, core.term, core.configuration_index)
         if leadership != self._leadership:
             self._leadership = leadership
+            if core.leader != core.id:
+                self._proposals.on_deposed()
             self._timekeeper.update(self._monitor.status, self._log_tasks.applied, self.now)
             self._monitor.step(self._log_tasks.applied, self.now)
 
@@ -937,18 +981,26 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._log_tasks.on_restored(task)
             self._snapshots.size = 0
             self._commands.on_restored()
+        self._admission.on_applied(index)
         self.raft.snapshot_restored(index, now)
         if self._origin is not None:
             self._origin.is_hidden = False
         if isinstance(result, Results):
             self.update(result.status, now)
-            self._commands.send(now)
+            self._admission.send(now)
 
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
+        admission = self._admission
+        admission.on_applied(entries.first_index + len(entries.payloads) - 1)
+        in_flight, last = admission.count, None
         if self._proposals.pending:
-            self._proposals.on_applied(entries, results)
+            last = self._proposals.on_applied(entries, results)
         if self._commands.pending:
-            self._commands.on_applied(entries, results, now)
+            last = self._commands.on_applied(entries, results) or last
+        if last is not None and self._queues_proposals:
+            admission.on_completed(in_flight - admission.count, last, now)
+        if admission.queue.length:
+            admission.send(now)
         if max(entries.payloads) >= MEMBERSHIP:  # The first byte is the entry's kind.
             self._membership.on_applied(entries, self._log_tasks.applied, now)
         for _, configuration in entries.marks:

@@ -93,6 +93,12 @@ class Outbox:
         timeouts = min(1 + len(entry) // WINDOW_FIRST, BACKOFF_MAX)
         return timeouts * self._server.core.config.election_timeout
 
+    def is_waiting(self, entry: bytes) -> bool:
+        """Return whether a command waits for a leader, a retry or room on the link."""
+        if self._server.core.leader is None or self._retry_at[entry] != inf:
+            return True
+        return self._pipeline is not None and entry in self._pipeline.queued
+
     def discard(self, entry: bytes) -> None:
         """Stop resending `entry` to the leader. A copy that was already sent may still commit."""
         self._retry_at.pop(entry, None)

@@ -148,7 +148,9 @@ class FailureCode(StrEnum):
     TOO_LARGE = "too_large"
     """The command exceeds `Config.payload_size_max`; a driver's code for `Drop.TOO_LARGE`."""
     BUSY = "busy"
-    """Too much work is pending; a driver's code for `ReadRefused` and other dropped proposals."""
+    """The server is overloaded, and the request had no effect. Retry after a pause."""
+    CANCELLED = "cancelled"
+    """The request was dropped by `ReplicatedStateMachine.cancel`."""
     UNKNOWN = "unknown"
     """The default of `RequestFailed.code`, which no server emits."""
 

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterable
-from itertools import takewhile
 from math import inf
-from typing import Any, Final
+from typing import Final
 
-from raft.entries import Entries, LogId, LogIds
+from raft.entries import Entries, LogIds
+from raft.errors import Drop, ProposalDropped
+from raft.raft import Raft
+from raft.statemachine.admission import BUSY, CANCELLED, Admission, Request
 from raft.statemachine.origin import Origin
 from raft.statemachine.outputs import FailureCode, Output, RequestCompleted
 from raft.statemachine.reasons import Failure
+from raft.statemachine.state import milliseconds, request_entry
 
 _LOST: Final = Failure(FailureCode.LEADERSHIP_LOST, "another leader took over")
 _TIMED_OUT: Final = Failure(FailureCode.TIMEOUT, "the request timed out")
@@ -20,50 +24,94 @@ class Proposals:
     """The pending proposals of one server.
 
     Attributes:
-        pending: The number, context and deadline of each request, by its entry's term and index,
-            in the order of the deadlines.
+        pending: The unfinished requests by number, in the order of their deadlines.
         due: No later than the earliest deadline; infinite if no request is pending.
     """
 
-    def __init__(self, origin: Origin | None, emit: Callable[[Output], None]) -> None:
+    def __init__(
+        self,
+        raft: Raft,
+        admission: Admission,
+        origin: Origin | None,
+        emit: Callable[[Output], None],
+    ) -> None:
+        self._raft = raft
+        self._admission = admission
         self._origin = origin
         self._emit = emit
-        self.pending: dict[tuple[int, int], tuple[int, Any, float]] = {}
+        self.pending: OrderedDict[int, Request] = OrderedDict()
+        self._sent: dict[tuple[int, int], Request] = {}  # by the entry's term and index
         self.due = inf
 
-    def add(self, entry: LogId, number: int, context: Any, deadline: float) -> None:
-        self.pending[entry.term, entry.index] = (number, context, deadline)
-        if deadline < self.due:  # noqa: PLR1730  # hot path
-            self.due = deadline
+    def propose(self, request: Request, entry: bytes, now: float) -> None:
+        """Append a request's entry to the log, or raise `ProposalDropped`."""
+        log_id = self._raft.propose(entry, now)
+        request.position = position = log_id.term, log_id.index
+        self._sent[position] = self.pending[request.number] = request
+        self._admission.on_sent(request, entry, now)
+        if request.deadline < self.due:  # noqa: PLR1730  # hot path
+            self.due = request.deadline
+
+    def enqueue(self, request: Request, now: float) -> None:
+        self.pending[request.number] = request
+        self.due = min(self.due, request.deadline)
+        self._admission.enqueue(request, now)
+
+    def try_send(self, request: Request, now: float) -> bool:
+        try:
+            self.propose(request, request_entry(request.payload, milliseconds(now)), now)
+        except ProposalDropped as error:
+            self.refuse(request, _LOST if error.reason is Drop.TRANSFERRING else BUSY)
+        return True
+
+    def refuse(self, request: Request, failure: Failure, *, indeterminate: bool = False) -> None:
+        del self.pending[request.number]
+        self._emit(failure.of(request.number, request.context, indeterminate=indeterminate))
+        if not self.pending:
+            self.due = inf
+
+    def cancel(self, request: Request, now: float) -> None:
+        self._admission.queue.on_loss(request, now)
+        if not request.entry:
+            self._fail(request, CANCELLED)
 
     def handle_timeout(self, now: float) -> None:
         """Fail the requests whose deadline has passed. Their entries may still be committed."""
-        pending = self.pending
-        for key in list(takewhile(lambda key: pending[key][2] <= now, pending)):
-            number, context, _ = pending.pop(key)
-            self._emit(_TIMED_OUT.of(number, context, indeterminate=True))
-        self.due = next(iter(pending.values()))[2] if pending else inf
+        while self.pending:
+            request = next(iter(self.pending.values()))
+            if request.deadline > now:
+                self.due = request.deadline
+                return
+            self._fail(request, BUSY if self._admission.on_timeout(request, now) else _TIMED_OUT)
 
-    def on_applied(self, entries: Entries, results: Iterable[object]) -> None:
-        only_term = entries.runs[0][1] if len(entries.runs) == 1 else 0
+    def on_applied(self, entries: Entries, results: Iterable[object]) -> Request | None:
+        """Complete the requests of these entries, and return the last one."""
+        only_term, last = entries.runs[0][1] if len(entries.runs) == 1 else 0, None
         for (index, _), result in zip(entries.commands(), results):  # noqa: B905  # fewer if halted
-            if waiting := self.pending.pop((only_term or entries.term_at(index), index), None):
+            if request := self._sent.pop((only_term or entries.term_at(index), index), None):
+                last = self.pending.pop(request.number)
+                self._admission.release(request)
                 origin = None if type(result) is bytes else self._origin
                 outcome = result if origin is None else origin.to_client(result)
-                self._emit(RequestCompleted(waiting[0], outcome, waiting[1]))
+                self._emit(RequestCompleted(request.number, outcome, request.context))
         if not self.pending:
             self.due = inf
+        return last
 
     def on_lost(self, ids: LogIds, *, indeterminate: bool) -> None:
         for index in range(ids.first, ids.last + 1):
-            if (waiting := self.pending.pop((ids.term, index), None)) is not None:
-                number, context, _ = waiting
-                self._emit(_LOST.of(number, context, indeterminate=indeterminate))
-        if not self.pending:
-            self.due = inf
+            if (request := self._sent.get((ids.term, index))) is not None:
+                self._fail(request, _LOST, may_commit=indeterminate)
+
+    def on_deposed(self) -> None:
+        for request in [each for each in self.pending.values() if not each.entry]:
+            self._fail(request, _LOST)
 
     def fail_all(self, failure: Failure) -> None:
-        for number, context, _ in self.pending.values():
-            self._emit(failure.of(number, context, indeterminate=True))
-        self.pending.clear()
-        self.due = inf
+        for request in list(self.pending.values()):
+            self._fail(request, failure)
+
+    def _fail(self, request: Request, failure: Failure, *, may_commit: bool = True) -> None:
+        was_sent = self._sent.pop(request.position, None) is not None
+        self._admission.release(request)
+        self.refuse(request, failure, indeterminate=was_sent and may_commit)

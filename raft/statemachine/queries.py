@@ -6,40 +6,77 @@ Source: Raft dissertation 6.4.
 from __future__ import annotations
 
 from collections.abc import Callable
+from math import inf
+
+from attrs import define
 
 from raft.errors import ReadRefused
 from raft.outputs import ReadFailed
 from raft.raft import Raft
+from raft.statemachine.admission import BUSY, CANCELLED, ReadWindow
 from raft.statemachine.outputs import FailureCode, Output, Query, RequestCompleted
 from raft.statemachine.reasons import Failure, explain_timeout
 from raft.statemachine.tasks import out_of_order
+from raft.statemachine.waiting import WaitQueue
+
+
+@define(eq=False)
+class _Pending:
+    task: Query
+    read: int
+    since: float
+    admitted_at: float
 
 
 class Queries:
-    """The pending queries of one server."""
+    """The pending queries of one server.
 
-    def __init__(self, raft: Raft, emit: Callable[[Output], None]) -> None:
+    Attributes:
+        worked_at: When the application last finished a task.
+    """
+
+    def __init__(self, raft: Raft, emit: Callable[[Output], None], timeout: float) -> None:
         self._raft = raft
         self._emit = emit
-        self._waiting: dict[int, Query] = {}  # by Raft's read number
-        self._running: dict[int, Query] = {}  # by request number
+        self._unconfirmed: dict[int, _Pending] = {}  # by Raft's read number
+        self._queue: WaitQueue[_Pending] = WaitQueue(timeout)
+        self._window = ReadWindow(self._queue)
+        # By request number: the queries that are unconfirmed or queued, and the emitted tasks.
+        self._waiting: dict[int, _Pending] = {}
+        self._running: dict[int, _Pending] = {}
+        self.worked_at = -inf
 
     def check_room(self, limit: int) -> None:
         if len(self._waiting) + len(self._running) >= limit:
             raise ReadRefused("too many queries are pending (Settings.requests_max)")
 
     def add(self, query: Query, now: float, *, lease: bool) -> None:
-        self._waiting[self._raft.read(now, lease=lease)] = query
+        read = self._raft.read(now, lease=lease)
+        self._unconfirmed[read] = self._waiting[query.request] = _Pending(query, read, now, now)
+        if self._queue.length:
+            self._refuse(self._queue.shed(now), BUSY)
+
+    def cancel(self, request: int, now: float) -> None:
+        if (pending := self._waiting.get(request)) is not None:
+            self._queue.on_loss(pending, now)
+            if self._unconfirmed.pop(pending.read, None) is None:
+                self._queue.remove(pending)
+            self._refuse([pending], CANCELLED)
 
     def on_read(self, read: int, failure: Failure | None) -> None:
-        """Emit the task of a query whose read has ended, or fail the query."""
-        if (query := self._waiting.pop(read, None)) is None:
-            return  # `fail_waiting` has ended it.
+        """Emit or queue the task of a query whose read has ended, or fail the query."""
+        if (pending := self._unconfirmed.pop(read, None)) is None:
+            return  # `cancel` or `fail_waiting` has ended it.
         if failure:
-            self._fail(query, failure)
+            self._refuse([pending], failure)
+        elif len(self._running) < self._window.size:
+            self._start(pending.task)
         else:
-            self._running[query.request] = query
-            self._emit(query)
+            self._queue.add(pending)
+
+    def _start(self, task: Query) -> None:
+        self._running[task.request] = self._waiting.pop(task.request)
+        self._emit(task)
 
     def on_read_failed(self, event: ReadFailed) -> None:
         reason: str = event.reason.value
@@ -48,8 +85,8 @@ class Queries:
         # No advice: a service may pass this reason to its clients, who do not use Raft's API.
         self.on_read(event.read, explain_timeout(self._raft, reason))
 
-    def finished(self, query: Query, result: object, failure: Failure | None) -> None:
-        if self._running.pop(query.request, None) is None:
+    def finished(self, query: Query, result: object, failure: Failure | None, now: float) -> None:
+        if (pending := self._running.pop(query.request, None)) is None:
             raise out_of_order(query)
         if failure:
             self._fail(query, failure)
@@ -58,14 +95,32 @@ class Queries:
             self._fail(query, Failure(FailureCode.QUERY_RAISED, reason))
         else:
             self._emit(RequestCompleted(query.request, result, query.context))
+        if self._running or self._queue.length:
+            seconds = now - max(self.worked_at, pending.admitted_at)
+            self._window.on_completed(1, seconds, now - pending.admitted_at, now)
+            self._admit(now)
+
+    def _admit(self, now: float) -> None:
+        queue = self._queue
+        self._refuse(queue.expire(now), BUSY)
+        while queue.length and len(self._running) < self._window.size:
+            pending = queue.pop(now)
+            pending.admitted_at = now
+            self._start(pending.task)
 
     def fail_waiting(self, failure: Failure) -> None:
-        for read in list(self._waiting):
-            self._fail(self._waiting.pop(read), failure)
+        self._unconfirmed.clear()
+        self._queue.clear()
+        self._refuse(list(self._waiting.values()), failure)
 
     def fail_running(self, failure: Failure) -> None:
         for request in list(self._running):
-            self._fail(self._running.pop(request), failure)
+            self._fail(self._running.pop(request).task, failure)
+
+    def _refuse(self, queries: list[_Pending], failure: Failure) -> None:
+        for pending in queries:
+            del self._waiting[pending.task.request]
+            self._fail(pending.task, failure)
 
     def _fail(self, query: Query, failure: Failure) -> None:
         self._emit(failure.of(query.request, query.context))

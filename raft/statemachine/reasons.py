@@ -42,8 +42,5 @@ def explain_timeout(raft: Raft, reason: str, advice: str = "") -> Failure:
     if not may_be_joining and raft.id not in raft.configuration.members:
         reason += f", and {raft.id!r} has not joined a Raft cluster{advice}"
     elif (leader := raft._server.leader) and leader.backlog_size > _BACKLOG_LARGE:  # noqa: SLF001
-        reason += (
-            f", and the leader has yet to commit {leader.backlog_size} bytes: if the network is"
-            " slow, reduce the load or `Config.uncommitted_size_max`"
-        )
+        reason += f", and the leader has yet to commit {leader.backlog_size} bytes"
     return Failure(FailureCode.TIMEOUT, reason)

@@ -20,6 +20,7 @@ from raft.statemachine import (
     AnyApplication,
     Applier,
     FailureCode,
+    Query,
     ReplicatedStateMachine,
     RequestCompleted,
     Settings,
@@ -38,7 +39,8 @@ from shoal.drivers.raft_driver.checks import (
 )
 from shoal.drivers.raft_driver.errors import RequestError
 from shoal.drivers.raft_driver.log_messages import ServerLog
-from shoal.drivers.raft_driver.runner import Call, Runner
+from shoal.drivers.raft_driver.reads import Read
+from shoal.drivers.raft_driver.runner import Runner
 from shoal.drivers.raft_driver.status import (
     ServerStatus,
     families,
@@ -74,7 +76,8 @@ class RaftDriver(Generic[_A]):
     the heartbeats only while one call holds the GIL, as `pickle.dumps` of a large state does. Call
     the methods of this class on the loop's thread.
 
-    A request that fails raises `RequestError`. A cancelled request may still take effect.
+    A request that fails raises `RequestError`, with the code `BUSY` if the server is overloaded.
+    A cancelled command is dropped if it has not been sent, and may take effect otherwise.
 
     Examples:
         >>> import asyncio, kvstore as kv
@@ -286,7 +289,7 @@ class RaftDriver(Generic[_A]):
             else:
                 good_at = now
             self._log.problems(unreported_problems(runner))
-            runner.expire_reads()
+            runner.reads.expire()
             if self._caught_up_at != runner.restores and (probe is None or probe.done()):
                 probe = self._probe(runner)
             await asyncio.sleep(config.heartbeat_interval if reason else config.election_timeout)
@@ -302,7 +305,7 @@ class RaftDriver(Generic[_A]):
 
         if runner.machine.raft.leader is None or runner.machine.problem:
             return None
-        read = runner.request(Call(int, is_counted=False), runner.machine.query, b"")
+        read = runner.read(Read(int, is_counted=False))
         read.add_done_callback(on_done)
         return read
 
@@ -363,12 +366,23 @@ class RaftDriver(Generic[_A]):
         """
         runner = self._open()
         future = self._loop.create_future()
-        return await runner.request(future, runner.machine.submit, command)  # type: ignore[no-any-return]
+        try:
+            return await runner.request(future, runner.machine.submit, command)  # type: ignore[no-any-return]
+        except asyncio.CancelledError:
+            runner.cancel(future)
+            raise
 
     async def query(self, query: bytes) -> Any:
         """Return the result of the application's `query`. The read is linearizable."""
         runner = self._open()
-        return await runner.request(self._loop.create_future(), runner.machine.query, query)
+        if type(query) is not bytes:
+            raise TypeError(f"query must be bytes, not {type(query).__name__}")
+        result = await self._read(partial(runner.applier.run, Query(0, query)), stale=False)
+        if isinstance(result, Exception):
+            code = FailureCode.QUERY_RAISED
+            runner.failures[code] = runner.failures.get(code, 0) + 1
+            raise RequestError(f"the application's query raised {result!r}", code) from result
+        return result
 
     async def read(self, function: Callable[[_A], _T], *, stale: bool = False) -> _T:
         """Return `function(application)`, called on the application's thread between two commands.
@@ -387,15 +401,19 @@ class RaftDriver(Generic[_A]):
     async def _read(
         self, function: Callable[[], _T], *, stale: bool, allows_halted: bool = False
     ) -> _T:
-        runner = self._open()
+        runner, read = self._open(), Read(function)
         if stale:
             if problem := runner.machine.problem:
                 is_halted = runner.applier.halted is not None
                 if not (is_halted and allows_halted):
                     code = FailureCode.HALTED if is_halted else FailureCode.DIVERGED
                     raise RequestError(problem, code)
-            return await runner.read_stale(function)
-        return await runner.request(Call(function), runner.machine.query, b"")  # type: ignore[no-any-return]
+            read.is_stale = True
+        try:
+            return await runner.read(read)  # type: ignore[no-any-return]
+        except asyncio.CancelledError:
+            runner.reads.cancel(read)
+            raise
 
     def watch(self, spec: WatchSpec) -> AbstractAsyncContextManager[AsyncIterator[WatchBatch]]:
         """Follow the changes that this server applies to a `kvstore.Replica`.
@@ -422,6 +440,9 @@ class RaftDriver(Generic[_A]):
             future = self._loop.create_future()
             result = await runner.request(future, runner.machine.execute, request)
             outcome = RequestCompleted(0, result)
+        except asyncio.CancelledError:
+            runner.cancel(future)
+            raise
         except RequestError as error:
             # Only the leader serves remote clients, so its application must not hold them up.
             if error.code is FailureCode.TIMEOUT and is_stalled(runner, runner.worker):

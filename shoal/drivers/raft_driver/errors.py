@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raft import Drop, ProposalDropped, ReadRefused
+from raft import Drop, ProposalDropped
 from raft.statemachine import FailureCode
 from shoal.errors import ShoalError
 
@@ -33,9 +33,8 @@ _CODES = {
 }
 
 
-def refusal(cause: ProposalDropped | ReadRefused) -> RequestError:
+def refusal(cause: ProposalDropped) -> RequestError:
     """Return the error for a request that the state machine did not accept."""
-    code = _CODES.get(cause.reason) if isinstance(cause, ProposalDropped) else None
-    error = RequestError(str(cause), code or FailureCode.BUSY)
+    error = RequestError(str(cause), _CODES.get(cause.reason, FailureCode.BUSY))
     error.__cause__ = cause
     return error

@@ -15,7 +15,6 @@ from raft import (
     Persist,
     ProposalDropped,
     RaftError,
-    ReadRefused,
     SendMessage,
     SnapshotChunkRequested,
 )
@@ -33,8 +32,11 @@ from raft.statemachine import (
     TakeSnapshot,
     Task,
 )
+from raft.statemachine.reasons import Failure
+from shoal.drivers.raft_driver.calls import Call
 from shoal.drivers.raft_driver.checks import check_not_coroutine
 from shoal.drivers.raft_driver.errors import RequestError, refusal
+from shoal.drivers.raft_driver.reads import Read, Reads
 from shoal.drivers.raft_driver.workers import Mailbox, Worker
 from shoal.metrics.recording import Distribution
 
@@ -47,45 +49,10 @@ REMOVED: Final = "this server was removed from the cluster"
 _COMMON_CODES: Final = (FailureCode.TIMEOUT, FailureCode.BUSY)
 
 
-class Call(asyncio.Future[Any]):
-    """A future whose result is that of a function, which a worker thread runs.
-
-    An exception in the function fails only the future.
-
-    Attributes:
-        is_counted: Whether a failure counts in the metrics, as the driver's own reads do not.
-    """
-
-    def __init__(self, function: Callable[[], Any], *, is_counted: bool = True) -> None:
-        super().__init__()
-        self.is_counted = is_counted
-        self._function = function
-        self._error: Exception | None = None
-
-    def run(self) -> Any:
-        try:
-            return None if self.done() else self._function()
-        except StopIteration as error:  # a future cannot carry it
-            self._error = RuntimeError("the function raised StopIteration")
-            self._error.__cause__ = error
-        except Exception as error:  # noqa: BLE001
-            self._error = error
-        return None
-
-    def finish(self, result: object) -> None:
-        if self.done():
-            return
-        if self._error is None:
-            self.set_result(result)
-        else:
-            self.set_exception(self._error)
-
-
 class Runner:
     """Owns a state machine, its timer and its two threads. `start` supplies the state machine.
 
     Attributes:
-        pending: The number of requests without an outcome.
         failures: The number of failed requests, by code.
         syncs: The durations of the storage's writes.
         restores: The number of snapshots that the application was asked to restore.
@@ -96,6 +63,7 @@ class Runner:
 
     machine: ReplicatedStateMachine
     applier: Applier[Any]
+    reads: Reads
     discovery: Discovery | None = None
 
     def __init__(
@@ -113,14 +81,13 @@ class Runner:
         self.disk = Worker(f"shoal-{name}-disk", self.mailbox, self._on_worker_error)
         self.worker = Worker(f"shoal-{name}-application", self.mailbox, self._on_worker_error)
         self.is_running = self.is_stopped = self.is_removed = False
-        self.pending = self.restores = 0
+        self.restores = 0
         self.failures = dict.fromkeys(map(str, _COMMON_CODES), 0)
         self.syncs = Distribution()
         self.after_task: Callable[[], None] | None = None
         self.failure: BaseException | None = None
         self._calls: set[Call] = set()
-        # The reads that wait for the application's thread, with the time at which they began to.
-        self._queued_reads: dict[asyncio.Future[Any], float] = {}
+        self._requests: dict[asyncio.Future[Any], int] = {}  # with their numbers
         self._closed: asyncio.Future[BaseException | None] = loop.create_future()
         self._unwritten: list[Persist] = []
         self._is_writing = self._is_woken = False
@@ -134,9 +101,15 @@ class Runner:
         self, machine: ReplicatedStateMachine, applier: Applier[Any], discovery: Discovery | None
     ) -> None:
         self.machine, self.applier, self.discovery = machine, applier, discovery
+        self.reads = Reads(machine, applier, self.worker, self._fail_read)
         self._discovery_due = inf if discovery is None else -inf
         self.is_running = True
         self.wake()
+
+    @property
+    def pending(self) -> int:
+        """The number of requests without an outcome."""
+        return len(self._requests) + self.reads.pending
 
     def name_of(self, server: str) -> str:
         """Return the name of the server with this ID."""
@@ -176,21 +149,35 @@ class Runner:
             self._reject(future, RequestError(REMOVED, FailureCode.REMOVED))
         else:
             try:
-                method(argument, self._loop.time(), context=future)
-            except (ProposalDropped, ReadRefused) as error:
+                self._requests[future] = method(argument, self._loop.time(), context=future)
+            except ProposalDropped as error:
                 self._reject(future, refusal(error))
             except (RaftError, TypeError, ValueError) as error:
                 future.set_exception(error)
             else:
-                self.pending += 1
                 self.wake()
         return future
 
+    def cancel(self, future: asyncio.Future[Any]) -> None:
+        """Report that the caller of `request` has left."""
+        if self._deferred is not None:
+            self._deferred.append(partial(self.cancel, future))
+        elif (number := self._requests.get(future)) is not None:
+            self.machine.cancel(number, self._loop.time())
+            self.wake()
+
+    def read(self, read: Read) -> Read:
+        """Start a read, and return it."""
+        if self.is_removed and not read.is_stale:
+            self._reject(read, RequestError(REMOVED, FailureCode.REMOVED))
+        else:
+            self.reads.add(read)
+            self.wake()
+        return read
+
     def call(self, worker: Worker, function: Callable[[], _T]) -> asyncio.Future[_T]:
         """Run a function on a worker thread, after the jobs that are queued there."""
-        return self._queue(worker, Call(function))
-
-    def _queue(self, worker: Worker, call: Call) -> Call:
+        call = Call(function)
         if self.is_stopped:
             call.set_exception(self.stop_error())
         else:
@@ -198,26 +185,6 @@ class Runner:
             call.add_done_callback(self._calls.discard)
             worker.run(call.run, call.finish)
         return call
-
-    def read_stale(self, function: Callable[[], _T]) -> asyncio.Future[_T]:
-        """Run a function on the application's thread, unless `expire_reads` fails it first."""
-
-        def run() -> _T:
-            self._queued_reads.pop(call, None)
-            return function()
-
-        call = Call(run)
-        self._queued_reads[call] = self._loop.time()
-        return self._queue(self.worker, call)
-
-    def expire_reads(self) -> None:
-        """Fail the reads that the application has not begun within the request timeout."""
-        limit = self._loop.time() - self.machine.settings.request_timeout
-        for future, since in self._queued_reads.copy().items():
-            is_expired = since <= limit and self._queued_reads.pop(future, None) is not None
-            if is_expired and not future.done():
-                reason = "the read timed out, because the application is busy"
-                self._reject(future, RequestError(reason, FailureCode.TIMEOUT))
 
     def step_down(self) -> bool:
         """Hand over the leadership, if this server has it and a voter can take it."""
@@ -268,6 +235,8 @@ class Runner:
             return
         if (due := machine.next_timeout()) is not None and due <= now:
             machine.handle_timeout(now)
+        if self.reads.unchecked:
+            self.reads.check(now)
         while self.is_running and (output := machine.poll()) is not None:
             if type(output) is SendMessage:
                 self._transmit(output)
@@ -304,17 +273,26 @@ class Runner:
         future = outcome.context
         if future is None:
             return
-        self.pending -= 1
+        if type(future) is list:
+            if isinstance(outcome, RequestFailed):
+                self.reads.fail(future, Failure(outcome.code, outcome.reason))
+            else:
+                self.reads.on_checked(future)
+            return
+        del self._requests[future]
         if future.done():
             return
         if isinstance(outcome, RequestFailed):
             error = RequestError(outcome.reason, outcome.code, indeterminate=outcome.indeterminate)
             error.__cause__ = self.failure
             self._reject(future, error)
-        elif type(future) is Call:
-            future.finish(outcome.result[0])
         else:
             future.set_result(outcome.result)
+
+    def _fail_read(self, read: Read, failure: Failure) -> None:
+        error = RequestError(failure.reason, failure.code)
+        error.__cause__ = self.failure
+        self._reject(read, error)
 
     def _reject(self, future: asyncio.Future[Any], error: RequestError) -> None:
         if getattr(future, "is_counted", True):
@@ -322,10 +300,10 @@ class Runner:
         future.set_exception(error)
 
     def _perform(self, output: object) -> None:
-        if isinstance(output, (Apply, Query, TakeSnapshot, Restore)):
+        if type(output) is Query:  # a quorum check of `reads`
+            self.machine.finished(output, None, self.machine.now)
+        elif isinstance(output, (Apply, TakeSnapshot, Restore)):
             self.restores += type(output) is Restore
-            if type(output) is Query:
-                self._queued_reads[output.context] = self._loop.time()
             self.worker.run(partial(self._run_task, output), self._on_finished)
         elif type(output) is RequestFailed:
             self._complete(output)
@@ -350,11 +328,6 @@ class Runner:
             self.machine.persisted(seq, self._loop.time())
 
     def _run_task(self, task: Task) -> tuple[Task, object]:
-        if type(task) is Query:
-            self._queued_reads.pop(task.context, None)
-            if type(task.context) is Call and self.applier.halted is None:
-                return task, (task.context.run(),)  # in a tuple, because it may be an exception
-            return task, self.applier.run(task)
         result = self.applier.run(task)
         if self.after_task is not None:
             self.after_task()
@@ -456,6 +429,7 @@ class Runner:
         if was_running:
             for outcome in self.machine.abandon("the server has stopped", self._loop.time()):
                 self._complete(outcome)
+            self.reads.stop(Failure(FailureCode.STOPPED, "the server has stopped"))
 
     def _close_storage(self) -> None:
         error = None

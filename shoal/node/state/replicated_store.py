@@ -133,6 +133,8 @@ class ReplicatedStore:
             snapshot_due=self._snapshots.is_due,
             status=self.replica.status(),
         )
+        # An expiry must not overtake a renewal that has already arrived.
+        self.machine._queues_proposals = False  # noqa: SLF001
         self.raft = self.machine.raft
         self.watches = Watches(self.replica.store)
         self.has_advanced = False

@@ -170,14 +170,14 @@ def test_a_timeout_reports_whether_the_command_may_have_been_executed():
 
 
 def test_a_timeout_names_a_large_backlog():
-    service = Service(request_timeout=2.0)
+    service = Service(request_timeout=0.5)
     fill(service, 1, "n1")
     for name in "n2", "n3":
         service.throttle(name, 100_000)
 
-    requests = [service.call("n1", "submit", b"%10000d" % number) for number in range(100)]
+    requests = [service.call("n1", "submit", b"%600000d" % number) for number in range(2)]
 
-    assert "`Config.uncommitted_size_max`" in service.outcome("n1", requests[-1]).reason
+    assert "has yet to commit" in service.outcome("n1", requests[0]).reason
 
 
 def test_a_restarted_server_with_the_same_seed_does_not_adopt_its_old_session():

@@ -221,7 +221,7 @@ async def test_a_cancelled_request_disturbs_no_other(cluster):
             task.cancel()
         await asyncio.sleep(1)
 
-        assert await servers[follower].submit(b"1") == b"2"
+        assert await servers[follower].submit(b"1") == b"1"
         assert calls == []
         assert "shoal_raft_pending_requests 0" in servers[follower].metrics()
 

@@ -145,6 +145,17 @@ class Abandon:
 
 
 @frozen
+class Cancel:
+    name: str
+    method: str
+
+    def happen(self, cluster):
+        if is_active(cluster, self.name):
+            request = cluster.call(self.name, self.method, b"")
+            cluster.call(self.name, "cancel", request if isinstance(request, int) else 0)
+
+
+@frozen
 class Update:
     name: str
 
@@ -208,6 +219,7 @@ STATE_MACHINE = (
         take_snapshot=[],
     )
     | {"abandon": st.builds(Abandon, TARGETS), "update": st.builds(Update, TARGETS)}
+    | {"cancel": st.builds(Cancel, TARGETS, st.sampled_from(["submit", "query", "execute"]))}
 )
 
 

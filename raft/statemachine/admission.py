@@ -1,0 +1,242 @@
+"""Admission control: how much work a server passes to the log and to the application.
+
+An entry in the log cannot be taken back, so commands wait in a `WaitQueue` until a window has room.
+The window has two limits. The time to commit a command limits the bytes, which load the links and
+the disks. The rate at which the application completes commands limits their number. A slow sync
+adds latency without a queue, and so lowers neither.
+
+Source: RFC 6817 (LEDBAT) for the delay target; Cardwell et al., "BBR", for the delivery rate.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from math import inf
+from typing import Any, Final, Protocol
+
+from raft.sessions.requests import OUTSTANDING_MAX
+from raft.statemachine.outputs import FailureCode
+from raft.statemachine.reasons import Failure
+from raft.statemachine.waiting import WaitQueue
+
+BUSY: Final = Failure(FailureCode.BUSY, "the server is overloaded")
+CANCELLED: Final = Failure(FailureCode.CANCELLED, "the request was cancelled")
+
+_COUNT_MIN: Final = 2
+_SIZE_MIN: Final = 16 << 10
+_SIZE_FIRST: Final = 256 << 10
+#: A limit grows to at most this multiple of the load that was measured.
+_GROWTH: Final = 16
+#: Seconds. A clock may not advance at all during a measurement.
+_RESOLUTION: Final = 1e-6
+
+
+class Sender(Protocol):
+    def try_send(self, request: Request, now: float) -> bool:
+        """Admit or end a request, or return False if it must keep waiting."""
+
+    def refuse(self, request: Request, failure: Failure) -> None:
+        """End a request that is neither queued nor in flight."""
+
+
+class Request:
+    """A pending command.
+
+    Attributes:
+        entry: The entry's payload while the command is in flight; otherwise empty.
+        load: The bytes in flight just after the command was sent.
+        before: The number of commands that had completed by then.
+        position: For `execute`, the entry's term and index.
+        session: For `submit`, the client session in which the command is in flight.
+        maybe_skipped: Whether this server has restored a snapshot since the command was sent. The
+            snapshot may include the command's effect.
+    """
+
+    entry = b""
+    sent_at = 0.0
+    load = before = serial = 0
+    session: Any = None
+    position = (0, 0)
+    maybe_skipped = False
+
+    def __init__(
+        self,
+        sender: Sender,
+        number: int,
+        payload: bytes,
+        context: Any,
+        since: float,
+        timeout: float,
+    ) -> None:
+        self.sender = sender
+        self.number = number
+        self.payload = payload
+        self.context = context
+        self.since = since
+        self.deadline = since + timeout
+
+
+class _Latency:
+    """The part of a delay that a smaller window would not remove."""
+
+    def __init__(self) -> None:
+        self._base = inf
+
+    def target(self, delay: float, queue: WaitQueue[Request], is_unloaded: bool) -> float:
+        """Record a delay, and return the delay to aim for."""
+        if delay < self._base:
+            self._base = delay
+        elif is_unloaded and delay > 2 * self._base:
+            self._base = delay / 2
+        # A write may wait for the previous sync, and then for its own.
+        if 3 * self._base < queue.target:
+            return queue.target
+        return min(3 * self._base, 0.7 * queue.timeout)
+
+
+class Admission:
+    """The window and the queue that the commands of `submit` and `execute` share.
+
+    Attributes:
+        count: The number of commands in flight.
+        size: Their size in bytes.
+        committed: The last index that was passed to `on_committed`.
+    """
+
+    def __init__(self, timeout: float, applied: int) -> None:
+        self.queue: WaitQueue[Request] = WaitQueue(timeout)
+        self.count = self.size = self._completed = 0
+        self.count_max: float = OUTSTANDING_MAX
+        self.size_max: float = _SIZE_FIRST
+        self.committed = applied
+        # For each unapplied run of entries: its last index, the time of its commit, and the value
+        # of `_completed` at that time.
+        self._commits: deque[tuple[int, float, int]] = deque()
+        self._commit = (applied, -inf, 0)  # the run that was applied last
+        self._commit_latency, self._apply_latency = _Latency(), _Latency()
+        self._delay = 0.0
+
+    def is_open(self) -> bool:
+        """Return whether a new command may bypass the queue."""
+        return self.count < self.count_max and self.size < self.size_max and not self.queue.length
+
+    def enqueue(self, request: Request, now: float) -> None:
+        queue = self.queue
+        queue.add(request)
+        if queue.is_overloaded:
+            for refused in queue.shed(now):
+                refused.sender.refuse(refused, BUSY)
+            self._send(1, now)
+
+    def send(self, now: float) -> None:
+        """Admit queued commands while the window has room."""
+        queue = self.queue
+        # A window that moves as one batch keeps the disk and the application busy only in turns.
+        half = int(min(self.count_max, max(self.count, OUTSTANDING_MAX)) + 1) // 2
+        self._send(half if queue.is_overloaded else queue.length, now)
+
+    def _send(self, limit: int, now: float) -> None:
+        queue = self.queue
+        for _ in range(min(limit, queue.length)):
+            if self.count >= self.count_max or self.size >= self.size_max:
+                return
+            request = queue.peek(now)
+            if not request.sender.try_send(request, now):
+                return
+            queue.remove(request)
+
+    def on_sent(self, request: Request, entry: bytes, now: float) -> None:
+        request.entry, request.sent_at, request.before = entry, now, self._completed
+        self.count += 1
+        self.size = request.load = self.size + len(entry)
+
+    def release(self, request: Request) -> None:
+        """Take a command out of the window or the queue."""
+        if request.entry:
+            self.count -= 1
+            self.size -= len(request.entry)
+            request.entry = b""
+        else:
+            self.queue.remove(request)
+
+    def on_timeout(self, request: Request, now: float) -> bool:
+        """Record that a command has timed out, and return whether to report it as `BUSY`."""
+        self.queue.on_loss(request, now)
+        if not request.entry:
+            return self.queue.is_moving(now)
+        if now - request.sent_at > self.queue.timeout / 2:
+            # Its entry stays in the log, so another must not take its place.
+            self.count_max = max(_COUNT_MIN, self.count_max - 1)
+            self.size_max = max(_SIZE_MIN, min(self.size_max, self.size) - len(request.entry))
+        return False
+
+    def on_committed(self, index: int, now: float) -> None:
+        self.committed = index
+        self._commits.append((index, now, self._completed))
+
+    def on_applied(self, index: int) -> None:
+        commits = self._commits
+        while commits and commits[0][0] <= index:
+            self._commit = commits.popleft()
+        if not commits:
+            self.committed = index
+        elif self._commit[0] < index:
+            self._commit = commits[0]
+
+    def on_completed(self, count: int, last: Request, now: float) -> None:
+        """Resize the window, after `on_applied` and the release of `count` commands."""
+        queue, in_flight = self.queue, self.count + count
+        _, committed_at, before = self._commit
+        self._completed += count
+        delay = now - last.sent_at + _RESOLUTION
+        to_apply = min(now - committed_at + _RESOLUTION, delay)
+        to_commit = delay - to_apply + _RESOLUTION
+        self._delay = now - last.since
+
+        target = self._apply_latency.target(to_apply, queue, self.count_max <= 2 * _COUNT_MIN)
+        rate = (self._completed - before) / to_apply
+        ceiling = max(OUTSTANDING_MAX, _GROWTH * in_flight)
+        self.count_max = min(rate * (target + to_commit) + 1, ceiling)
+
+        target = self._commit_latency.target(to_commit, queue, last.load <= 2 * _SIZE_MIN)
+        fitting = last.load * min(target / to_commit, _GROWTH)
+        if to_commit > target:
+            self.size_max = max(_SIZE_MIN, min(self.size_max, fitting))
+        elif fitting > self.size_max:
+            self.size_max = fitting
+        elif self.size_max < _SIZE_FIRST and not (queue.length or queue.is_overloaded):
+            self.size_max = _SIZE_FIRST
+        queue.on_progress(count, (self._completed - last.before) / delay, delay, now)
+
+    def apply_delay(self, now: float) -> float:
+        """Return how long the oldest committed entry has waited for the application."""
+        return now - self._commits[0][1] if self._commits else 0.0
+
+    def command_delay(self, now: float) -> float:
+        """Return the time from request to result of the last command, if that is recent."""
+        return self._delay if self.queue.is_moving(now) else 0.0
+
+
+class ReadWindow:
+    """Limits the reads that are queued at the application, so that commands get half of its time.
+
+    Attributes:
+        size: The number of reads.
+        budget: The seconds that they should take together.
+    """
+
+    def __init__(self, queue: WaitQueue[Any]) -> None:
+        self._queue = queue
+        self.size = OUTSTANDING_MAX
+        self.budget = self._budget_min = queue.timeout / 200
+        self._count = self._seconds = 0.0
+
+    def on_completed(self, count: int, seconds: float, delay: float, now: float) -> None:
+        """Record that `count` reads ran for `seconds`, and ended `delay` after their admission."""
+        decay = 0.95**count * self._budget_min / (self._budget_min + seconds)
+        self._count = decay * self._count + count
+        self._seconds = decay * self._seconds + seconds + _RESOLUTION
+        rate, queue = self._count / self._seconds, self._queue
+        self.budget = max(self._budget_min, min(delay / 2, queue.target))
+        self.size = int(rate * self.budget) + _COUNT_MIN
+        queue.on_progress(count, min(rate, self.size / (delay + _RESOLUTION)), delay, now)

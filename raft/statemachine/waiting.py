@@ -1,0 +1,175 @@
+"""The queue in which requests wait for admission, and its policy under overload.
+
+The queue is FIFO, so that a burst completes if it can. Two things change that:
+
+* While many callers give up, requests that would probably finish too late yield to the others.
+* Once the queue is too long to drain within the request timeout, and keeps growing, it sheds load:
+  it stays short, and refuses its oldest requests. Shedding pauses now and then, because a fixed
+  number of callers that retry looks like a flood until they are allowed to wait.
+
+Source: Maurer, "Fail at Scale" (controlled delay and adaptive LIFO).
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from math import inf
+from typing import Final, Generic, Protocol, TypeVar
+
+#: Callers are impatient once this many have given up. As many results make up for one of them.
+_LOSSES: Final = 8
+#: Requests that one arrival may displace. A trickle therefore does not empty the queue.
+_SHED_MAX: Final = 8
+
+# Durations, as fractions of the request timeout.
+_TARGET: Final = 0.4
+_TARGET_SHEDDING: Final = 0.05
+_PATIENCE_MIN: Final = 0.025
+_WAIT_SHEDDING: Final = 0.025
+_WAIT_MIN: Final = 0.002  # Callers that retry at once must not spin.
+_SHED_ABOVE: Final = 1.1
+_SHED_FOR: Final = 1.0
+_RESUME_ABOVE: Final = 0.6
+_CALM: Final = 0.2
+
+
+class Waiter(Protocol):
+    since: float
+
+
+_W = TypeVar("_W", bound=Waiter)
+
+
+class WaitQueue(Generic[_W]):
+    """Requests that can still be refused.
+
+    Attributes:
+        timeout: `Settings.request_timeout`.
+        length: The number of requests.
+        target: Seconds of work that may be admitted at a time.
+        is_overloaded: Whether load is being shed, or callers are impatient.
+    """
+
+    def __init__(self, timeout: float) -> None:
+        self.timeout = timeout
+        self.length = 0
+        self.target = _TARGET * timeout
+        self.is_overloaded = False
+        self._timely: OrderedDict[_W, None] = OrderedDict()
+        self._late: OrderedDict[_W, None] = OrderedDict()
+        self._rate = self._delay = self._losses = 0.0
+        self._patience = inf
+        self._progress_at = self._impatient_until = self._shed_at = -inf
+        self._shed_until: float | None = None  # in the past during a pause
+        # When the queue was found too long, and the predicted wait at that time.
+        self._suspicion: tuple[float, float] | None = None
+
+    def __contains__(self, request: _W) -> bool:
+        return request in self._timely or request in self._late
+
+    def add(self, request: _W) -> None:
+        if self.is_overloaded and not self.length:
+            self._retarget(request.since)  # An old overload must not affect this burst.
+        self._timely[request] = None
+        self.length += 1
+
+    def put_back(self, request: _W) -> None:
+        self.add(request)
+        self._timely.move_to_end(request, last=False)
+
+    def remove(self, request: _W) -> None:
+        del (self._timely if request in self._timely else self._late)[request]
+        self.length -= 1
+
+    def oldest(self) -> _W:
+        return next(iter(self._late or self._timely))
+
+    def peek(self, now: float) -> _W:
+        """Return the request to admit next. The queue must not be empty."""
+        if not self.is_overloaded:
+            return next(iter(self._timely or self._late))
+        limit = now + self._delay - 0.75 * min(self._patience, self.timeout)
+        while self._timely:
+            if (request := next(iter(self._timely))).since >= limit:
+                return request
+            self._late[request] = self._timely.pop(request)
+        return next(reversed(self._late))
+
+    def pop(self, now: float) -> _W:
+        self.remove(request := self.peek(now))
+        return request
+
+    def clear(self) -> list[_W]:
+        requests = [*self._late, *self._timely]
+        for request in requests:
+            self.remove(request)
+        return requests
+
+    def expire(self, now: float) -> list[_W]:
+        """Remove and return the requests that have waited for the whole timeout."""
+        expired = []
+        while self.length and (request := self.oldest()).since + self.timeout <= now:
+            self.on_loss(request, now)
+            self.remove(request)
+            expired.append(request)
+        return expired
+
+    def shed(self, now: float) -> list[_W]:
+        """Remove and return the requests that an arrival displaces."""
+        refused: list[_W] = []
+        if self._shed_until is None:
+            return refused
+        timeout = self.timeout
+        if now >= self._shed_until:
+            if self.length <= self._rate * _RESUME_ABOVE * timeout:
+                return refused
+            self._shed_until = now + _SHED_FOR * timeout
+        excess = self.length - 1 - int(self._rate * _WAIT_SHEDDING * timeout)
+        for _ in range(min(excess, _SHED_MAX) if self.is_moving(now) else 0):
+            if now - (request := self.oldest()).since < _WAIT_MIN * timeout:
+                break
+            self.remove(request)
+            refused.append(request)
+            self._shed_at = now
+        return refused
+
+    def is_moving(self, now: float) -> bool:
+        """Return whether requests complete, so that a long wait is due to load."""
+        return now - self._progress_at < self.timeout / 2
+
+    def on_loss(self, request: _W, now: float) -> None:
+        """Record that a request was cancelled or has timed out. Call it before `remove`."""
+        self._losses = min(self._losses + 1, 2 * _LOSSES)
+        is_impatient = now < self._impatient_until
+        if self._losses >= _LOSSES or (is_impatient and request in self._late):
+            waited = max(now - request.since, _PATIENCE_MIN * self.timeout)
+            self._patience = min(waited, 1.05 * self._patience) if is_impatient else waited
+            self._impatient_until = now + max(self._patience, _CALM * self.timeout)
+            self._retarget(now)
+
+    def on_progress(self, count: int, rate: float, delay: float, now: float) -> None:
+        """Record `count` results, `delay` seconds after their admission, at `rate` a second."""
+        if self._losses:
+            self._losses = max(0.0, self._losses - count / _LOSSES)
+        self._progress_at, self._rate, self._delay = now, rate, delay
+        if (wait := self.length / rate + delay) <= _SHED_ABOVE * self.timeout:
+            self._suspicion = None
+        elif self._suspicion is None:
+            self._suspicion = now, wait
+        elif now - max(delay, _WAIT_SHEDDING * self.timeout) >= self._suspicion[0]:
+            # These requests were admitted later, so the cause is not a single stall.
+            if wait >= self._suspicion[1]:
+                self._shed_until, self._shed_at = now + _SHED_FOR * self.timeout, now
+                self.is_overloaded = True
+            self._suspicion = now, wait
+        if self.is_overloaded:
+            self._retarget(now)
+
+    def _retarget(self, now: float) -> None:
+        if now - self._shed_at > (2 * _SHED_FOR if self.length else _CALM) * self.timeout:
+            self._shed_until = None
+        if now >= self._impatient_until:
+            self._patience = inf
+        share = _TARGET if self._shed_until is None else _TARGET_SHEDDING
+        self.target = min(share * self.timeout, self._patience / 4)
+        self.is_overloaded = self._shed_until is not None or self._patience != inf

@@ -1,0 +1,159 @@
+"""Runs the reads of a `RaftDriver` in batches, and shares the application's thread with commands.
+
+The reads that begin in one turn of the loop share a quorum check, which starts after all of them.
+When the check has passed, the commands that they must see are queued at the application's thread,
+so any later job may run them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import deque
+from collections.abc import Callable, Iterable
+from functools import partial
+from itertools import chain
+from typing import Any, Final
+
+from raft import ReadRefused
+from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine
+from raft.statemachine.admission import BUSY, ReadWindow
+from raft.statemachine.reasons import Failure
+from raft.statemachine.waiting import WaitQueue
+from shoal.drivers.raft_driver.calls import Call
+from shoal.drivers.raft_driver.workers import Worker
+
+_TIMED_OUT: Final = Failure(
+    FailureCode.TIMEOUT, "the read timed out, because the application is busy"
+)
+_TOO_MANY: Final = Failure(FailureCode.BUSY, "too many queries are pending (Settings.requests_max)")
+
+
+class Read(Call):
+    """A read of the application's state."""
+
+    since = 0.0
+    is_stale = has_begun = False
+
+
+class Reads:
+    """The pending reads of one server.
+
+    Attributes:
+        unchecked: The linearizable reads whose quorum check has not started.
+        pending: The number of reads.
+    """
+
+    def __init__(
+        self,
+        machine: ReplicatedStateMachine,
+        applier: Applier[Any],
+        worker: Worker,
+        reject: Callable[[Read, Failure], None],
+    ) -> None:
+        self._machine, self._applier, self._worker, self._reject = machine, applier, worker, reject
+        self._time = asyncio.get_running_loop().time
+        self.unchecked: list[Read] = []
+        self.pending = self._admitted = 0
+        self._queue: WaitQueue[Read] = WaitQueue(machine.settings.request_timeout)
+        self._window = ReadWindow(self._queue)
+        self._jobs: deque[list[Read]] = deque()
+
+    def add(self, read: Read) -> None:
+        read.since = self._time()
+        if read.is_stale:
+            self.pending += 1
+            self.on_checked([read])
+        elif self.pending < self._machine.settings.requests_max:
+            self.pending += 1
+            self.unchecked.append(read)
+        else:
+            self._reject(read, _TOO_MANY)
+
+    def check(self, now: float) -> None:
+        """Start a quorum check. Its context is the argument of `on_checked` or `fail`."""
+        reads, self.unchecked = self.unchecked, []
+        try:
+            self._machine.query(b"", now, context=reads)
+        except ReadRefused as error:
+            self.fail(reads, Failure(FailureCode.BUSY, str(error)))
+
+    def on_checked(self, reads: list[Read]) -> None:
+        queue, now = self._queue, self._time()
+        if not queue.length and self._admitted + len(reads) <= self._window.size:
+            self._start(reads, now)
+            return
+        for read in reads:
+            queue.add(read)
+            self.fail(queue.shed(now), BUSY)
+        self._admit(now)
+
+    def cancel(self, read: Read) -> None:
+        self._queue.on_loss(read, self._time())
+        if read in self._queue:
+            self._queue.remove(read)
+            self.pending -= 1
+
+    def expire(self) -> None:
+        """Fail the reads that the application has not begun within the request timeout."""
+        queue, now = self._queue, self._time()
+        failure = BUSY if queue.is_moving(now) else _TIMED_OUT
+        self.fail(queue.expire(now), failure)
+        waiting = (read for read in chain(*self._jobs) if not read.has_begun)
+        self._reject_all((read for read in waiting if read.since + queue.timeout <= now), failure)
+
+    def fail(self, reads: list[Read], failure: Failure) -> None:
+        self.pending -= len(reads)
+        self._reject_all(reads, failure)
+
+    def stop(self, failure: Failure) -> None:
+        """Fail the reads that are not in a quorum check."""
+        self.fail([*self.unchecked, *self._queue.clear(), *chain(*self._jobs)], failure)
+        self.unchecked.clear()
+        self._jobs.clear()
+
+    def _reject_all(self, reads: Iterable[Read], failure: Failure) -> None:
+        for read in reads:
+            if not read.done():
+                self._reject(read, failure)
+
+    def _admit(self, now: float) -> None:
+        queue = self._queue
+        count = min(queue.length, self._window.size - self._admitted)
+        if count > 0:
+            self._start([queue.pop(now) for _ in range(count)], now)
+
+    def _start(self, reads: list[Read], now: float) -> None:
+        self._admitted += len(reads)
+        self._jobs.append(reads)
+        self._worker.run(partial(self._run, reads, now), self._on_run)
+
+    def _run(self, reads: list[Read], admitted_at: float) -> tuple[list[object], float, float]:
+        """On the application's thread, run reads until they have used up the budget."""
+        results, is_halted = [], self._applier.halted is not None
+        start = now = time.monotonic()
+        end = start + 2 * self._window.budget
+        for read in reads:
+            read.has_begun = True
+            results.append(None if is_halted and not read.is_stale else read.run())
+            if (now := time.monotonic()) > end:
+                break
+        return results, now - start, admitted_at
+
+    def _on_run(self, outcome: tuple[list[object], float, float]) -> None:
+        if not self._jobs:
+            return  # The server has stopped.
+        results, seconds, admitted_at = outcome
+        reads, now, count = self._jobs.popleft(), self._time(), len(results)
+        self._admitted -= len(reads)
+        self.pending -= count
+        if problem := self._machine.problem:
+            code = FailureCode.DIVERGED if self._applier.halted is None else FailureCode.HALTED
+            self._reject_all((read for read in reads if not read.is_stale), Failure(code, problem))
+        for read, result in zip(reads, results):  # noqa: B905  # fewer if the budget ran out
+            read.finish(result)
+        for read in reversed(reads[count:]):
+            self._queue.put_back(read)
+        if self._admitted or self._queue.length or self._window.size < count * 2:
+            self._window.on_completed(count, seconds, now - admitted_at, now)
+            self._admit(now)
