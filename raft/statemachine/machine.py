@@ -26,7 +26,7 @@ from raft.entries import Entries, LogId
 from raft.errors import Drop, NotLeader, ProposalDropped
 from raft.membership.changes import AddVoter, Change, SingleChange
 from raft.membership.configuration import Configuration
-from raft.messages import AppendEntries, Message, Propose, Refusal
+from raft.messages import AppendEntries, Message, Propose
 from raft.outputs import (
     ConfigurationChanged,
     ElectionFailed,
@@ -66,7 +66,7 @@ from raft.statemachine.outputs import (
 )
 from raft.statemachine.proposals import Proposals
 from raft.statemachine.queries import Queries
-from raft.statemachine.reasons import REMOVED, WITNESS, Failure, refused
+from raft.statemachine.reasons import REMOVED, WITNESS, Failure, refused, shows_removal
 from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
 from raft.statemachine.snapshots import Snapshots
 from raft.statemachine.state import (
@@ -932,7 +932,7 @@ class ReplicatedStateMachine(NoShallowCopy):
                 self._log_tasks.restore(snapshot)
             case ProposalsLost(ids) | ProposalsExpired(ids):
                 self._proposals.on_lost(ids, indeterminate=type(event) is ProposalsExpired)
-            case ElectionFailed() if _shows_removal(event, self.raft.configuration):
+            case ElectionFailed() if shows_removal(event, self.raft.configuration):
                 self._fail_requests(REMOVED)
             case ConfigurationChanged(configuration):
                 was_witness = self._exclusion is WITNESS
@@ -1006,12 +1006,6 @@ class ReplicatedStateMachine(NoShallowCopy):
         for _, configuration in entries.marks:
             if configuration is not None and self._exclusion_in(configuration) is REMOVED:
                 self._fail_requests(REMOVED)
-
-
-def _shows_removal(election: ElectionFailed, configuration: Configuration) -> bool:
-    """A minority of the voters may only have missed this server's addition."""
-    count = sum(refusal is Refusal.NOT_A_MEMBER for _, refusal in election.refusals)
-    return 2 * count >= len(configuration.voters)
 
 
 def _nonces(raft: Raft, rng: Random, now: float) -> Random:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 from typing import Any, Final, NamedTuple
 
+from raft.membership.configuration import Configuration
+from raft.messages import Refusal
+from raft.outputs import ElectionFailed
 from raft.raft import Raft
 from raft.statemachine.outputs import FailureCode, RequestFailed
 
@@ -44,3 +47,9 @@ def explain_timeout(raft: Raft, reason: str, advice: str = "") -> Failure:
     elif (leader := raft._server.leader) and leader.backlog_size > _BACKLOG_LARGE:  # noqa: SLF001
         reason += f", and the leader has yet to commit {leader.backlog_size} bytes"
     return Failure(FailureCode.TIMEOUT, reason)
+
+
+def shows_removal(election: ElectionFailed, configuration: Configuration) -> bool:
+    """A minority of the voters may only have missed this server's addition."""
+    count = sum(refusal is Refusal.NOT_A_MEMBER for _, refusal in election.refusals)
+    return 2 * count >= len(configuration.voters)

@@ -7,9 +7,10 @@
 | runner.py | passes inputs to the state machine, and performs its outputs |
 | workers.py | the threads for the storage and for the application |
 | watches.py | follows `kvstore.Watches` across threads |
+| health.py | whether the server still follows its cluster |
 | status.py | status, problems and metrics |
 | log_messages.py | what the driver logs |
 
-Each object belongs to one thread: the state machine to the event loop, the storage to the disk
-thread, and the application to the application thread.
+The storage runs on the disk thread, and the application on its own. The state machine runs on the
+event loop, which lends it to the disk thread for each update of discovery that may block.
 """

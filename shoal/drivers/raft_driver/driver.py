@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator
-from contextlib import AbstractAsyncContextManager, suppress
+from contextlib import AbstractAsyncContextManager
 from functools import partial
 from logging import ERROR, INFO, WARNING
 from random import Random
@@ -38,6 +38,7 @@ from shoal.drivers.raft_driver.checks import (
     mark_used,
 )
 from shoal.drivers.raft_driver.errors import RequestError
+from shoal.drivers.raft_driver.health import has_leader
 from shoal.drivers.raft_driver.log_messages import ServerLog
 from shoal.drivers.raft_driver.reads import Read
 from shoal.drivers.raft_driver.runner import Runner
@@ -55,7 +56,7 @@ from shoal.metrics.families import render
 if TYPE_CHECKING:
     from kvstore import WatchBatch, WatchSpec
 
-_A = TypeVar("_A", bound=AnyApplication)
+ApplicationT = TypeVar("ApplicationT", bound=AnyApplication)
 _T = TypeVar("_T")
 
 #: Election timeouts after which a server logs why it is not ready.
@@ -63,14 +64,14 @@ _REPORT_AFTER: Final = 10
 _NOT_STARTED: Final = "the server has not started"
 
 
-class RaftDriver(Generic[_A]):
+class RaftDriver(Generic[ApplicationT]):
     """Runs one server of a replicated application on asyncio, over your transport.
 
-    The server runs inside `async with`. Leaving the block hands over the leadership, waits up to an
-    election timeout for the pending requests, fails the rest, and closes the storage. An exception
-    from the application, the storage or a callback stops the server and cancels the block, which
-    then raises that exception. The block raises `TimeoutError` if a call of either keeps it from
-    ending for `Settings.request_timeout`.
+    The server runs inside `async with`, and leaving the block calls `stop`. An exception from the
+    application, the storage, `announce` or `on_event` stops the server and cancels the block, which
+    then raises that exception. If the task is also cancelled from outside, the exception is logged
+    and the cancellation propagates. The block raises `TimeoutError` if a call of the application or
+    the storage keeps it from ending for `Settings.request_timeout`.
 
     The application and the storage each run on a thread of their own. They delay the event loop and
     the heartbeats only while one call holds the GIL, as `pickle.dumps` of a large state does. Call
@@ -96,8 +97,7 @@ class RaftDriver(Generic[_A]):
         name: Unique in the cluster, and the same at every start.
         storage: The durable log, such as a `shoal.disk.LogDirectory`.
         send: Called with a server's name and a message for that server's `receive`. It must not
-            block, and may lose the message. An `OSError` or `asyncio.QueueFull` counts as a
-            loss.
+            block, and may lose the message. An exception is logged, and counts as a loss.
         expect: Turns on `raft.discovery`: the number of servers that form a cluster, or 0 to only
             join one. Pass the servers' announcements to `discover`.
         announce: With `expect`, called with this server's announcement whenever it changes.
@@ -117,7 +117,7 @@ class RaftDriver(Generic[_A]):
 
     def __init__(
         self,
-        application: _A,
+        application: ApplicationT,
         name: str,
         storage: LoadableStorage,
         *,
@@ -155,6 +155,8 @@ class RaftDriver(Generic[_A]):
         self._owner: asyncio.Task[Any] | None = None
         self._supervisor: asyncio.Task[None] | None = None
         self._is_open = self._is_leaving = self._has_cancelled = False
+        self._cancelling = 0  # the owner's count of cancellations when it entered the block
+        self._stopping = asyncio.Lock()
         # The value of `Runner.restores` when the application was last seen to be up to date.
         self._caught_up_at = -1
 
@@ -178,6 +180,7 @@ class RaftDriver(Generic[_A]):
         mark_used(self._application)
         runner.start(machine, applier, discovery)
         self._owner, self._is_open = asyncio.current_task(), True
+        self._cancelling = self._owner.cancelling() if self._owner else 0
         self._supervisor = self._loop.create_task(self._supervise(runner))
         self._log.write(INFO, f"started as {id_!r}, with a log up to {machine.raft.last_index}")
         if self._backup is not None and stored.hard_state.term:
@@ -193,7 +196,7 @@ class RaftDriver(Generic[_A]):
             raise ValueError("the storage belongs to a server with discovery: pass `expect`")
         return self.name, stored
 
-    def _new_applier(self, stored: Stored) -> Applier[_A]:
+    def _new_applier(self, stored: Stored) -> Applier[ApplicationT]:
         files = getattr(self._storage, "snapshots", None) if stored.streaming else None
         check_application(self._application)
         applier = Applier(self._application, files)
@@ -201,7 +204,7 @@ class RaftDriver(Generic[_A]):
         return applier
 
     def _build(
-        self, id_: str, applier: Applier[_A]
+        self, id_: str, applier: Applier[ApplicationT]
     ) -> tuple[ReplicatedStateMachine, Discovery | None]:
         is_listed = self._backup is not None and self._expect is None
         machine = ReplicatedStateMachine(
@@ -229,28 +232,49 @@ class RaftDriver(Generic[_A]):
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """Stop the server. The transport must still be open, for the handover."""
-        runner, owner = self._runner, self._owner
-        assert runner is not None
-        assert self._supervisor is not None
-        self._is_open, self._is_leaving, self._owner = False, True, None
-        self._supervisor.cancel()
-        try:
-            if self._has_cancelled and owner is asyncio.current_task():
-                with suppress(asyncio.CancelledError):
-                    await asyncio.sleep(0)  # The block may have ended before it saw the request.
-                assert owner is not None
-                owner.uncancel()
-            await self._hand_over(runner)
-        finally:
-            runner.stop()
-            if self._hub is not None:
-                self._hub.stop()
-        await runner.close(self._settings.request_timeout)
+        runner, owner, self._owner = self._started(), self._owner, None
+        cancellation = error if isinstance(error, asyncio.CancelledError) else None
+        if self._has_cancelled and owner is not None and owner is asyncio.current_task():
+            try:
+                await asyncio.sleep(0)  # The block may have ended before it saw the request.
+            except asyncio.CancelledError as raised:
+                cancellation = raised
+            if owner.uncancel() <= self._cancelling:
+                cancellation = None  # It was the driver's own.
+        await self.stop()
         if runner.failure is not None:
+            if cancellation is not None:
+                raise cancellation from runner.failure
             if isinstance(error, asyncio.CancelledError) and runner.failure.__context__ is None:
                 runner.failure.__suppress_context__ = True
             raise runner.failure
         self._log.write(INFO, "stopped")
+
+    async def stop(self) -> None:
+        """Stop the server before its block ends, while the transport is still open.
+
+        The server hands over the leadership, and waits up to an election timeout for the pending
+        requests. It then fails the rest and the watches, and closes the storage. Any task may call
+        this method, also repeatedly. If cancelled, it waits only for the storage to close.
+        """
+        await self._entered()
+        runner = self._started()
+        assert self._supervisor is not None
+        self._is_open, self._is_leaving = False, True
+        self._supervisor.cancel()
+        try:
+            async with self._stopping:
+                await self._hand_over(runner)
+        finally:
+            runner.stop()
+            if self._hub is not None:
+                self._hub.stop()
+            await runner.close(self._settings.request_timeout)
+
+    async def _entered(self) -> None:
+        """Wait while another task is entering the block."""
+        while self._runner is not None and not (self._runner.is_stopped or self._supervisor):  # noqa: ASYNC110
+            await asyncio.sleep(0.01)
 
     async def _hand_over(self, runner: Runner) -> None:
         raft, has_led = runner.machine.raft, False
@@ -266,7 +290,7 @@ class RaftDriver(Generic[_A]):
         self._log.write(ERROR, "stopped by an exception", error)
         if self._hub is not None:
             self._hub.stop()
-        if self._owner is not None:
+        if self._owner is not None and not self._is_leaving:
             self._has_cancelled = self._owner.cancel()
 
     def _on_event(self, event: object) -> None:
@@ -274,6 +298,8 @@ class RaftDriver(Generic[_A]):
             assert self._announce is not None
             check_not_coroutine(self._announce(event.text), "announce")
         self._log.event(event, self._loop.time())
+        if self._hub is not None:
+            self._hub.on_event()
         if self._user_on_event is not None:
             check_not_coroutine(self._user_on_event(event), "on_event")
 
@@ -348,10 +374,8 @@ class RaftDriver(Generic[_A]):
         Raises:
             RequestError: The server has stopped, halted or diverged, or is a witness.
         """
+        await self._entered()
         while self.why_not_ready():
-            if self._runner is not None and not (self._runner.is_stopped or self._supervisor):
-                await asyncio.sleep(0.01)  # Another task is entering the block.
-                continue
             runner = self._open()
             raft = runner.machine.raft
             if runner.machine.problem or raft.id in raft.configuration.witnesses:
@@ -381,10 +405,11 @@ class RaftDriver(Generic[_A]):
         if isinstance(result, Exception):
             code = FailureCode.QUERY_RAISED
             runner.failures[code] = runner.failures.get(code, 0) + 1
+            self._log.recurring(code, "the application's query raised", self._loop.time(), result)
             raise RequestError(f"the application's query raised {result!r}", code) from result
         return result
 
-    async def read(self, function: Callable[[_A], _T], *, stale: bool = False) -> _T:
+    async def read(self, function: Callable[[ApplicationT], _T], *, stale: bool = False) -> _T:
         """Return `function(application)`, called on the application's thread between two commands.
 
         The function must not change the state, and must copy any mutable part that it returns. An
@@ -419,8 +444,9 @@ class RaftDriver(Generic[_A]):
         """Follow the changes that this server applies to a `kvstore.Replica`.
 
         Use it as `async with server.watch(spec) as batches`, and then `async for batch in batches`.
-        The iteration ends after a batch that is `final`, and raises `RequestError` if the server
-        stops. An application that contains a replica must offer its attribute `watches`.
+        The iteration ends after a batch that is `final`. It raises `RequestError` if the server
+        stops, halts, diverges or is removed. Batches of the kind "progress" pause while the server
+        has no leader or cannot keep up. The application must have a replica's attribute `watches`.
         """
         runner = self._open()
         if self._hub is None:
@@ -535,7 +561,7 @@ class RaftDriver(Generic[_A]):
             (runner.machine.problem, runner.machine.problem),
             *((True, problem) for problem in own_problems(runner)),
             (raft.id not in members.members, f"this server has not joined a cluster through {how}"),
-            (raft.leader is None, "no leader is known"),
+            (not has_leader(raft, self._loop.time()), "no leader is known"),
             (self._caught_up_at != runner.restores, "the application has not caught up"),
             (is_discovered and raft.id not in members.voters, "this server is not yet a voter"),
         ):

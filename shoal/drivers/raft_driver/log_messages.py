@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from asyncio import QueueFull
 from collections.abc import Iterable
 from logging import ERROR, INFO, WARNING
 from typing import Final
@@ -44,15 +45,19 @@ class ServerLog:
     def event(self, event: object, now: float) -> None:
         key, warning = _recurring(event)
         if warning:
-            self.recurring(key, warning, now)
+            error = event.error if isinstance(event, SendFailed) else None
+            is_expected = isinstance(error, (OSError, QueueFull))
+            self.recurring(key, warning, now, None if is_expected else error)
         elif found := _routine(event) or _fault(event):
             self.write(*found)
 
-    def recurring(self, key: object, warning: str, now: float) -> None:
+    def recurring(
+        self, key: object, warning: str, now: float, error: Exception | None = None
+    ) -> None:
         """Log a warning, unless one with the same key was logged recently."""
         if self._quiet_until.get(key, now) <= now:
             self._quiet_until[key] = now + _REPEAT_INTERVAL
-            self.write(WARNING, warning)
+            self.write(WARNING, warning, error)
 
     def problems(self, current: Iterable[str]) -> None:
         """Log the problems that have appeared or ended since the last call."""
@@ -72,7 +77,7 @@ def _recurring(event: object) -> tuple[object, str]:
             denials = "".join(f"; {id_!r} refused ({why.name.lower()})" for id_, why in refusals)
             return ElectionFailed, f"found no quorum for term {term}{denials}"
         case SendFailed():
-            return SendFailed, f"could not send to {event.to!r}: {event.error!r}"
+            return type(event.error), f"could not send to {event.to!r}: {event.error!r}"
         case _:
             return None, ""
 

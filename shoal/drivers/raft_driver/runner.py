@@ -12,6 +12,8 @@ from typing import Any, Final, TypeVar
 
 from raft import (
     ConfigurationChanged,
+    ElectionFailed,
+    LeaderChanged,
     Persist,
     ProposalDropped,
     RaftError,
@@ -32,7 +34,7 @@ from raft.statemachine import (
     TakeSnapshot,
     Task,
 )
-from raft.statemachine.reasons import Failure
+from raft.statemachine.reasons import Failure, shows_removal
 from shoal.drivers.raft_driver.calls import Call
 from shoal.drivers.raft_driver.checks import check_not_coroutine
 from shoal.drivers.raft_driver.errors import RequestError, refusal
@@ -92,7 +94,7 @@ class Runner:
         self._unwritten: list[Persist] = []
         self._is_writing = self._is_woken = False
         self._timer: asyncio.TimerHandle | None = None
-        self._armed_for = self._discovery_due = inf
+        self._armed_for = self._discovery_due = self._close_by = inf
         self._announcements: tuple[list[Any], list[Any]] = [], []
         # The inputs that wait while the state machine is on the disk thread.
         self._deferred: list[Callable[[], object]] | None = None
@@ -103,6 +105,8 @@ class Runner:
         self.machine, self.applier, self.discovery = machine, applier, discovery
         self.reads = Reads(machine, applier, self.worker, self._fail_read)
         self._discovery_due = inf if discovery is None else -inf
+        own, members = machine.raft.id, machine.raft.configuration
+        self.is_removed = own in members.removed and own not in members.members
         self.is_running = True
         self.wake()
 
@@ -260,10 +264,10 @@ class Runner:
             self._timer, self._armed_for = self._loop.call_at(max(due, 0.0), self._on_timer), due
 
     def _transmit(self, output: SendMessage) -> None:
-        to = self.name_of(output.to)
+        to, data = self.name_of(output.to), encode(output.message)
         try:
-            result = self._send(to, encode(output.message))
-        except (OSError, asyncio.QueueFull) as error:
+            result = self._send(to, data)
+        except Exception as error:  # noqa: BLE001  # A mistyped name would stop every leader.
             self._on_event(SendFailed(to, error))
         else:
             if result is not None:
@@ -310,11 +314,18 @@ class Runner:
         elif type(output) is SnapshotChunkRequested:
             self.disk.run(partial(self._read_chunk, output), self._on_chunk)
         else:
-            if type(output) is ConfigurationChanged:
-                own = self.machine.raft.id
-                was_member = self.is_removed or own in output.previous.members
-                self.is_removed = was_member and own not in output.configuration.members
+            self._track_removal(output)
             self._on_event(output)
+
+    def _track_removal(self, event: object) -> None:
+        own, members = self.machine.raft.id, self.machine.raft.configuration
+        if type(event) is ConfigurationChanged:
+            was_member = self.is_removed or own in event.previous.members
+            self.is_removed = was_member and own not in event.configuration.members
+        elif type(event) is ElectionFailed and shows_removal(event, members):
+            self.is_removed = True  # It was down or cut off at the time.
+        elif type(event) is LeaderChanged and event.leader and own in members.members:
+            self.is_removed = False
 
     def _write(self, batch: list[Persist]) -> int:
         start = time.monotonic()
@@ -410,9 +421,8 @@ class Runner:
         """Stop because of an exception, and report it."""
         if self.failure is None:
             self.failure = error
-            if not self.is_stopped:
-                self.stop()
-                self._on_failure(error)
+            self.stop()
+            self._on_failure(error)
 
     def stop(self) -> None:
         """Fail the pending requests. The threads finish their jobs, and close the storage."""
@@ -441,9 +451,17 @@ class Runner:
         self.mailbox.post(self._closed.set_result, error)
 
     async def close(self, timeout: float) -> None:
-        """Stop, and wait until the storage is closed. A failure is recorded, not raised."""
+        """Stop, and wait until the storage is closed. A failure is reported, not raised.
+
+        A cancellation is raised afterwards, so that the caller can open the storage again.
+        """
         self.stop()
-        await asyncio.wait([self._closed], timeout=timeout)
+        self._close_by, cancellation = min(self._close_by, self._loop.time() + timeout), None
+        while not self._closed.done() and (left := self._close_by - self._loop.time()) > 0:
+            try:
+                await asyncio.wait([self._closed], timeout=left)
+            except asyncio.CancelledError as raised:
+                cancellation = raised
         if self._closed.done():
             error = self._closed.result()
         else:
@@ -452,7 +470,10 @@ class Runner:
                 f"a call of the {what} has not returned within {timeout:g} s, so the storage is"
                 " still open: end the process"
             )
-        self.failure = self.failure or error
+        if error is not None:
+            self.fail(error)
+        if cancellation is not None:
+            raise cancellation
 
 
 class SendFailed:

@@ -797,7 +797,7 @@ async def test_a_discovered_server_does_not_restart_without_discovery(cluster):
 
 
 @virtual
-async def test_send_may_raise_only_an_os_error(cluster, caplog):
+async def test_send_may_raise_but_not_return_a_coroutine(cluster, caplog):
     def refuse(to, data):
         raise ConnectionRefusedError
 
