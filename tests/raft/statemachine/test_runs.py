@@ -109,7 +109,7 @@ def apply(applier, payloads, package=raft, first=None):
 def test_random_splits_match_the_release(application, log_seed):
     rng, release = (
         Random(log_seed),
-        released("raft", "statemachine", "sessions", release="3bceaced"),
+        released("raft", "statemachine", "sessions", release="0.7.0"),
     )
     log = random_log(rng, has_time=issubclass(application, Timed))
     limits = {"sessions_max": 3, "outstanding_max": 30, "retained_bytes_max": 300 << log_seed % 4}
