@@ -11,6 +11,7 @@ from tests.nemesis.cluster import KINDS
 from tests.nemesis.faults import FAULTS, PLANTED
 from tests.nemesis.hosts import missing
 from tests.nemesis.judge import judge
+from tests.nemesis.load import PHASES
 from tests.nemesis.run import LASTING, run, too_slow
 
 
@@ -19,14 +20,16 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.nemesis", description=__doc__)
     add = parser.add_argument
     add("--kind", choices=KINDS, default="node", help="of cluster (default: %(default)s)")
-    add("--faults", default=",".join(FAULTS), help="or no_fsync (default: %(default)s)")
+    names = f"{', '.join(FAULTS)}; for the service, {', '.join(PHASES)}"
+    add("--faults", help=f"or {', '.join(PLANTED)} (default: {names})")
     add("--minutes", type=float, default=10.0, help="how long (default: %(default)s)")
     add("--lasting", type=float, default=LASTING, help="seconds of a fault (default: %(default)s)")
     add("--seed", type=int, default=1, help="of the first round (default: %(default)s)")
     options = parser.parse_args()
-    faults = options.faults.split(",")
-    if unknown := set(faults) - FAULTS.keys() - PLANTED.keys():
-        parser.error(f"unknown: {', '.join(sorted(unknown))}; there are {', '.join(FAULTS)}")
+    known = [*FAULTS, *(PHASES if options.kind == "service" else ())]
+    faults = options.faults.split(",") if options.faults else known
+    if unknown := set(faults) - set(known) - PLANTED.keys():
+        parser.error(f"unknown: {', '.join(sorted(unknown))}; there are {', '.join(known)}")
     if reason := missing():
         parser.error(reason)
     seed, until = options.seed, time.monotonic() + 60 * options.minutes

@@ -18,6 +18,8 @@ from typing import Any, BinaryIO
 #: Seconds that each sync takes while the file `SLOW` exists beside the journal.
 SLOW_SYNC = 0.05
 SLOW = "slow-disks"
+#: While this file exists, no sync returns.
+STALLED = "stalled-disks"
 #: While this file exists, syncs do nothing: the mistake that a power cut must reveal.
 NO_SYNCS = "no-syncs"
 #: While a file with this suffix and the journal's stem exists, writes stop half way with ENOSPC.
@@ -58,6 +60,8 @@ def _noted(sync: Any, guard: threading.Lock, file: BinaryIO) -> Any:
         with guard:  # what is written while it syncs may be lost
             pickle.dump(("begin", path), file)
         if Path(file.name).with_name(SLOW).exists():
+            time.sleep(SLOW_SYNC)
+        while Path(file.name).with_name(STALLED).exists():
             time.sleep(SLOW_SYNC)
         sync(number)
         with guard:

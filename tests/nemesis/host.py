@@ -15,7 +15,7 @@ from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from random import Random
 
-from tests.nemesis import disk
+from tests.nemesis import disk, load
 from tests.nemesis.history import Notes
 from tests.nemesis.stores import Store
 
@@ -41,6 +41,7 @@ def main() -> None:
 
         sys.exit(run(command))
     if options.kind == "example":
+        load.limit_capacity(options.folder)
         sys.argv[1:] = command
         runpy.run_module("examples.service.server", run_name="__main__")
         return

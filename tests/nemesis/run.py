@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+import subprocess
+import sys
 import tempfile
 import time
 from collections.abc import Sequence
@@ -17,6 +20,7 @@ from tests.nemesis.cluster import KINDS, Cluster
 from tests.nemesis.faults import FAULTS, PLANTED
 from tests.nemesis.history import History, read_notes
 from tests.nemesis.judge import gather
+from tests.nemesis.load import PHASES, Outcome
 
 #: Seconds after which a cluster that can't be written has failed.
 TIMEOUT = 90.0
@@ -36,6 +40,7 @@ class Row:
         gap: The longest time without an acknowledged write, from injection until recovery.
         first: Seconds from healing until a write that started afterwards was acknowledged.
         ended: The hosts on which a process exited without being killed.
+        load: The goodput and the recovery, if the fault has an open-loop load.
     """
 
     fault: str
@@ -43,6 +48,7 @@ class Row:
     gap: float
     first: float
     ended: Sequence[str]
+    load: Outcome | None = None
 
     def __str__(self) -> str:
         ended = f"; ended by themselves: {', '.join(self.ended)}" if self.ended else ""
@@ -69,11 +75,23 @@ def wait_for_write(cluster: Cluster, since: float) -> float:
     raise NeverWritten(f"no write within {TIMEOUT:.0f} s; see {cluster.folder}")
 
 
+def offer_load(cluster: Cluster, name: str, rng: Random) -> Outcome:
+    """Run one of the `PHASES` from a client's host, and measure it."""
+    line = [*cluster.hosts.inside(cluster.clients[0]), sys.executable, "-m", "tests.nemesis.load"]
+    line += [str(cluster.folder), name, str(rng.getrandbits(32))]
+    line += [f"https://{cluster.hosts.address[each]}:7002" for each in cluster.servers]
+    cluster.settle()
+    return Outcome.of(PHASES[name], json.loads(subprocess.check_output(line, timeout=2 * TIMEOUT)))
+
+
 def suffer(cluster: Cluster, name: str, rng: Random, lasting: float) -> Row:
-    """Inject one fault for `lasting` seconds, and return its effects."""
+    """Inject one fault and return its effects. A load has its own duration."""
     begin = time.monotonic()
-    with (FAULTS | PLANTED)[name](cluster, rng) as done:
-        time.sleep(lasting)
+    if load := offer_load(cluster, name, rng) if name in PHASES else None:
+        done = str(load)
+    else:
+        with (FAULTS | PLANTED)[name](cluster, rng) as done:
+            time.sleep(lasting)
     end = time.monotonic()
     first = wait_for_write(cluster, end)
     time.sleep(PEACE)
@@ -81,17 +99,17 @@ def suffer(cluster: Cluster, name: str, rng: Random, lasting: float) -> Row:
     cluster.settle()
     times = [begin, *sorted(at for _, at in writes(cluster.folder) if at > begin)]
     gap = max(later - earlier for earlier, later in pairwise(times))
-    return Row(name, done, gap, first - end, ended)
+    return Row(name, done, gap, first - end, ended, load)
 
 
 def too_slow(rows: Sequence[Row], kind: str) -> list[str]:
-    """Return a description of each fault that stopped the writes for longer than `kind` allows."""
+    """Return a description of each fault after or during which the cluster served too little."""
     limits = KINDS[kind]
     return [
         f"too long without writes: {row}"
         for row in rows
         if row.gap > limits.gaps_max.get(row.fault, inf) or row.first > limits.recovery_max
-    ]
+    ] + [f"{each}: {row}" for row in rows if row.load for each in row.load.violations()]
 
 
 def run(
