@@ -11,6 +11,7 @@ nav:
   - The toolkit:
       - tutorial/toolkit.md
       - how-to/asyncio-service.md
+      - how-to/web-server.md
       - how-to/simulators.md
       - examples/index.md
   - Concepts:

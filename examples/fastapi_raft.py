@@ -1,0 +1,148 @@
+"""A replicated FastAPI service, with Raft on its own WebSocket endpoint and a list of servers.
+
+    SECRET=... python fastapi_raft.py NAME DIRECTORY NAME=HOST:PORT...
+
+The servers authenticate each other with `SECRET`, in plain text: use a private network. `EXPECT`
+is the size of a new cluster (default: 3), or 0 for a server that joins later.
+"""
+
+import asyncio
+import logging
+import os
+import sys
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from hmac import compare_digest
+from typing import Any
+
+import uvicorn
+import websockets
+from fastapi import FastAPI, Request, Response, WebSocket
+from fastapi.responses import StreamingResponse
+
+import kvstore as kv
+from shoal.disk import LogDirectory
+from shoal.drivers import RaftDriver, RequestError
+from shoal.metrics import CONTENT_TYPE
+
+DIAL: dict[str, Any] = {"compression": None, "proxy": None, "close_timeout": 0.1}
+DIAL |= {"open_timeout": 2, "ping_interval": 1, "ping_timeout": 3}  # to notice a dead host
+
+
+class Peers:
+    """Carries Raft's messages as binary frames, and discovery's announcements as text frames."""
+
+    server: RaftDriver[Any]
+
+    def __init__(self, addresses: dict[str, str], secret: str) -> None:
+        self.addresses, self.secret, self.own = addresses, secret, ""
+        self.queues = {name: asyncio.Queue[bytes | str](1024) for name in addresses}
+        self.heard: dict[WebSocket, str] = {}
+
+    def send(self, name: str, data: bytes) -> None:
+        self.queues[name].put_nowait(data)
+
+    def announce(self, text: str) -> None:
+        self.own = text
+
+    async def run(self) -> None:
+        """Connect to each peer, and keep exchanging announcements."""
+        async with asyncio.TaskGroup() as tasks:
+            for name in self.addresses:
+                tasks.create_task(self.dial(name))
+            while True:
+                self.server.discover(self.heard.values())
+                for queue in self.queues.values():
+                    with suppress(asyncio.QueueFull):
+                        queue.put_nowait(self.own)
+                await asyncio.sleep(0.2)
+
+    async def dial(self, name: str) -> None:
+        url, headers = f"ws://{self.addresses[name]}/raft", {"Authorization": self.secret}
+        while True:
+            with suppress(OSError, websockets.WebSocketException):
+                async with websockets.connect(url, additional_headers=headers, **DIAL) as socket:
+                    while True:
+                        await socket.send(await self.queues[name].get())
+            self.queues[name] = asyncio.Queue(1024)  # The queued messages are out of date.
+            await asyncio.sleep(0.2)
+
+    async def accept(self, socket: WebSocket) -> None:
+        secret = socket.headers.get("Authorization", "")
+        if not compare_digest(secret.encode(), self.secret.encode()):
+            await socket.close()
+            return
+        await socket.accept()
+        while (frame := await socket.receive())["type"] == "websocket.receive":
+            if frame.get("bytes"):
+                self.server.receive(frame["bytes"])
+            else:
+                self.heard[socket] = frame["text"]
+        self.heard.pop(socket, None)
+
+
+def make_app(server: RaftDriver[kv.Replica]) -> FastAPI:
+    """Return the HTTP API. Its endpoints are `async`, so they run on the driver's thread."""
+    app = FastAPI()
+
+    @app.exception_handler(RequestError)
+    async def failed(_: Request, error: RequestError) -> Response:
+        return Response(str(error), 504 if error.indeterminate else 503)  # Retry only a 503.
+
+    @app.get("/ready")
+    async def ready() -> Response:
+        return Response(reason := server.why_not_ready(), 503 if reason else 200)
+
+    @app.get("/metrics")
+    async def metrics() -> Response:
+        return Response(server.metrics(), media_type=CONTENT_TYPE)
+
+    @app.post("/visits")
+    async def visit() -> int:
+        result: Any = kv.decode_result(await server.submit(kv.encode_command(kv.Increment("n"))))
+        return int(result.entry.value)
+
+    @app.get("/visits")
+    async def follow() -> Response:
+        return StreamingResponse(counts(server))
+
+    return app
+
+
+async def counts(server: RaftDriver[kv.Replica]) -> AsyncIterator[bytes]:
+    """Yield a line for each new count, and an empty line while nothing changes."""
+    with suppress(RequestError):  # The client reconnects to another server.
+        async with server.watch(kv.WatchSpec(key="n", progress_interval=1)) as batches:
+            async for batch in batches:
+                yield b"\n".join(each.entry.value for each in batch.events if each.entry) + b"\n"
+
+
+async def main(name: str, directory: str, *servers: str) -> None:
+    """Serve until a signal arrives, or the server fails."""
+    addresses = dict(each.split("=") for each in servers)
+    host, _, port = addresses.pop(name).rpartition(":")
+    if not (secret := os.environ.get("SECRET")):
+        sys.exit("set SECRET to the same value on all servers")
+    peers, log = Peers(addresses, secret), LogDirectory(directory)
+    expect = int(os.environ.get("EXPECT", "3"))
+    server = peers.server = RaftDriver(
+        kv.Replica(), name, log, send=peers.send, announce=peers.announce, expect=expect
+    )
+    app = make_app(server)
+    app.add_api_websocket_route("/raft", peers.accept)
+    config = uvicorn.Config(app, host, int(port), ws_ping_interval=1, ws_ping_timeout=3)
+
+    class WebServer(uvicorn.Server):
+        async def shutdown(self, sockets: Any = None) -> None:
+            await server.stop()  # while the sockets are open
+            await super().shutdown(sockets)
+
+    async with asyncio.TaskGroup() as tasks, server:
+        transport = tasks.create_task(peers.run())
+        await WebServer(config).serve()
+        transport.cancel()
+
+
+if __name__ == "__main__":
+    logging.basicConfig(level=logging.INFO)
+    asyncio.run(main(*sys.argv[1:]))
