@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from shoal.coordination import txn
     from shoal.coordination.barrier import Barrier
     from shoal.coordination.coordinator import Coordinator
+    from shoal.coordination.driver_coordinator import DriverCoordinator
     from shoal.coordination.election import Election, Leader
     from shoal.coordination.errors import (
         Conflict,
@@ -111,6 +112,7 @@ _HOMES = {
     "Election": "shoal.coordination.election",
     "Leader": "shoal.coordination.election",
     "Coordinator": "shoal.coordination.coordinator",
+    "DriverCoordinator": "shoal.coordination.driver_coordinator",
     "DeadJob": "shoal.coordination.queue",
     "RetryPolicy": "shoal.coordination.retry",
     "Job": "shoal.coordination.queue",
@@ -143,6 +145,7 @@ __all__ = [
     "Conflict",
     "Coordinator",
     "DeadJob",
+    "DriverCoordinator",
     "Election",
     "Event",
     "EventsLost",

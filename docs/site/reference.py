@@ -139,7 +139,7 @@ RUNTIME = {
         "Member States Ring Peer",
         ("shoal.member", "shoal.serf", "serfevents", "types"),
     ),
-    "connect": ("connect", "connect Client Coordinator", ("shoal.remote",)),
+    "connect": ("connect", "connect Client DriverCoordinator Coordinator", ("shoal.remote",)),
     "recipes": ("Recipes", "Lock Hold Semaphore Election Queue Job View", ("shoal.coordination",)),
     "objects": ("Replicated objects", "Replicated writes reads", ("shoal.node.objects",)),
     "errors": ("Errors", "ShoalError", ()),
@@ -156,6 +156,7 @@ SHADOWED = {
 #: The runtime's classes that programs construct, apart from records and exceptions. Shoal creates
 #: the instances of all others, so the reference omits their constructors.
 CONSTRUCTED = (
+    "DriverCoordinator",
     *("Node", "Member", "SerfAgent", "RaftDriver", "Driver", "Directory", "LogDirectory"),
     *("Distribution", "Recorder", "SerfSnapshot"),
 )

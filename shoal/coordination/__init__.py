@@ -6,6 +6,8 @@
 | `kv` | the public methods for keys and watches |
 | `api` | the public methods that create locks and the other recipes |
 | `coordinator` | the exported base class of nodes and remote clients |
+| `kvstore_backend` | the part of a backend that `Node` and `DriverCoordinator` share |
+| `driver_coordinator`, `driver_backend` | `DriverCoordinator`, and its backend on a `RaftDriver` |
 | `lease` | sessions, their renewal, and the removal of their keys |
 | `claim` | the wait queue that locks, semaphores and elections use |
 | `key_lock` | the lock algorithm: a place in the wait queue, and a locked key |

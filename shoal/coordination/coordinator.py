@@ -10,9 +10,9 @@ from shoal.coordination.api import CoordinationAPI
 
 
 class Coordinator(CoordinationAPI):
-    """The base class of `Node` and `Client`, with their keys, watches, locks and other recipes.
+    """The keys, watches, locks and other recipes of `Node`, `Client` and `DriverCoordinator`.
 
-    Use it to annotate code that works with both:
+    Use it to annotate code that works with any of them:
 
         async def send_reports(store: shoal.Coordinator) -> None:
             async with store.lock("reports"):

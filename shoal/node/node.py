@@ -7,16 +7,16 @@ import ssl
 from collections.abc import Coroutine, Mapping
 from contextlib import suppress
 from os import PathLike
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import memberlist
 import raft
 import serfevents
-from kvstore.commands import Count
 from kvstore.results import CountOk
 from shoal.coordination.barrier import BARRIERS, sweep_barriers
 from shoal.coordination.coordinator import Coordinator
 from shoal.coordination.key_lock import sweep_lock_keys
+from shoal.coordination.kvstore_backend import RECIPE_KEYS, SWEEP_INTERVAL
 from shoal.engine import backend
 from shoal.engine.calls import Pending
 from shoal.engine.mailbox import Mailbox, own_mailbox
@@ -48,11 +48,6 @@ if TYPE_CHECKING:
     from shoal.node.objects.handle import Replicated
 
 __all__ = ["Node"]
-
-#: Seconds between the leader's checks for lock and barrier keys that dead clients have left behind.
-SWEEP_INTERVAL: Final = 2.0
-
-_RECIPE_KEYS: Final = Count("\0shoal/")
 
 _T = TypeVar("_T")
 
@@ -368,7 +363,7 @@ class _NodeStore(ShoalBackend):
                 swept = None
                 continue
             await until_readable(store.replica)
-            found = store.replica.store.query(_RECIPE_KEYS)
+            found = store.replica.store.query(RECIPE_KEYS)
             index = found.index if isinstance(found, CountOk) else None
             if index is None or index != swept:
                 with suppress(ShoalError):

@@ -5,10 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from hashlib import sha256
 from typing import TYPE_CHECKING, Final, TypeVar
-from urllib.parse import quote
-from uuid import uuid4
 
 from kvstore.change import Event
 from kvstore.codec.codec import encode_command
@@ -16,7 +13,6 @@ from kvstore.commands import (
     ClaimFirst,
     Command,
     Count,
-    Create,
     DeleteRange,
     Get,
     Invalidate,
@@ -24,15 +20,15 @@ from kvstore.commands import (
     Operation,
     Range,
     SessionClose,
-    SessionOpen,
     SessionRenew,
     Tick,
     Txn,
 )
 from kvstore.refusals import Unsupported
-from kvstore.results import CountOk, PutOk, RenewOk, Result, SessionOk
-from shoal.coordination.backend import Backend, Position, expect, now_ms
+from kvstore.results import CountOk, Result
+from shoal.coordination.backend import Position, expect
 from shoal.coordination.errors import NoAnswer, ResponseTooLarge, WatchLost
+from shoal.coordination.kvstore_backend import KvstoreBackend
 from shoal.errors import Refused
 from shoal.node.client.client import OversizedResponse, StoreClient
 from shoal.node.wire.batches import Batching
@@ -45,15 +41,6 @@ if TYPE_CHECKING:
     from shoal.node.admin.client import AdminClient
 
 _T = TypeVar("_T")
-
-#: The lock delay, as a fraction of a session's TTL. When a session expires, its locks cannot be
-#: acquired until the lock delay has passed. The delay gives the former holder's in-flight requests
-#: to other systems time to arrive.
-LOCK_DELAY: Final = 0.25
-
-#: Maximum length of the percent-encoded name of a lock, queue or other recipe within an internal
-#: store key. A longer name is replaced by its hash.
-_NAME_MAX: Final = 200
 
 _REPLACED: Final = "the store was replaced by a store with a different history"
 
@@ -73,17 +60,13 @@ def _batching(command: Command) -> Batching:
     return _ANYWHERE
 
 
-class ShoalBackend(Backend):
+class ShoalBackend(KvstoreBackend):
     """Encodes commands, and sends them through a `StoreClient`.
 
     Args:
         name: The client's name.
         client: A function that returns the `StoreClient`, or raises `NotRunning` if there is none.
     """
-
-    has_key_locks = True
-    has_increment = True
-    session_ttl_max = 86_400.0
 
     def __init__(self, name: str, client: Callable[[], StoreClient]) -> None:
         super().__init__(name)
@@ -186,32 +169,10 @@ class ShoalBackend(Backend):
         return events, Position(reached.revision, after.origin or reached.origin)
 
     async def open_session(self, ttl: float, name: str) -> str:
-        """Open a store session with a TTL of `ttl` seconds, and return the session's ID.
-
-        The ID begins with `name`, so that the ID shows which client holds a lock.
-        """
-        life = round(ttl * 1000)
-        session = f"{name}-{uuid4().hex}"
-        command = SessionOpen(session, ttl=life, lock_delay=round(life * LOCK_DELAY), name=name)
-        expect(await self.write(command), SessionOk)
+        """Open a session, which is lost if the client moves to a restored cluster."""
+        session = await super().open_session(ttl, name)
         self._client().on_move = self.sessions.revoke
         return session
-
-    async def renew_session(self, session: str) -> bool:
-        """Restart a session's TTL in the key-value store; return False if the session is gone."""
-        return not expect(await self.write(SessionRenew((session,))), RenewOk).missing
-
-    def line_prefix(self, kind: str, name: str) -> str:
-        """Return the key prefix under which a lock, queue or similar primitive stores its state.
-
-        `kind` is the type of the primitive, and `name` is the name that the application
-        chose. The prefix begins with NUL, so a listing or a watch of the whole store omits these
-        keys.
-        """
-        escaped = quote(name, safe="")
-        if len(escaped) > _NAME_MAX:
-            escaped = f"#{sha256(name.encode()).hexdigest()}"
-        return f"\0shoal/{kind}/{escaped}/"
 
     async def status(self, timeout: float) -> ClusterStatus:
         """Return the cluster's status; see `Node.status`."""
@@ -236,11 +197,6 @@ class ShoalBackend(Backend):
             return await work(AdminClient(self._client()))
 
         return await self.run(run())
-
-    async def append(self, prefix: str, value: bytes) -> str:
-        """Store `value` under a new key: `prefix` followed by the revision of this write."""
-        created = await self.write(Create(prefix, value, now_ms(), sequence="revision"))
-        return expect(created, PutOk).entry.key
 
     async def claim(self, command: ClaimFirst) -> Result:
         """Claim a key with one write, if the store version allows it; see `Backend.claim`."""

@@ -20,6 +20,7 @@ from shoal.coordination import api, barrier, claim, queue, registration, view
 from shoal.member import ring
 from shoal.node.client.store import ShoalBackend
 from shoal.testing.runner.decorator import play
+from tests.support.driver_recipes import coordinator_on_host
 
 pytestmark = pytest.mark.real_time
 
@@ -357,6 +358,14 @@ MISTAKES = {
 @pytest.mark.slow
 @pytest.mark.parametrize("check", MISTAKES)
 def test_a_recipe_is_safe_and_makes_progress(check):
+    shoal.testing.faults(seeds=SEEDS)(check)()
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+@pytest.mark.parametrize("check", [it for it in MISTAKES if it not in (blocking_lock, hash_ring)])
+def test_a_recipe_is_safe_and_makes_progress_on_a_driver(check, monkeypatch):
+    monkeypatch.setitem(globals(), "server", lambda name: coordinator_on_host(name, HOSTS))
     shoal.testing.faults(seeds=SEEDS)(check)()
 
 

@@ -10,7 +10,7 @@ import shoal
 from kvstore.snapshots.snapshot import SnapshotReader
 from kvstore.state.state import State
 from kvstore.watches import cursor
-from shoal.node.node import _RECIPE_KEYS, SWEEP_INTERVAL
+from shoal.coordination.kvstore_backend import RECIPE_KEYS, SWEEP_INTERVAL
 from shoal.node.state import replica, steps
 from shoal.node.state.replicated_store import ReplicatedStore
 from tests.support.simulated_store import URL, with_servers
@@ -112,7 +112,7 @@ def test_no_periodic_task_completes_a_large_deletion(longest, monkeypatch):
     async def story(cluster, nodes):
         leader = next(iter(nodes.values()))
         await leader._backend.write(kvstore.SessionOpen("s", ttl=3_600_000))
-        await fill(leader, f"{_RECIPE_KEYS.prefix}old/", owner="s")
+        await fill(leader, f"{RECIPE_KEYS.prefix}old/", owner="s")
         await leader._backend.write(kvstore.SessionClose("s"))
 
     with_servers(story, timeout=2 * SWEEP_INTERVAL)

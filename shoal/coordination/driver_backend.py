@@ -1,0 +1,237 @@
+"""The backend of `DriverCoordinator`.
+
+A driver belongs to one cluster for its whole life, so no session or `Position` of this backend
+outlives the restore of a backup. The replica loses a watch that resumes from before one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from contextlib import suppress
+from random import SystemRandom
+from typing import Any, Final, TypeVar
+
+from kvstore.change import Event
+from kvstore.codec.codec import decode_result, encode_command
+from kvstore.commands import ClaimFirst, Command, Count, Get, Keys, Operation, Range, SessionRenew
+from kvstore.errors import TooManyWatches
+from kvstore.keys import HIDDEN
+from kvstore.replica import Replica
+from kvstore.results import AnswerTooLarge, CountOk, GetOk, KeysOk, RangeOk, Result
+from kvstore.watches.values import UNRESTRICTED, WatchSpec, check_whole
+from kvstore.watches.wait import selected_by
+from raft.statemachine import Extended, FailureCode
+from shoal.coordination.backend import Position, expect
+from shoal.coordination.barrier import sweep_barriers
+from shoal.coordination.errors import (
+    NoAnswer,
+    OutcomeUnknown,
+    ResponseTooLarge,
+    StoreRefused,
+    WatchLost,
+)
+from shoal.coordination.key_lock import sweep_lock_keys
+from shoal.coordination.kvstore_backend import RECIPE_KEYS, SWEEP_INTERVAL, KvstoreBackend
+from shoal.drivers import RaftDriver, RequestError
+from shoal.engine.latch import Latch
+from shoal.errors import NotRunning, ShoalError
+
+_T = TypeVar("_T")
+
+#: The seconds between two attempts of a request double from the first value to the second.
+_PAUSE_MIN, _PAUSE_MAX = 0.01, 1.0
+
+_STOPPED: Final = "the coordinator has stopped"
+_NOT_SERVING: Final = (
+    FailureCode.STOPPED,
+    FailureCode.REMOVED,
+    FailureCode.HALTED,
+    FailureCode.DIVERGED,
+    FailureCode.WITNESS,
+)
+
+
+class DriverBackend(KvstoreBackend):
+    """Makes the requests of the recipes on a driver's event loop."""
+
+    # A driver can also lose an outcome before the timeout, for example with its Raft session.
+    resolves_writes = False
+
+    def __init__(self, server: RaftDriver[Any], actor: str | None) -> None:
+        super().__init__(server.name)
+        self._server, self._actor = server, actor
+        self._replica = _replica_of(server._application)  # noqa: SLF001
+        self._timeout = server._settings.request_timeout  # noqa: SLF001
+        payload_max = server._config.payload_size_max  # noqa: SLF001
+        self.small_value_max = min(self.small_value_max, payload_max // 2)
+        self._loop: asyncio.AbstractEventLoop | None = None
+        self._stopped = Latch()
+
+    # --- start and end
+
+    def start(self) -> None:
+        if self._loop is not None:
+            raise RuntimeError("a coordinator runs once: create a new one")
+        self._loop = asyncio.get_running_loop()
+        self.spawn(self._sweep())
+
+    async def stop(self) -> None:
+        if self._loop is None or self._stopped.is_set:
+            return
+        self._check_running()
+        self._stopped.set()
+        self.end(_STOPPED)
+        await asyncio.gather(*self._tasks, return_exceptions=True)
+
+    def _check_running(self) -> asyncio.AbstractEventLoop:
+        if self._loop is None:
+            raise NotRunning("the coordinator has not started: use `async with`")
+        if self._stopped.is_set:
+            raise NotRunning(_STOPPED)
+        if self._loop is not asyncio.get_running_loop():
+            raise RuntimeError(
+                "call the coordinator on its driver's event loop, for example with"
+                " `asyncio.run_coroutine_threadsafe`"
+            )
+        return self._loop
+
+    async def run(self, work: Coroutine[Any, Any, _T]) -> _T:
+        if not self._stopped.is_set:  # After the stop, a release must still report its loss.
+            try:
+                self._check_running()
+            except BaseException:
+                work.close()
+                raise
+        return await work
+
+    async def _sweep(self) -> None:
+        """Delete the keys of dead holders. Followers do too: the leader may have no coordinator."""
+        swept = None
+        while True:
+            await asyncio.sleep(SWEEP_INTERVAL)
+            if self._server.why_not_ready():
+                continue
+            with suppress(ShoalError):
+                index = expect(await self.read(RECIPE_KEYS, stale=True), CountOk).index
+                if index != swept:
+                    is_complete = await sweep_lock_keys(self)
+                    await sweep_barriers(self)
+                    swept = index if is_complete else None
+
+    # --- requests
+
+    async def read(
+        self, command: Operation, *, stale: bool = False, actor: str | None = None
+    ) -> Result:
+        return await self.read_as(actor or self._actor, command, stale=stale)
+
+    async def write(self, command: Command, *, actor: str | None = None) -> Result:
+        return await self.write_as(actor or self._actor, command)
+
+    async def claim(self, command: ClaimFirst) -> Result:
+        return await self.write(command)
+
+    async def read_as(self, actor: str | None, command: Operation, *, stale: bool) -> Result:
+        data = encode_command(command, actor=actor)
+
+        def query(_: object) -> bytes:
+            return Replica.query(self._replica, data)
+
+        result = decode_result(await self._retry(lambda: self._server.read(query, stale=stale)))
+        if isinstance(result, AnswerTooLarge):
+            raise StoreRefused("the response is too large: read fewer keys")
+        return result
+
+    async def write_as(self, actor: str | None, command: Command) -> Result:
+        data = encode_command(command, actor=actor)
+        # Renewals are few, and backing off would cost their locks.
+        pause_max = _PAUSE_MIN if type(command) is SessionRenew else _PAUSE_MAX
+        result = decode_result(await self._retry(lambda: self._server.submit(data), pause_max))
+        if isinstance(result, AnswerTooLarge):
+            raise ResponseTooLarge(
+                "the command was applied, but its response is too large: read the keys separately"
+            )
+        return result
+
+    async def _retry(
+        self, request: Callable[[], Awaitable[_T]], pause_max: float = _PAUSE_MAX
+    ) -> _T:
+        """Repeat a request that had no effect, until the request timeout."""
+        now = self._check_running().time
+        deadline, pause = now() + self._timeout, _PAUSE_MIN
+        while True:
+            try:
+                return await request()
+            except RequestError as error:
+                if error.indeterminate:
+                    raise OutcomeUnknown(str(error)) from error
+                if error.code in _NOT_SERVING:
+                    raise NotRunning(error.reason) from error
+                if error.code is FailureCode.TOO_LARGE:
+                    raise StoreRefused(error.reason) from error
+                if now() + pause >= deadline:
+                    raise NoAnswer(error.reason, sent=True) from error
+            await asyncio.sleep(SystemRandom().uniform(pause / 2, pause))
+            pause = min(2 * pause, pause_max)
+            self._check_running()
+
+    # --- watches
+
+    @property
+    def has_current_watches(self) -> bool:
+        return self._server.leader is not None
+
+    async def changes(
+        self, selection: Range, after: Position, timeout: float
+    ) -> tuple[Sequence[Event], Position]:
+        """Without a leader, wait beyond `timeout`: a new watch could find `after` compacted."""
+        assert selection.start is not None
+        try:
+            spec = WatchSpec(
+                start=selection.start,
+                end=selection.end,
+                from_revision=after.revision + 1,
+                may_lag=True,
+                progress_interval=timeout,
+                actor=UNRESTRICTED if selection.start.startswith(HIDDEN) else self._actor,
+            )
+            async with self._stopped.interrupting():
+                return await self._retry(lambda: self._next_changes(spec, after.revision))
+        except (ValueError, TooManyWatches) as error:
+            raise StoreRefused(str(error)) from error
+        raise NotRunning(_STOPPED)
+
+    async def _next_changes(self, spec: WatchSpec, after: int) -> tuple[list[Event], Position]:
+        events: list[Event] = []
+        async with self._server.watch(spec) as batches:
+            while not (batch := await anext(batches)).final:
+                events += batch.events
+                if not (batch.fragment if batch.events else batch.more):
+                    return events, Position(max(after, batch.revision))
+        if batch.kind == "closed":
+            raise StoreRefused(f"the token {self._actor!r} is unknown or has expired")
+        raise WatchLost(f"changes after revision {after} are no longer kept")
+
+    async def wait(self, command: Get | Range | Count | Keys, index: int, timeout: float) -> Result:
+        try:
+            check_whole("index", index, -1)
+            start, end = selected_by(command).bounds
+        except (TypeError, ValueError) as error:
+            raise StoreRefused(str(error)) from error
+        found = await self.read(command)
+        if not isinstance(found, GetOk | RangeOk | CountOk | KeysOk) or found.index > index:
+            return found
+        await self.wait_for_change(Range(start=start, end=end), max(index, found.revision), timeout)
+        return await self.read(command)
+
+
+def _replica_of(application: object) -> Replica:
+    if isinstance(application, Extended):
+        application = application.base
+    if not isinstance(application, Replica):
+        raise TypeError(
+            "the driver's application must be a `kvstore.Replica`, or an `Extended` whose base is"
+            f" one, not {type(application).__name__}"
+        )
+    return application

@@ -1,0 +1,106 @@
+"""`RaftDriver`s with a store, for tests of `DriverCoordinator` in virtual time."""
+
+import asyncio
+from contextlib import AsyncExitStack, asynccontextmanager
+from itertools import cycle
+
+import kvstore as kv
+import shoal
+from examples.service.transport import Transport
+from raft.statemachine import MemoryStorage
+from shoal.disk import LogDirectory
+from shoal.drivers import RaftDriver
+from shoal.testing.runner.decorator import play
+
+NAMES = ("a", "b", "c")
+
+
+@asynccontextmanager
+async def coordinator_on_host(name, hosts):
+    """Run one server with a socket and a log directory, as a simulated host's program."""
+    transport = Transport(("0.0.0.0", 7000), None, None)
+    transport.addresses = {host: (host, 7000) for host in hosts}
+    server = RaftDriver(kv.Replica(), name, LogDirectory(name), send=transport.send, initial=hosts)
+    transport.on_message = server.receive
+    async with transport, server, shoal.DriverCoordinator(server) as store:
+        yield store
+
+
+def run_virtually(main):
+    async def run(cluster):
+        cluster.has_run = True
+        async with asyncio.timeout(600):
+            await main()
+
+    play(run, 1, ("n1",))
+
+
+class Rig(AsyncExitStack):
+    """Three servers on one loop. The `mute` ones send nothing, and the `deaf` receive nothing."""
+
+    def __init__(self, make=kv.Replica, **options):
+        super().__init__()
+        self.make, self.options = make, options
+        self.servers, self.mute, self.deaf = {}, set(), set()
+        self._disks = {name: MemoryStorage() for name in NAMES}
+        self._stacks = {name: AsyncExitStack() for name in NAMES}
+
+    async def __aenter__(self):
+        for name in NAMES:
+            self.push_async_callback(self.stop, name)
+            await self.start(name)
+        for server in self.servers.values():
+            await server.ready()
+        self.leader = self.servers["a"].leader
+        self._followers = cycle(name for name in NAMES if name != self.leader)
+        return self
+
+    async def start(self, name):
+        def send(to, data):
+            if to in self.servers and name not in self.mute and to not in self.deaf:
+                asyncio.get_running_loop().call_later(0.001, self.servers[to].receive, data)
+
+        self.servers[name] = server = RaftDriver(
+            self.make(), name, self._disks[name], send=send, initial=NAMES, **self.options
+        )
+        await self._stacks[name].enter_async_context(server)
+
+    async def stop(self, name):
+        await self._stacks[name].aclose()
+
+    def cut(self, name):
+        self.mute.add(name)
+        self.deaf.add(name)
+
+    def heal(self):
+        self.mute.clear()
+        self.deaf.clear()
+
+    def connect(self, actor=None, **_):
+        """Return a coordinator on the next of the first followers."""
+        return shoal.DriverCoordinator(self.servers[next(self._followers)], actor=actor)
+
+    async def compact(self, store, revision):
+        await store.execute(kv.Compact(revision))
+
+    @asynccontextmanager
+    async def leader_killed(self, _store):
+        self.cut(self.leader)
+        await self.stop(self.leader)
+        yield
+        self.heal()
+        await self.start(self.leader)
+
+    @asynccontextmanager
+    async def endpoint_partitioned(self, store):
+        """A coordinator stays with its server, so the fault ends by itself."""
+        self.cut(store.name)
+        asyncio.get_running_loop().call_later(6, self.heal)
+        yield
+
+    @asynccontextmanager
+    async def endpoint_paused(self, store):
+        """The server's writes are applied, and time out."""
+        self.deaf.add(store.name)
+        asyncio.get_running_loop().call_later(12, self.heal)
+        yield
