@@ -301,6 +301,7 @@ class Raft(NoShallowCopy):
             quiescent=core.quiescent,
             transferee=self._server.transfer.to,
             peers=peer_statuses(core, self._server.leader),
+            last_term=core.log.last_term,
         )
 
     def check_invariants(self) -> None:

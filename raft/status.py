@@ -79,6 +79,8 @@ class Status:
         transferee: The target of a pending leadership transfer that this server started as leader,
             or None.
         peers: The other members, sorted by ID; empty unless the server is the leader.
+        last_term: Term of the last entry. The log with the highest `(last_term, last_index)` is the
+            most up-to-date.
     """
 
     id: str
@@ -98,6 +100,7 @@ class Status:
     quiescent: bool
     transferee: str | None
     peers: tuple[PeerStatus, ...]
+    last_term: int = 0
 
     def keeps_quorum(self, *, without: str, within: float) -> bool:
         """Return whether a majority of the voters would be live after the removal of one server.

@@ -76,6 +76,8 @@ class Applying:
         """
         core = self._core
         assert core.commit < index <= core.log.last_index
+        if core.log.last_mark > core.commit and core.log.has_configuration(core.commit + 1, index):
+            self._durability.configuration_committed()
         core.commit = index
         self.apply()
 

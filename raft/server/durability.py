@@ -57,6 +57,7 @@ class Durability:
         self._truncate_from = 0
         self._snapshot: Snapshot | None = None
         self._snapshot_seq = 0
+        self._configuration_seq = 0
         # The sequence number of the write with the last local snapshot, and that snapshot's size.
         self._compaction = 0, 0
         self._chunks: list[SnapshotChunk] = []
@@ -88,6 +89,11 @@ class Durability:
         """Sequence number of the last `Persist` that was reported as durable."""
         return self._confirmed
 
+    @property
+    def has_stored_configuration(self) -> bool:
+        """Whether a restart would find the last committed configuration committed."""
+        return self._configuration_seq <= self._confirmed
+
     def is_behind(self) -> bool:
         """Return whether a follower must drop new entries because too much data is not yet on disk.
 
@@ -112,6 +118,11 @@ class Durability:
         if not self._queued and len(self._outstanding) < self._core.config.persists_max:
             self._queued = True
             self._core.outputs.append(self._intent)
+
+    def configuration_committed(self) -> None:
+        """Queue a write of the commit index, or a restart would need the previous voters."""
+        self._configuration_seq = self._seq + 1
+        self.changed()
 
     def term_began(self) -> None:
         """Queue a write of a new term, and drop the withheld messages of earlier terms.

@@ -48,6 +48,10 @@ class Elections:
         not_a_member: Called when a campaign fails and a voter has reported that its configuration
             does not contain this server.
         restarted: Whether the server restarted from a stored state with a nonzero term.
+
+    Attributes:
+        peer_commit: The highest commit index in a voter's response. That voter has stored the
+            configurations up to this index as committed.
     """
 
     def __init__(
@@ -69,6 +73,7 @@ class Elections:
         self._not_a_member = not_a_member
         # The first response of each voter: whether it granted the vote, and why not.
         self._votes: dict[str, tuple[bool, Refusal]] = {}
+        self.peer_commit = 0
         config = core.config
         # Before its restart, this server may have responded to a leader's heartbeat. The leader's
         # lease relies on this server not voting for one election timeout after that.
@@ -296,6 +301,17 @@ class Elections:
         own = RequestVoteResponse(core.id, core.id, core.term, granted=True)
         self._durability.send_when_durable(own)
 
+    def exchange_commit(self) -> None:
+        """As a non-voter, send the voters the commit index, and ask for theirs.
+
+        The message is a pre-vote request that claims an empty log, so every voter denies it.
+        """
+        core = self._core
+        for voter in core.configuration.all_voters:
+            core.send(
+                RequestPreVote(voter, core.id, core.term, 0, 0, core.commit, core.commit_term)
+            )
+
     def _claims(self) -> tuple[int, int, int, int, int]:
         """Return the five values that this server sends in vote requests and pre-vote requests.
 
@@ -308,6 +324,7 @@ class Elections:
 
     def on_pre_vote_response(self, message: RequestPreVoteResponse) -> None:
         """Count a pre-vote response, and start the election if this server has won the pre-vote."""
+        self.peer_commit = max(self.peer_commit, message.commit)
         self._learn_commit(message.commit, message.commit_term)
         core = self._core
         if core.role is not PRE_CANDIDATE or message.term != core.term + message.granted:
@@ -317,6 +334,7 @@ class Elections:
 
     def on_vote_response(self, message: RequestVoteResponse) -> None:
         """Count a vote response, and become the leader if this server has won the election."""
+        self.peer_commit = max(self.peer_commit, message.commit)
         self._learn_commit(message.commit, message.commit_term)
         if self._core.role is CANDIDATE and self._wins_by(message):
             self._become_leader()

@@ -7,7 +7,7 @@ A request is sent to the leader, which appends the request to its log. Once that
 the same leader makes the configuration changes. The leader adds a new server as a learner, and
 promotes the learner once the learner has caught up. The requesting server resends the request until
 its own cluster configuration reflects the requested change, or until the request fails or times
-out.
+out. A later request that conflicts with it supersedes it.
 
 The leader removes a voter only after a majority of the remaining voters has responded. Otherwise it
 appends a refusal, from which the requesting server learns the outcome. When an addition times out,
@@ -19,6 +19,7 @@ Source: Raft dissertation 4.2.1.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from contextlib import suppress
 from enum import IntEnum
@@ -45,15 +46,19 @@ from raft.promotion import CatchUp, Readiness
 from raft.raft import Raft
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import FailureCode, Output, RequestCompleted, RequestFailed
-from raft.statemachine.reasons import HOW_TO_JOIN, Failure, explain_timeout, refused
+from raft.statemachine.reasons import HOW_TO_JOIN, REMOVED, Failure, explain_timeout, refused
 from raft.statemachine.settings import STALL_TIMEOUT
 from raft.statemachine.state import MEMBERSHIP
 from raft.status import Status
 
 _NONCE_BYTES = 8
+_RECENT_MAX = 128
 #: Seconds between two progress reports.
 _REPORT_INTERVAL = STALL_TIMEOUT / 10
 _TIMED_OUT = Failure(FailureCode.TIMEOUT, "the membership change timed out")
+#: What `raft.discovery.server_id` appends to a name.
+_ID_SUFFIX = re.compile(r"\.[0-9a-f]{12}$")
+_SUPERSEDED = "a later request for {} has superseded this one"
 _NO_QUORUM = (
     "removing {} would leave no live majority of voters: remove the failed servers first, or pass"
     " force=True"
@@ -138,6 +143,25 @@ class Goal:
             return UpdateMember(server, address=self.address, metadata=self.metadata)
         return None if server in configuration.voters else PromoteLearner(server)
 
+    def includes(self, other: Goal) -> bool:
+        """Return whether pursuing this goal also meets `other`, a goal for the same server."""
+        return (
+            self.is_member == other.is_member
+            and other.address in (None, self.address)
+            and other.metadata in (None, self.metadata)
+            and (self.mode is Mode.FORCE or other.mode in (self.mode, Mode.UNDO))
+        )
+
+    def conflicts_with(self, other: Goal) -> bool:
+        return self.server == other.server and not (self.includes(other) or other.includes(self))
+
+    def refusal_of_name(self, configuration: Configuration) -> str:
+        """Return why a removal is refused, if it gives a member's name instead of its ID."""
+        ids = [id_ for id_ in configuration.members if _ID_SUFFIX.sub("", id_) == self.server]
+        if self.is_member or not ids or self.server in ids:
+            return ""
+        return f"{self.server!r} is a name, not a server ID: pass {' or '.join(map(repr, ids))}"
+
     def refusal_in_groups(self, configuration: Configuration) -> str:
         """Return why a server that `raft.groups.Groups` manages refuses this goal, if it does."""
         members, server = configuration.members, self.server
@@ -164,6 +188,7 @@ class _Request:
             whether the request has succeeded.
         is_new: Whether the server to add was not a member when that entry was first applied.
         is_refused: Whether the leader has refused the removal.
+        is_superseded: Whether a conflicting request was committed after this one.
         own_term: The term in which this server was the leader when the request was made, or 0.
         original: The goal that timed out, if `goal` now undoes it.
         failure: The outcome at the deadline.
@@ -177,6 +202,7 @@ class _Request:
     is_committed: bool = False
     is_new: bool = False
     is_refused: bool = False
+    is_superseded: bool = False
     original: Goal | None = None
     failure: Failure = _TIMED_OUT
 
@@ -230,6 +256,8 @@ class Membership:
         self._timeout = timeout
         self.pending: dict[bytes, _Request] = {}
         self._assignments: dict[str, _Assignment] = {}
+        # The latest requests in the log. None marks a superseded one, whose copies are ignored.
+        self._recent: dict[bytes, Goal | None] = {}
         self.due = inf
 
     def request(self, number: int, goal: Goal, context: Any, now: float) -> None:
@@ -266,7 +294,7 @@ class Membership:
         If this server submitted the request, mark the request as committed. If this server is
         currently the leader and its term is `term`, schedule the requested configuration change.
         """
-        raft, goal = self._raft, Goal.decode(entry)
+        raft, goal = self._raft, self._recent.get(entry, Goal.decode(entry))
         if goal is None:
             return
         if goal.mode >= Mode.REFUSED:
@@ -275,14 +303,27 @@ class Membership:
         is_new = goal.is_member and goal.server not in raft.configuration.members
         if (request := self.pending.get(entry)) is not None and not request.is_committed:
             request.is_committed, request.is_new = True, is_new
+        self._supersede(entry, goal)
         if self._is_leader_of(term):
             known = self._assignments.get(goal.server)
-            if known is None or (known.goal, known.term) != (goal, term):
+            if known is None or known.term != term or not known.goal.includes(goal):
                 deadline = now + self._timeout
                 self._assignments[goal.server] = _Assignment(goal, term, now, deadline, is_new, now)
             else:
                 known.is_rejected = False
             self.due = min(self.due, now + raft.config.heartbeat_interval)
+
+    def _supersede(self, entry: bytes, goal: Goal) -> None:
+        """Record a request, and end the earlier ones that conflict with it."""
+        recent = self._recent
+        for earlier, other in recent.items():
+            if other is not None and other.conflicts_with(goal):
+                recent[earlier] = None
+                if (request := self.pending.get(earlier)) is not None and not request.original:
+                    request.is_superseded, request.is_new = True, False
+        recent[entry] = goal
+        if len(recent) > _RECENT_MAX:
+            del recent[next(iter(recent))]
 
     def _on_report(self, server: str, mode: Mode, now: float) -> None:
         if mode is Mode.PROGRESS:
@@ -315,7 +356,10 @@ class Membership:
             if not self._pursue(assignment, now):
                 del self._assignments[server]
         for entry, request in list(self.pending.items()):
-            if (outcome := self._outcome(request, now)) is None:
+            outcome = self._outcome(request, now)
+            if type(outcome) is RequestCompleted and not self._is_durable(request.goal):
+                outcome = self._await_durability(request, now)
+            if outcome is None:
                 continue
             del self.pending[entry]
             self._outbox.discard(entry)
@@ -332,11 +376,38 @@ class Membership:
 
     def fail_all(self, failure: Failure, now: float) -> None:
         """Fail the pending requests, except those that have already succeeded."""
-        for entry, request in self.pending.items():
+        raft = self._raft
+        for entry, request in list(self.pending.items()):
             self._outbox.discard(entry)
-            failed = failure.of(request.number, request.context, indeterminate=True)
-            self._emit(self._outcome(request, now) or failed)
-        self.pending.clear()
+            outcome = self._outcome(request, now)
+            if type(outcome) is RequestCompleted and not self._is_durable(request.goal):
+                if failure is REMOVED:
+                    continue
+                if raft.id in raft.configuration.members:  # `Groups` discards a removed server.
+                    outcome = None
+            del self.pending[entry]
+            self._emit(outcome or failure.of(request.number, request.context, indeterminate=True))
+
+    def _is_durable(self, goal: Goal) -> bool:
+        """Return whether the voters can elect a leader after a restart, without former voters.
+
+        One voter that has stored the configuration as committed tells the others in an election.
+        """
+        raft, server = self._raft, self._raft._server  # noqa: SLF001
+        voters = raft.configuration.all_voters
+        if raft.id in voters:
+            return server.durability.has_stored_configuration
+        # A majority of an even number of voters is also a majority of the previous voters.
+        is_needed = len(voters) % 2 and goal.mode is not Mode.FORCE
+        return not is_needed or server.elections.peer_commit >= raft.configuration_index
+
+    def _await_durability(self, request: _Request, now: float) -> RequestFailed | None:
+        raft, request.is_new = self._raft, False
+        if now >= request.deadline:
+            return request.failure.of(request.number, request.context, indeterminate=True)
+        if raft.id not in raft.configuration.all_voters:
+            raft._server.elections.exchange_commit()  # noqa: SLF001
+        return None
 
     def _is_leader_of(self, term: int) -> bool:
         return (self._raft.leader, self._raft.term) == (self._raft.id, term)
@@ -353,8 +424,10 @@ class Membership:
             assignment.goal, assignment.is_new = assignment.goal.undone(), False
             assignment.deadline = now + self._timeout
         step = assignment.goal.next_step(raft.configuration)
-        if step is None or now >= assignment.deadline or not self._is_leader_of(assignment.term):
+        if now >= assignment.deadline or not self._is_leader_of(assignment.term):
             return False
+        if step is None:
+            return not self._stays_met(assignment.goal)
         if self._refusal(step):
             return False
         if not self._keeps_quorum(assignment, now):
@@ -366,6 +439,11 @@ class Membership:
             with suppress(RaftError):  # Another change or a leadership transfer is in progress.
                 raft.change([step], now)
         return True
+
+    def _stays_met(self, goal: Goal) -> bool:
+        """Return False if a change for an earlier request is about to undo `goal`."""
+        core = self._raft._core  # noqa: SLF001
+        return goal.next_step(core.configuration_at(core.log.last_index)[1]) is None
 
     def _keeps_quorum(self, assignment: _Assignment, now: float) -> bool:
         """Return False for a removal that too few of the other voters have responded since."""
@@ -417,7 +495,7 @@ class Membership:
             return "" if configuration.is_joint else str(error)
         return ""
 
-    def _outcome(self, request: _Request, now: float) -> RequestCompleted | RequestFailed | None:
+    def _outcome(self, request: _Request, now: float) -> RequestCompleted | RequestFailed | None:  # noqa: PLR0911
         """Return the outcome of a membership change request, or None while it is pending."""
         number, context, configuration = request.number, request.context, self._raft.configuration
         timed_out = request.failure.of(number, context, indeterminate=True)
@@ -426,16 +504,19 @@ class Membership:
             if isinstance(step, PromoteLearner) and (reason := self._unsupported(step.id)):
                 request.deadline, request.failure = now, refused(reason)
                 return request.failure.of(number, context, indeterminate=True)
-            if step is None:
+            if reason := request.goal.refusal_of_name(configuration):
+                return refused(reason).of(number, context)
+            if step is None and self._stays_met(request.goal):
                 # The learner may have been promoted just before the addition was undone.
                 is_undone = request.original and request.original.next_step(configuration)
                 return timed_out if is_undone else RequestCompleted(number, None, context)
             if request.is_refused:
                 # A copy of a forwarded request may still reach a leader that has a live majority.
                 is_open = not self._is_leader_of(request.own_term)
-                failure = refused(_NO_QUORUM.format(step.id))
+                failure = refused(_NO_QUORUM.format(request.goal.server))
                 return failure.of(number, context, indeterminate=is_open)
-            if refusal := self._refusal(step):
+            superseded = _SUPERSEDED.format(request.goal.server) if request.is_superseded else ""
+            if refusal := superseded or (step and self._refusal(step)):
                 # The failure is indeterminate, because a resent entry may still reach a leader
                 # whose configuration allows the step.
                 return refused(refusal).of(number, context, indeterminate=True)
