@@ -9,6 +9,7 @@ from attrs import evolve, frozen
 
 from raft.arguments import check_time, check_type, later_time
 from raft.copying import NoShallowCopy
+from raft.discovery.admission import Admission
 from raft.discovery.autopilot import FORGOTTEN_AFTER, Autopilot
 from raft.discovery.bootstrap import (
     BootstrapState,
@@ -92,6 +93,8 @@ class Discovery(NoShallowCopy):
         self._server, self._expect, self._identity = server, expect, identity
         self._autopilot = Autopilot(server, confirm=self._confirm, may_vote=self._may_vote)
         self._restore = Restore(server, backup)
+        self._admission = Admission(raft)
+        server._raft_inbox.accepts = self._admission.admits  # noqa: SLF001
         self._is_led = False
         self._watchdog = Watchdog(server)
         self._due = self._transfer_at = server.now
@@ -155,10 +158,11 @@ class Discovery(NoShallowCopy):
             self._autopilot.campaign_early(raft.cluster_id, peers, now)
             self._autopilot.reconcile(raft.cluster_id, peers, now)
             self._transfer_if_left(peers, now)
-        of_backup = list(self._restore.problems(self._identity.state, peers, now))
+        causes = list(self._restore.problems(self._identity.state, peers, now))
+        causes += self._admission.problems()
         lasting = self._watchdog.check(self._identity.state, peers, now)
-        # Before there is a cluster, a wrong backup is the reason for the wait.
-        problems += of_backup + lasting if raft.cluster_id else of_backup or lasting
+        # Before there is a cluster, these are the reasons for the wait.
+        problems += causes + lasting if raft.cluster_id else causes or lasting
         problems += find_problems(raft, self._identity.state, peers)
         self._announcements = announcements
         self._due = now + raft.config.election_timeout / _CHECKS_PER_ELECTION_TIMEOUT
@@ -223,6 +227,7 @@ class Discovery(NoShallowCopy):
             if is_bootstrapped(peers):  # The cluster's leader may read only format 1.
                 own = own._replace(backup="")
             peers[raft.id] = own._replace(liveness=liveness)
+            self._admission.observe(state, peers)
             state = self._next_state(state, peers, now)
         state = self._identity.state
         is_due = state.founds and self._restore.is_incomplete
@@ -241,7 +246,8 @@ class Discovery(NoShallowCopy):
             return next_bootstrap_state(
                 state, self._expect, peers, backup=lambda: self._restore.digest(now)
             )
-        return None if is_chosen(state, peers) else join_instead(state, peers)
+        joined = None if is_chosen(state, peers) else join_instead(state, peers)
+        return joined if joined and self._admission.may_join(joined.cluster) else None
 
     def _may_vote(self, learner: str, **_: object) -> bool:
         return self._server.may_promote(learner)

@@ -142,6 +142,7 @@ class Restore:
                 if isinstance(files, SnapshotFiles)
                 else b"".join(chunks)
             )
+            first = backup.with_predecessors(first)
             begin_log(raft._server, first, data, backup.index, backup.commands)  # noqa: SLF001
 
     def _awaits_leader(self, state: BootstrapState, peers: Mapping[str, Peer], now: float) -> bool:

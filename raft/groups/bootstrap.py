@@ -112,6 +112,7 @@ class Bootstrap:
             voters=voters,
             metadata=dict.fromkeys(voters, INITIAL),
             cluster_id=cluster_id,
+            predecessors=self.backup.sources if self.backup else (),
             bootstrap_index=index + len(self.commands) if self.commands else 0,
         )
         entries = [Entry(1, 1, b"", EntryKind.CONFIGURATION, configuration)]

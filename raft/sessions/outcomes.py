@@ -9,6 +9,8 @@ from typing import TypeAlias
 
 import attrs
 
+from raft.sessions.lineage import Lineage
+
 
 @attrs.frozen
 class _OfCommand:
@@ -30,10 +32,12 @@ class SessionRegistered:
     Attributes:
         session: The session's ID.
         expired: The IDs of the sessions that expired to make room for the new session.
+        lineage: Identifies the cluster and its predecessors to a `RemoteClient`.
     """
 
     session: int
     expired: tuple[int, ...]
+    lineage: Lineage = attrs.field(default=(), kw_only=True, eq=False, repr=False)
 
 
 @attrs.frozen
@@ -80,7 +84,12 @@ class SessionExpired(_OfCommand):
     An earlier copy of the command may have been executed. The client must register a new session,
     and must find out by other means, such as a read, whether the command took effect. If the
     request was a `Close`, `serial` is 0.
+
+    Attributes:
+        lineage: As in `SessionRegistered`.
     """
+
+    lineage: Lineage = attrs.field(default=(), kw_only=True, eq=False, repr=False)
 
 
 @attrs.frozen

@@ -21,12 +21,18 @@ from raft.arguments import check_time, check_type
 from raft.copying import NoShallowCopy
 from raft.errors import RaftError
 from raft.sessions.client import ClientSession
+from raft.sessions.lineage import Cluster, Lineage, is_among
 from raft.sessions.replies import Reply, Status, decode_reply
 from raft.sessions.requests import Register, encode_request
 
 _Code: TypeAlias = Literal["timeout", "session_expired", "rejected", "cancelled"]
 
 _REGISTER = encode_request(Register())
+_REPLACED = Reply(
+    Status.DROPPED,
+    reason="its cluster was replaced by a restore: stop the server, and empty its storage",
+)
+_REPLACED_MAX = 64
 #: The delays after consecutive failures, in seconds. A failure and a redirect cost no delay.
 _BACKOFF = (0.0, 0.0, 0.01, 0.02, 0.04, 0.08, 0.16)
 
@@ -79,6 +85,7 @@ class _Command:
     context: Any
     deadline: float
     session: ClientSession | None = None
+    lineage: Lineage = ()  # of the session's cluster
     serial: int = 0
     # The attempts that may have been executed, or may still be.
     unresolved: set[int] = field(factory=set)
@@ -108,6 +115,8 @@ class RemoteClient(NoShallowCopy):
     send, and one `CommandFinished` for each command. A server passes the attempt's data to
     `execute`, and responds with `encode_reply`. The transport may lose, delay and reorder attempts
     and replies, but must not retry by itself. Concurrent commands are executed in any order.
+
+    Once it has used a restored cluster, the client refuses the cluster that the backup came from.
 
     Args:
         servers: All servers' IDs or, with `raft.discovery`, their names. The collection is read for
@@ -139,6 +148,8 @@ class RemoteClient(NoShallowCopy):
         self._number = 0
         self._outputs: deque[Attempt | CommandFinished] = deque()
         self._session: ClientSession | None = None
+        self._lineage: Lineage = ()
+        self._replaced: deque[Cluster] = deque(maxlen=_REPLACED_MAX)
         # All unfinished commands, in the order of their deadlines.
         self._pending: OrderedDict[int, _Command] = OrderedDict()
         # Commands without a serial number, and those that have one but wait to be sent again.
@@ -184,13 +195,15 @@ class RemoteClient(NoShallowCopy):
         else:
             check_type(reply, bytes, "reply")
             decoded = decode_reply(attempt.data, reply)
+            if decoded.lineage and is_among(decoded.lineage, self._replaced):
+                decoded = _REPLACED
         self._clock(now)
         number, command = attempt._number, attempt._command  # noqa: SLF001
         if command is None:
             is_served = decoded.status is Status.REGISTERED
             # A duplicate of an old reply must not restart the serial numbers of its session.
             if is_served and number > self._registration and self._session is None:
-                self._session, self._registration = ClientSession(decoded.session), self._number
+                self._on_registered(decoded)
         else:
             is_served = decoded.status in (Status.COMPLETED, Status.EXPIRED, Status.REJECTED)
             if command.number in self._pending and number in command.unresolved:
@@ -252,7 +265,7 @@ class RemoteClient(NoShallowCopy):
             return False
         else:
             _, command = self._queued.popitem(last=False)
-            command.session = session
+            command.session, command.lineage = session, self._lineage
             command.serial, data = session.command(command.payload)
         self._number = number = self._number + 1
         timeout = self._request_timeout
@@ -265,8 +278,15 @@ class RemoteClient(NoShallowCopy):
         self._outputs.append(Attempt(server, data, timeout, number, command))
         return True
 
+    def _on_registered(self, reply: Reply) -> None:
+        self._session, self._registration = ClientSession(reply.session), self._number
+        self._lineage = reply.lineage
+        self._replaced += [each for each in reply.lineage[1:] if each not in self._replaced]
+
     def _on_reply(self, command: _Command, attempt: int, reply: Reply) -> None:
-        if reply.status is Status.COMPLETED:
+        if reply.status is Status.COMPLETED and self._is_replaced(command):
+            self._fail(command, "session_expired", "a restore has replaced the cluster that ran it")
+        elif reply.status is Status.COMPLETED:
             self._finish(command, reply.result)
         elif reply.status in (Status.DROPPED, Status.REJECTED, Status.EXPIRED):
             command.unresolved.remove(attempt)
@@ -274,6 +294,9 @@ class RemoteClient(NoShallowCopy):
                 self._fail(command, "rejected", reply.reason)
             elif reply.status is Status.EXPIRED:
                 self._on_expired(command)
+
+    def _is_replaced(self, command: _Command) -> bool:
+        return command.session is not self._session and is_among(command.lineage, self._replaced)
 
     def _on_expired(self, command: _Command) -> None:
         if command.session is self._session:

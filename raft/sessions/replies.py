@@ -1,8 +1,9 @@
 """A server's replies to the requests of remote clients.
 
 A reply is the msgpack array `[version, checksum, status, value, leader]`. The checksum is the
-CRC-32 of the request, so a client never takes the reply to one request for that of another. A later
-release may append elements.
+CRC-32 of the request, so a client never takes the reply to one request for that of another. If a
+session is registered or has expired, the cluster's lineage follows. A later release may append
+elements.
 
 Source: Raft dissertation 6.2 (leader hints) and 6.3.
 """
@@ -16,6 +17,7 @@ from zlib import crc32
 import msgpack
 
 from raft.errors import Drop, ProposalDropped
+from raft.sessions.lineage import Lineage, read_lineage
 from raft.sessions.outcomes import (
     RequestMalformed,
     SerialAhead,
@@ -48,6 +50,7 @@ class Reply(NamedTuple):
     session: int = 0
     reason: str = ""
     leader: str | None = None
+    lineage: Lineage = ()
 
 
 class _Completed(Protocol):
@@ -77,11 +80,13 @@ def encode_reply(
         TypeError: `outcome` is not an outcome of `execute`.
     """
     value: object
+    lineage = ()
     if isinstance(outcome, ProposalDropped):
         status = Status.REJECTED if outcome.reason is Drop.TOO_LARGE else Status.DROPPED
         value, leader = str(outcome), outcome.leader or leader
     elif hasattr(outcome, "result"):
         status, value = _of_result(outcome.result)
+        lineage = getattr(outcome.result, "lineage", ())
     elif hasattr(outcome, "indeterminate"):
         status, value = Status.UNKNOWN if outcome.indeterminate else Status.DROPPED, outcome.reason
     else:
@@ -89,7 +94,8 @@ def encode_reply(
             "outcome must be a RequestCompleted, RequestFailed or ProposalDropped, not"
             f" {type(outcome).__name__}"
         )
-    data: bytes = msgpack.packb((_VERSION, crc32(request), status, value, leader))
+    fields = _VERSION, crc32(request), status, value, leader
+    data: bytes = msgpack.packb((*fields, lineage) if lineage else fields)
     return data
 
 
@@ -120,14 +126,16 @@ def decode_reply(request: bytes, data: bytes) -> Reply:
     except (ValueError, TypeError):
         elements = None
     match elements:
-        case (1, checksum, status, value, str() | None as leader, *_):
+        case (1, checksum, status, value, str() | None as leader, *rest):
             if checksum != crc32(request):
                 return Reply(Status.UNKNOWN, reason="the reply belongs to another request")
+            lineage = read_lineage(rest[0]) if rest else ()
             match status, value:
                 case Status.COMPLETED, bytes():
                     return Reply(Status.COMPLETED, result=value)
                 case Status.REGISTERED, int() if value > 0:
-                    return Reply(Status.REGISTERED, session=value)
+                    return Reply(Status.REGISTERED, session=value, lineage=lineage)
                 case Status.DROPPED | Status.UNKNOWN | Status.EXPIRED | Status.REJECTED, str():
-                    return Reply(Status(status), reason=value[:_REASON_MAX], leader=leader)
+                    reason = value[:_REASON_MAX]
+                    return Reply(Status(status), reason=reason, leader=leader, lineage=lineage)
     return Reply(Status.UNKNOWN, reason=f"the reply is not from `encode_reply`: {data[:40]!r}")

@@ -59,6 +59,7 @@ from typing import TYPE_CHECKING
 
 from raft.outputs import DigestMismatch, Halted, VersionActivated
 from raft.statemachine.control import Control
+from raft.statemachine.initial import advance_backup
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,
@@ -126,6 +127,7 @@ __all__ = [
     "TakeSnapshot",
     "Task",
     "VersionActivated",
+    "advance_backup",
     "for_extension",
     "pump",
 ]

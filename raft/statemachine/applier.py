@@ -16,6 +16,7 @@ from attrs import evolve
 from raft.copying import NoShallowCopy
 from raft.entries import NO_ENTRIES, Entries
 from raft.membership.configuration import Configuration
+from raft.sessions.lineage import Lineage
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
 from raft.statemachine.application import A_co
 from raft.statemachine.backups import BackupHeader, write_backup
@@ -92,6 +93,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         "_is_concurrent",
         "_members",
         "_open",
+        "_predecessors",
         "_preloaded",
         "_requests",
         "_snapshots",
@@ -121,6 +123,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         self._batch = NO_ENTRIES
         self._cluster_id = ""
         self._members: tuple[str, ...] = ()
+        self._predecessors: Lineage = ()
         self._tail: LogTail | None = None
         self._preloaded: Preloaded | None = None
         self._snapshots = snapshots
@@ -172,7 +175,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
 
     def _configure(self, configuration: Configuration) -> None:
         self._cluster_id = configuration.cluster_id or self._cluster_id
-        self._members = configuration.members
+        self._members, self._predecessors = configuration.members, configuration.predecessors
 
     def run(self, task: Task) -> Any:
         """Run an `Apply`, `Query`, `TakeSnapshot` or `Restore` task on the application.
@@ -442,7 +445,10 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         version, commands = self.control.version(self.name), without_sessions(self, tail)
         commands += (RESTORED_ENTRY,) if self._marks_restores else ()
         time = self.clock.now if self.control.has_time else None
-        header = BackupHeader(version, self.index, self._cluster_id, members, commands, time)
+        lineage = ((self._cluster_id, self.control.origin), *self._predecessors)
+        header = BackupHeader(
+            version, self.index, self._cluster_id, members, commands, time, lineage
+        )
         return write_backup(header, self._application_chunks(self.control))
 
     def open_snapshot(self, task: TakeSnapshot) -> OpenSnapshot | None:

@@ -4,8 +4,8 @@
     three (16 bytes)
 
 The header is the msgpack array `[format, version, index, cluster ID, members, size of commands,
-time]`. The last three fields are optional, and a later release may append more. The commands are a
-msgpack array. They need format 2, and the time needs format 3, so that no reader skips them.
+time, lineage]`. The last four fields are optional, and a later release may add more. The commands
+are a msgpack array. They need format 2, and the time needs format 3, so that no reader skips them.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Any, Final, TypeGuard, TypeVar
 import msgpack
 from attrs import frozen
 
+from raft.sessions.lineage import Lineage, read_lineage
 from raft.statemachine.control import unpack
 
 _MAGIC: Final = b"\x89raft backup\r\n\x1a\n"
@@ -38,6 +39,7 @@ class BackupHeader:
     Attributes:
         commands: The payloads of the log entries to apply after the snapshot.
         time: The cluster's time at the snapshot, if it keeps time.
+        lineage: The cluster and its predecessors.
     """
 
     version: int
@@ -46,15 +48,20 @@ class BackupHeader:
     members: tuple[str, ...] = ()
     commands: tuple[bytes, ...] = ()
     time: float | None = None
+    lineage: Lineage = ()
+
+    @property
+    def sources(self) -> Lineage:
+        """The predecessors of a cluster that starts from this backup."""
+        return self.lineage or read_lineage(((self.cluster_id, 0),))
 
 
 def write_backup(header: BackupHeader, state: Iterable[bytes]) -> Iterator[bytes]:
     """Yield the chunks of a backup."""
     commands = [msgpack.packb(header.commands)] if header.commands else []
     fields = header.version, header.index, header.cluster_id, header.members[:_MEMBERS_MAX]
-    time = [] if header.time is None else [header.time]
-    format_ = _FORMATS[2 if time else len(commands)]
-    packed = msgpack.packb((format_, *fields, sum(map(len, commands)), *time))
+    format_ = _FORMATS[len(commands) if header.time is None else 2]
+    packed = msgpack.packb((format_, *fields, sum(map(len, commands)), header.time, header.lineage))
     digest = blake2b(packed, digest_size=_DIGEST_BYTES)
     yield _MAGIC + len(packed).to_bytes(2, "big") + packed
     for chunk in chain(commands, state):
@@ -76,8 +83,8 @@ def read_backup(chunks: Iterator[bytes]) -> tuple[BackupHeader | None, Iterator[
     data = _extend(data, chunks, end)
     match unpack(data[_START:end]):
         case (int(found), int(version), int(index), str(cluster_id), *rest) if found in _FORMATS:
-            fields: tuple[Any, ...] = (*rest, None, None) if rest else ((), 0, None)
-            members, size, time = fields[:3]
+            fields: tuple[Any, ...] = (*(rest or ((), 0)), None, None, None)
+            members, size, time, lineage = fields[:4]
         case _:
             raise ValueError(f"{_DAMAGED}, or was written by a later release")
     if type(size) is not int or size < 0 or not _is_tuple_of(str, members):
@@ -86,7 +93,9 @@ def read_backup(chunks: Iterator[bytes]) -> tuple[BackupHeader | None, Iterator[
     if not _is_tuple_of(bytes, commands := unpack(data[end : end + size])):
         raise ValueError(_DAMAGED)
     time = time if type(time) is float else None
-    header = BackupHeader(version, index, cluster_id, members, commands, time)
+    header = BackupHeader(
+        version, index, cluster_id, members, commands, time, read_lineage(lineage)
+    )
     return header, _verified(data[_START : end + size], chain([data[end + size :]], chunks))
 
 

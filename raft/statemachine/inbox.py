@@ -22,12 +22,17 @@ def is_rejection(message: Message) -> bool:
 
 
 class Inbox:
-    """Checks the messages of one server before `Raft` receives them."""
+    """Checks the messages of one server before `Raft` receives them.
+
+    Attributes:
+        accepts: A predicate of `raft.discovery`, for the messages without this server's origin.
+    """
 
     def __init__(self, raft: Raft, emit: Callable[[Output], None], membership: Membership) -> None:
         self._raft = raft
         self._emit = emit
         self._membership = membership
+        self.accepts: Callable[[Message], bool] | None = None
 
     def decode(self, data: bytes) -> Message | None:
         try:
@@ -38,6 +43,8 @@ class Inbox:
 
     def admits(self, message: Message, origin: Origin, now: float) -> bool:
         """Return whether `Raft` is to receive the message, which it may still reject."""
+        if self.accepts is not None and not self.accepts(message):
+            return False
         if origin.is_hidden and getattr(message, "origin", None):
             return False  # It may come from another cluster. The sender retransmits.
         if type(message) is ProposeResponse and is_rejection(message):

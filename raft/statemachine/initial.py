@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain
 
 from attrs import evolve
 
+from raft.arguments import check_type
 from raft.membership.configuration import Configuration
-from raft.statemachine.backups import BackupHeader, read_backup
+from raft.statemachine.backups import BackupHeader, read_backup, write_backup
 from raft.statemachine.control import RESTORED_ENTRY, UNDECLARED, Control
 from raft.statemachine.state import ReplicaStatus, SessionState
 
 #: A snapshot header has seven bytes for the index; half of that range is left for the log.
 FIRST_INDEX_MAX = 1 << 55
 #: A restore skips this many indexes, which the backup's cluster may have used since the backup.
-_INDEX_GAP = 1 << 32
+INDEX_GAP = 1 << 32
 
 
 def first_configuration(initial: Configuration | Iterable[str]) -> Configuration:
@@ -54,6 +56,10 @@ class InitialState:
         """The payloads of the entries that follow the first snapshot; known after `snapshot`."""
         return () if self.backup is None else self.backup.commands
 
+    def with_predecessors(self, configuration: Configuration) -> Configuration:
+        """Record in the first configuration where the backup comes from; known after `read`."""
+        return evolve(configuration, predecessors=self.backup.sources if self.backup else ())
+
     def read(self) -> Iterator[bytes]:
         """Read a backup's header, and return the chunks of the application's snapshot."""
         self.backup, chunks = read_backup(iter(self._state))
@@ -61,7 +67,7 @@ class InitialState:
             if self.version not in (None, backup.version):
                 raise ValueError(f"the backup has version {backup.version}, not {self.version}")
             self.version = backup.version
-            self.index = min(max(self.index, backup.index + _INDEX_GAP), FIRST_INDEX_MAX)
+            self.index = min(max(self.index, backup.index + INDEX_GAP), FIRST_INDEX_MAX)
         return chunks
 
     def header(self, name: str, version: int, *, has_time: bool = False) -> bytes:
@@ -107,6 +113,29 @@ class InitialBackup(InitialState):
         if self.backup is None:
             raise ValueError("the data is damaged, or does not come from `Applier.backup`")
         return chunks
+
+
+def advance_backup(backup: bytes, *, past: bytes) -> bytes:
+    """Return a copy of `backup` for replacing a cluster that was restored after it was taken.
+
+    Restored as it is, `backup` would repeat that cluster's log indexes, and so the revisions,
+    session IDs and fencing tokens of a `kvstore.Replica`. The copy continues above them.
+
+    Args:
+        backup: The result of `Applier.backup`.
+        past: The data from which that cluster was restored, or any backup of that cluster.
+
+    Raises:
+        ValueError: An argument is damaged, or is not a backup.
+    """
+    check_type(backup, bytes, "backup")
+    check_type(past, bytes, "past")
+    own, replaced = InitialBackup([backup]), InitialBackup([past])
+    deque(replaced.read(), maxlen=0)  # verifies the checksum
+    chunks = own.read()
+    assert own.backup is not None
+    header = evolve(own.backup, index=max(own.backup.index, replaced.index))
+    return b"".join(write_backup(header, chunks))
 
 
 def first_state(

@@ -20,7 +20,7 @@ from raft.errors import ProposalDropped
 from raft.messages import AppendEntries, Heartbeat, Message
 from raft.outputs import Role
 from raft.raft import Raft
-from raft.sessions.outcomes import SessionRegistered
+from raft.sessions.outcomes import SessionExpired, SessionRegistered
 from raft.sessions.requests import Close, Command, decode_request, encode_request
 from raft.statemachine.control import (
     CHECK,
@@ -162,8 +162,11 @@ class Origin:
         return encode_request(decoded)
 
     def to_client(self, result: Any) -> Any:
-        """Mask the session IDs in an outcome."""
-        mask = self.value
+        """Mask the session IDs in an outcome, and name the cluster."""
+        mask, raft = self.value, self._raft
+        if type(result) in (SessionRegistered, SessionExpired):
+            lineage = ((raft.cluster_id, mask), *raft.configuration.predecessors)
+            result = evolve(result, lineage=lineage)
         if type(result) is SessionRegistered:
             result = evolve(result, expired=tuple(each ^ mask for each in result.expired))
         has_session = hasattr(result, "session")

@@ -262,6 +262,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "SupportsVersions",
         "TakeSnapshot",
         "Task",
+        "advance_backup",
         "for_extension",
         "pump",
     ),

@@ -1,0 +1,69 @@
+"""Keeps a server without a cluster from joining one that a restore has replaced.
+
+Announcements do not show which of two clusters is the old one, so the server joins neither. One of
+them may then vanish only for a restart. A restore skips `INDEX_GAP` log indexes, so the server goes
+on refusing a leader that is this far behind one that has contacted it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from raft.discovery.bootstrap import BootstrapState
+from raft.discovery.peers import Peer, Stage
+from raft.messages import AppendEntries, InstallSnapshot, Message
+from raft.raft import Raft
+from raft.statemachine.initial import INDEX_GAP
+
+
+class Admission:
+    """Decides whose messages a server accepts until it belongs to a cluster."""
+
+    def __init__(self, raft: Raft) -> None:
+        self._raft = raft
+        self._promised: set[str] = set()
+        # The names of each cluster's live members; None before the first `observe`.
+        self._clusters: dict[str, list[str]] | None = None
+        # The most restores that a refused cluster has had, and a cluster that has had as many.
+        self._restores, self._latest = 0, ""
+
+    def observe(self, state: BootstrapState, peers: Mapping[str, Peer]) -> None:
+        self._clusters = {}
+        if self._raft.cluster_id:
+            return
+        self._promised = {state.cluster, *(promise.cluster for promise in state.promises)}
+        for peer in peers.values():
+            if peer.is_alive and peer.stage in (Stage.MEMBER, Stage.REGRESSED):
+                self._clusters.setdefault(peer.cluster, []).append(peer.name)
+
+    def may_join(self, cluster: str) -> bool:
+        if self._clusters is None:
+            return False
+        is_latest = not self._restores or cluster == self._latest
+        return cluster in self._promised or (is_latest and self._clusters.keys() <= {cluster})
+
+    def admits(self, message: Message) -> bool:
+        cluster = getattr(message, "cluster_id", "")
+        if self._raft.cluster_id or not cluster or self.may_join(cluster):
+            return True
+        if isinstance(message, (AppendEntries, InstallSnapshot)):
+            index = message.prev_index if isinstance(message, AppendEntries) else message.index
+            if index // INDEX_GAP >= self._restores:
+                self._restores, self._latest = index // INDEX_GAP, cluster
+        return False
+
+    def problems(self) -> Iterator[str]:
+        clusters = self._clusters or {}
+        if any(map(self.may_join, clusters)):
+            return
+        listed = " and ".join(map(str, sorted(clusters.values())))
+        if len(clusters) > 1:
+            yield (
+                f"this server joins no cluster, because {listed} belong to different ones: stop"
+                " the unwanted servers, and delete their announcements"
+            )
+        elif clusters:
+            yield (
+                f"this server does not join {listed}, because it has seen a cluster from a later"
+                " restore: start that cluster's servers, or restart this server to join anyway"
+            )

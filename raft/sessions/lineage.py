@@ -1,0 +1,35 @@
+"""Identifies a cluster, and the clusters from whose backups it descends."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+from typing import TypeAlias
+
+#: A cluster's ID and its origin. A backup of Shoal 0.7 has the origin 0, which matches any other.
+Cluster: TypeAlias = tuple[str, int]
+#: A cluster, followed by its predecessors; empty if unknown.
+Lineage: TypeAlias = tuple[Cluster, ...]
+
+_ID_BYTES_MAX = 64
+
+
+def read_lineage(value: object) -> Lineage:
+    """Return a decoded lineage, or an empty one if `value` is malformed."""
+    return value if type(value) is tuple and all(map(_is_cluster, value)) else ()
+
+
+def _is_cluster(value: object) -> bool:
+    match value:
+        case (str(id_), origin) if type(origin) is int:
+            return len(id_.encode()) <= _ID_BYTES_MAX and 0 <= origin < 1 << 63
+        case _:
+            return False
+
+
+def is_among(lineage: Lineage, clusters: Container[Cluster]) -> bool:
+    """Return whether the cluster with this lineage is known to be one of `clusters`."""
+    if not lineage:
+        return False
+    any_origin = lineage[0][0], 0
+    # A restore may keep a cluster ID that the user has chosen.
+    return lineage[0] in clusters or (any_origin in clusters and any_origin not in lineage[1:])
