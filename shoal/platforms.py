@@ -16,6 +16,7 @@ import sys
 import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
+from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeVar
 
@@ -113,6 +114,32 @@ def sync_path(path: Path) -> None:
         raise
     finally:
         os.close(descriptor)
+
+
+def sync_parents(path: Path) -> None:
+    """Make a path durable, if any of the directories that lead to it may be new."""
+    for parent in parents_on_device(path.resolve()):
+        with suppress(PermissionError):  # another user has created it
+            sync_path(parent)
+
+
+def parents_on_device(path: Path) -> Iterable[Path]:
+    device = path.stat().st_dev
+    return takewhile(lambda parent: parent.stat().st_dev == device, path.parents)
+
+
+def drop_cache(path: Path) -> None:
+    """Drop a file's clean pages from the page cache.
+
+    After a failed sync, Linux marks the unwritten pages as clean. They stay readable, and later
+    syncs succeed without writing them.
+    """
+    if sys.platform == "linux":  # pragma: no branch
+        descriptor = os.open(path, os.O_RDONLY)
+        try:
+            os.posix_fadvise(descriptor, 0, 0, os.POSIX_FADV_DONTNEED)
+        finally:
+            os.close(descriptor)
 
 
 if sys.platform == "win32":

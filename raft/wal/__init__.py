@@ -33,7 +33,7 @@ for recovery to be correct after a crash at any moment:
    its successor, and leave a gap in the log.
 8. Stop at the first write or sync error, and reopen the log with `Recovery`. Never retry a failed
    sync, because the system may have dropped the data, and the retry may succeed without writing the
-   data.
+   data. For the same reason, `Recovery` must read what the disk has, not what the page cache has.
 
 >>> from raft import Entries, HardState, Persist
 >>> writer = WalWriter(Recovery().finish(), log_id=bytes(16))

@@ -6,7 +6,8 @@ document, so a simulated crash can reveal a missing sync.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from typing import Protocol
 
 from raft.stored import SnapshotData
@@ -32,10 +33,33 @@ class Files(Protocol):
         """Write all of the data to the end of a file, which is created if it doesn't exist."""
 
     def sync(self, name: str, /) -> None:
-        """Make a file's content durable."""
+        """Make a file's content durable.
+
+        After a failure, `read` must not return data that the disk lacks, even in a later process.
+        On Linux, drop that data from the page cache, as `shoal.disk.Directory` does.
+        """
 
     def sync_directory(self) -> None:
         """Make the creation and deletion of files durable."""
 
     def delete(self, name: str, /) -> None:
         """Delete a file; until the directory is synced, a crash may undo the deletion."""
+
+
+def discard(disk: Files, names: Iterable[str]) -> None:
+    """Delete the files of a failed write, which could keep the disk too full for a restart."""
+    for name in names:
+        with suppress(Exception):  # The caller raises the first error; recovery ignores the file.
+            disk.delete(name)
+
+
+@contextmanager
+def creating(disk: Files, name: str) -> Iterator[None]:
+    """Make the new file that the block writes durable, or else delete it."""
+    try:
+        yield
+        disk.sync(name)
+        disk.sync_directory()
+    except BaseException:
+        discard(disk, [name])
+        raise

@@ -37,7 +37,7 @@ from raft.wal.errors import WalFailed, WriteRefused
 from raft.wal.files import Files
 from raft.wal.guard import WriteGuard
 from raft.wal.records import Body, SnapshotMarker, decode_body, encode_body
-from raft.wal.streaming import LogStorage, SnapshotFiles
+from raft.wal.streaming import LogStorage, SnapshotFiles, discard_unreferenced, mark_referenced
 
 _VERSION: Final = 1
 _BASE, _CHANGE, _DELETION = range(3)
@@ -256,15 +256,27 @@ class GroupStorage:
         self._check_tombstones(writes)
         self._admit(writes)
         self._has_failed = True
+        try:
+            self._write(writes)
+        except Exception:
+            if self._files is not None:
+                discard_unreferenced(self._files)
+            raise
+        self._has_failed = False
+        return writes[-1].seq
+
+    def _write(self, writes: tuple[PersistGroups, ...]) -> None:
         first, position, records = self._index + 1, self._position, []
         with_files = [
             (group, persist)
             for write in writes
             for group, persist in write.persists
-            if persist.chunks or persist.obsolete_files
+            if persist.chunks or persist.obsolete_files or (persist.snapshot and self._files)
         ]
         for group, persist in with_files:
             self.snapshots(group).store_chunks([persist])
+        for group, persist in with_files:
+            mark_referenced(self.snapshots(group), [persist])
         unused: list[tuple[str, str]] = []
         for write in writes:
             records += self._apply(write, unused)
@@ -276,8 +288,6 @@ class GroupStorage:
         if self._files is not None:
             for name, path in unused:
                 self._delete_files(name, path)
-        self._has_failed = False
-        return writes[-1].seq
 
     def _delete_files(self, name: str, path: str) -> None:
         """Delete the files of a state that is gone. `path` was its snapshot file."""

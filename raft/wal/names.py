@@ -8,10 +8,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 WATERMARK: Final = "watermark"
+#: The suffix of the files of `SnapshotFiles`.
+CHUNKS_SUFFIX: Final = ".chunks"
 
 
 def segment_name(segment: int) -> str:
@@ -37,3 +39,15 @@ def snapshot_names(names: Iterable[str]) -> list[str]:
     """Select the snapshot files from a list of file names, and return them oldest first."""
     snapshots = (name for name in names if name.endswith(".snapshot"))
     return sorted(name for name in snapshots if name.removesuffix(".snapshot").isdecimal())
+
+
+def settled_names(names: Sequence[str]) -> set[str]:
+    """Select the files that recovery uses only if their last sync has succeeded.
+
+    A snapshot is synced before the log refers to it, and a segment before the next one begins.
+    """
+    return {
+        *map(segment_name, segment_numbers(names)[:-1]),
+        *snapshot_names(names),
+        *(name for name in names if name.endswith(CHUNKS_SUFFIX)),
+    }

@@ -17,7 +17,7 @@ from raft.entries import NO_ENTRIES
 from raft.outputs import Persist
 from raft.stored import SnapshotData, Stored
 from raft.wal.errors import WalFailed
-from raft.wal.files import Files
+from raft.wal.files import Files, creating
 from raft.wal.guard import WriteGuard
 from raft.wal.names import WATERMARK, segment_name, snapshot_name, snapshot_names
 from raft.wal.reading import read_log
@@ -96,6 +96,7 @@ class WalStorage:
         self._segment_name = ""
         self._writer = WalWriter(self.recovered, log_id=log_id, segment_bytes=segment_bytes)
         self._sync_recovered()
+        self._delete_obsolete()  # An unfinished snapshot may have left no room for a segment.
         self._begin_segment()
         self._first_names = disk.names()
 
@@ -203,12 +204,12 @@ class WalStorage:
     # --- opening
 
     def _sync_recovered(self) -> None:
-        """Sync the existing segments and snapshot files.
+        """Sync the segments and the snapshot.
 
         `Raft` treats all recovered data as durable (rule 6 of `raft.wal`).
         """
         disk = self._disk
-        for name in (*map(segment_name, self.recovered.segments), *snapshot_names(disk.names())):
+        for name in filter(None, (*map(segment_name, self.recovered.segments), self._snapshot)):
             disk.sync(name)
         disk.sync_directory()
 
@@ -222,9 +223,8 @@ class WalStorage:
         disk, writer = self._disk, self._writer
         data = writer.begin_segment()
         name = self._segment_name = segment_name(writer.segment)
-        disk.append(name, data)
-        disk.sync(name)
-        disk.sync_directory()
+        with creating(disk, name):
+            disk.append(name, data)
         writer.synced(writer.last_number)
         self._replace_watermarks()
 
@@ -249,12 +249,8 @@ class WalStorage:
         """
         disk = self._disk
         name = snapshot_name(self._writer.last_number + 1)
-        if name in self._obsolete:  # An unreferenced file that a crash left behind.
-            disk.delete(name)
-            self._obsolete.remove(name)
-        disk.append(name, data)
-        disk.sync(name)
-        disk.sync_directory()
+        with creating(disk, name):
+            disk.append(name, data)
         if self._snapshot:
             self._obsolete.append(self._snapshot)
         self._snapshot = name
@@ -270,5 +266,9 @@ class WalStorage:
         for segment in self._writer.release(trailing=self._trailing):
             disk.delete(segment_name(segment))
             disk.sync_directory()
+        if self._obsolete:
+            self._delete_obsolete()
+
+    def _delete_obsolete(self) -> None:
         while self._obsolete:
-            disk.delete(self._obsolete.pop())
+            self._disk.delete(self._obsolete.pop())

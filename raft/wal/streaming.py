@@ -20,8 +20,9 @@ from attrs import evolve
 from raft.outputs import Persist, SnapshotChunkRequested
 from raft.stored import Snapshot, SnapshotData, SnapshotFile, Stored
 from raft.wal.errors import WalDamaged, WalFailed
-from raft.wal.files import Files
+from raft.wal.files import Files, creating, discard
 from raft.wal.guard import WriteGuard
+from raft.wal.names import CHUNKS_SUFFIX
 from raft.wal.storage import WalStorage
 
 #: Maximum size in bytes of the chunks that `SnapshotFiles.read` yields.
@@ -29,7 +30,6 @@ READ_BYTES: Final = 1 << 20
 #: `SnapshotFiles.write` syncs after this many bytes, so that no single sync takes long.
 SYNC_BYTES: Final = 16 << 20
 
-_SUFFIX: Final = ".chunks"
 _LOCAL: Final = "local"
 
 
@@ -51,7 +51,9 @@ class SnapshotFiles:
             )
         self._disk = disk
         self._prefix = ""
-        numbers = (name.removesuffix(_SUFFIX).rpartition(_LOCAL)[2] for name in disk.names())
+        # The new files to which no write of the log has referred. All views share this dict.
+        self._unreferenced: dict[str, None] = {}
+        numbers = (name.removesuffix(CHUNKS_SUFFIX).rpartition(_LOCAL)[2] for name in disk.names())
         self._numbers = count(1 + max((int(n) for n in numbers if n.isdecimal()), default=0))
 
     def scoped(self, prefix: str) -> SnapshotFiles:
@@ -65,7 +67,7 @@ class SnapshotFiles:
         return view
 
     def _name(self, name: str) -> str:
-        return f"{self._prefix}{name}{_SUFFIX}"
+        return f"{self._prefix}{name}{CHUNKS_SUFFIX}"
 
     # --- for the application and the driver
 
@@ -74,13 +76,12 @@ class SnapshotFiles:
 
         Pass the reference to `Raft.compact` as the `data` argument.
 
-        If iterating over `chunks` raises an exception, the partial file is deleted and the
-        exception propagates.
+        If the disk or `chunks` raises an exception, the partial file is deleted.
         """
         disk, name = self._disk, f"{_LOCAL}{next(self._numbers):012}"
         path, size, synced, checksum = self._name(name), 0, 0, 0
-        disk.append(path, b"")
-        try:
+        with creating(disk, path):
+            disk.append(path, b"")
             for chunk in chunks:
                 if not isinstance(chunk, (bytes, bytearray, memoryview)):
                     _reject_chunk(chunk)
@@ -90,11 +91,7 @@ class SnapshotFiles:
                 if size - synced >= SYNC_BYTES:
                     disk.sync(path)
                     synced = size
-        except BaseException:
-            disk.delete(path)
-            raise
-        disk.sync(path)
-        disk.sync_directory()
+        self._unreferenced[path] = None
         return SnapshotFile(name, size, checksum)
 
     def read(self, snapshot: Snapshot) -> Iterator[bytes]:
@@ -158,8 +155,8 @@ class SnapshotFiles:
     def delete_all_but(self, kept: Collection[str]) -> None:
         """Delete all snapshot files except `kept`, a collection of names that `verify` returned."""
         for name in self._disk.names():
-            if name.startswith(self._prefix) and name.endswith(_SUFFIX) and name not in kept:
-                self._disk.delete(name)
+            if name.startswith(self._prefix) and name.endswith(CHUNKS_SUFFIX) and name not in kept:
+                self._delete(name)
 
     def store_chunks(self, persists: Iterable[Persist]) -> None:
         """Append the snapshot chunks in `persists` to their files, and sync the files.
@@ -171,7 +168,8 @@ class SnapshotFiles:
         for persist in persists:
             for chunk in persist.chunks:
                 path = self._name(chunk.name)
-                is_created = is_created or chunk.offset == 0
+                if chunk.offset == 0:
+                    is_created, self._unreferenced[path] = True, None
                 disk.append(path, chunk.data)
                 written[path] = None
         for path in written:
@@ -186,7 +184,23 @@ class SnapshotFiles:
         """
         for persist in persists:
             for name in persist.obsolete_files:
-                self._disk.delete(self._name(name))
+                self._delete(self._name(name))
+
+    def _delete(self, path: str) -> None:
+        self._unreferenced.pop(path, None)
+        self._disk.delete(path)
+
+
+def mark_referenced(files: SnapshotFiles, persists: Iterable[Persist]) -> None:
+    """Keep the snapshot files of `persists`, which even a failed write may make durable."""
+    for persist in persists:
+        if persist.snapshot is not None and (file := persist.snapshot.file) is not None:
+            files._unreferenced.pop(files._name(file.name), None)  # noqa: SLF001
+
+
+def discard_unreferenced(files: SnapshotFiles) -> None:
+    """Free space after a failed write: at a restart, the log needs it before it can be read."""
+    discard(files._disk, list(files._unreferenced))  # noqa: SLF001
 
 
 def _reject_chunk(chunk: object) -> None:
@@ -263,8 +277,13 @@ class StreamingStorage:
         self._guard.admit(persists)
         self._has_failed = True
         vars(self).pop("stored", None)
-        self.snapshots.store_chunks(persists)
-        self._log.write(persists)
+        try:
+            self.snapshots.store_chunks(persists)
+            mark_referenced(self.snapshots, persists)
+            self._log.write(persists)
+        except Exception:
+            discard_unreferenced(self.snapshots)
+            raise
         self.snapshots.delete_obsolete(persists)
         self._has_failed = False
         return persists[-1].seq

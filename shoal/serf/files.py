@@ -17,13 +17,14 @@ import base64
 import json
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import BinaryIO
 
 from attrs import frozen
 
 from shoal.parsing import values
-from shoal.platforms import open_binary, set_access, sync_file, sync_path
+from shoal.platforms import open_binary, set_access, sync_file, sync_parents, sync_path
 
 # The example contains no real key, because users would copy the key.
 KEYRING_EXAMPLE = '["<output of `serf keygen`>"]'
@@ -44,12 +45,19 @@ def replace(path: Path, content: bytes, mode: int = 0o600) -> None:
     """
     path = path.resolve()  # so that a symbolic link is not replaced by a file
     new = path.with_name(path.name + ".new")
-    with open_private(new) as file:
-        file.write(content)
-        set_access(file.fileno(), mode, owner_of=path)
-        file.flush()
-        sync_file(file.fileno())
-    new.replace(path)
+    try:
+        with open_private(new) as file:
+            file.write(content)
+            set_access(file.fileno(), mode, owner_of=path)
+            file.flush()
+            sync_file(file.fileno())
+        if not path.exists():
+            sync_parents(path.parent)
+        new.replace(path)
+    except OSError:
+        with suppress(OSError):
+            new.unlink()  # it may hold keys, or keep the disk full
+        raise
     sync_path(path.parent)
 
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import os
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Final
 
@@ -16,7 +17,13 @@ _TWICE: Final = (
     "is set"
 )
 
-#: The ID of the locking process for each locked file, by the file's device and inode. After a fork,
+#: The errors with which Windows refuses to open a directory, and NFS or SMB to lock one.
+_NO_DIRECTORY_LOCKS: Final = frozenset(
+    {errno.EACCES, errno.EBADF, errno.EINVAL, errno.EISDIR, errno.ENOLCK, errno.ENOSYS}
+    | {errno.ENOTSUP, errno.EOPNOTSUPP}
+)
+
+#: The ID of the locking process for each locked directory, by its device and inode. After a fork,
 #: the process ID distinguishes the parent's locks from the child's locks.
 _held: dict[tuple[int, int], int] = {}
 
@@ -26,7 +33,9 @@ class DirectoryInUse(Exception):
 
 
 class DirectoryLock:
-    """An exclusive lock on the file named `lock` in a directory.
+    """An exclusive lock on a directory and on its file named `lock`.
+
+    Every platform can lock the file, but only the directory's lock survives the file's deletion.
 
     Raises:
         DirectoryInUse: The lock is already held.
@@ -36,42 +45,56 @@ class DirectoryLock:
     NAME: Final = "lock"
 
     def __init__(self, path: Path) -> None:
-        self._file = open_binary(path / self.NAME, os.O_RDWR | os.O_CREAT)
-        status = os.fstat(self._file)
+        status = path.stat()
         self._key = status.st_dev, status.st_ino
-        try:
-            locked = try_lock(self._file)
-        except OSError:
-            os.close(self._file)
-            raise
-        if not locked:
-            holder = os.read(self._file, 20)
-            os.close(self._file)
-            if _held.get(self._key) == os.getpid():
-                text = f"{path} is in use by this process: close the node that uses it, then retry"
-                text = (
-                    f"{text}; if no reference to that node remains, as can happen in a notebook, "
-                    "restart the process"
-                )
-            elif holder == b"%d" % os.getppid():
-                text = f"{path} is in use by the parent process: {_TWICE}"
-            else:
-                text = f"{path} is in use by another process"
-            raise DirectoryInUse(text)
+        with ExitStack() as stack:
+            file = open_binary(path / self.NAME, os.O_RDWR | os.O_CREAT)
+            stack.callback(os.close, file)
+            self._locked: list[int] = []
+            if not (self._lock(file, stack) and self._lock_directory(path, stack)):
+                raise DirectoryInUse(f"{path} is in use by {self._holder(file)}")
+            self._stack = stack.pop_all()
         _held[self._key] = os.getpid()
         with suppress(OSError):  # the PID only improves error messages
-            os.ftruncate(self._file, 0)
-            write_at(self._file, b"%d" % os.getpid(), 0)
+            os.ftruncate(file, 0)
+            write_at(file, b"%d" % os.getpid(), 0)
         let_go_in_children(self._descriptors)
 
     def release(self) -> None:
         """Release the lock. A second call does nothing."""
-        if self._file >= 0:
-            # Unlock explicitly, because children may have inherited the descriptor.
-            unlock(self._file)
-            os.close(self._file)
-            self._file = -1
+        if self._locked:
+            self._locked = []
             _held.pop(self._key, None)
+            self._stack.close()
 
-    def _descriptors(self) -> tuple[int, ...]:
-        return () if self._file < 0 else (self._file,)
+    def _lock(self, descriptor: int, stack: ExitStack) -> bool:
+        if not try_lock(descriptor):
+            return False
+        # Unlock explicitly, because children may have inherited the descriptor.
+        stack.callback(unlock, descriptor)
+        self._locked.append(descriptor)
+        return True
+
+    def _lock_directory(self, path: Path, stack: ExitStack) -> bool:
+        """Return False only if the directory is locked already."""
+        try:
+            directory = os.open(path, os.O_RDONLY)
+            stack.callback(os.close, directory)
+            return self._lock(directory, stack)
+        except OSError as error:
+            if error.errno not in _NO_DIRECTORY_LOCKS:
+                raise
+            return True
+
+    def _holder(self, file: int) -> str:
+        if _held.get(self._key) == os.getpid():
+            return (
+                "this process: close the node that uses it, then retry; if no reference to that "
+                "node remains, as can happen in a notebook, restart the process"
+            )
+        if os.read(file, 20) == b"%d" % os.getppid():
+            return f"the parent process: {_TWICE}"
+        return "another process"
+
+    def _descriptors(self) -> list[int]:
+        return self._locked

@@ -14,16 +14,19 @@ The log uses these files:
 
 from __future__ import annotations
 
+import logging
 import os
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from os import getpid  # not the simulated one of `shoal.testing`
 from pathlib import Path
 from threading import Lock
 from typing import Final
 
 from raft.stored import SnapshotData
 from raft.wal import SEGMENT_BYTES, Files, WalStorage
-from raft.wal.names import WATERMARK
-from shoal.platforms import open_binary, sync_data, sync_path, write_at
+from raft.wal.names import WATERMARK, settled_names
+from shoal.platforms import drop_cache, open_binary, sync_data, sync_parents, sync_path, write_at
 from shoal.storage.directory_lock import DirectoryInUse, DirectoryLock
 
 __all__ = [
@@ -42,12 +45,18 @@ SYNCS_BEFORE_ROOM: Final = 8
 #: The number of zero bytes that are preallocated at a time at the end of a file.
 ROOM_BYTES: Final = 1 << 20
 
+#: The mean size of recent appends from which writing the zeros costs more than it saves.
+_LARGE_BYTES: Final = 32 << 10
+
+LOGGER = logging.getLogger("shoal.disk")
+
 
 class LogDirectory(WalStorage):
     """A server's Raft write-ahead log, stored in a directory on disk.
 
     After an error, the object must not be used again, because a failed sync may have lost data.
-    Close the object, and then reopen the directory in this process or another.
+    Close the object, and then reopen the directory in this process or another. Open the log in
+    the process that uses it: after a fork, `load` and `write` raise `RuntimeError` in the child.
 
     Args:
         path: A directory dedicated to the log; created if it doesn't exist.
@@ -101,7 +110,8 @@ class LogDirectory(WalStorage):
         """Unlock the directory; later writes raise `ValueError`. A second call does nothing."""
         try:
             # Every write that has returned is durable already; this only syncs the watermark.
-            with suppress(OSError, ValueError):
+            # The directory raises the suppressed errors if it is closed or inherited.
+            with _warn_on_error(), suppress(ValueError, RuntimeError):
                 super().close()
         finally:
             self._directory.close()
@@ -122,6 +132,7 @@ class Directory(Files):
         OSError: The directory can't be created or opened. The file operations can also raise
             `OSError`. The error's `filename` attribute names the file.
         ValueError: An operation was called after `close`.
+        RuntimeError: An operation was called in a child process, after a fork.
     """
 
     def __init__(self, path: str | Path | os.PathLike[str]) -> None:
@@ -133,27 +144,46 @@ class Directory(Files):
         # Held during each operation, so that `close` on another thread waits for a write.
         self._busy = Lock()
         self._is_closed = False
+        self._pid = getpid()
         path.mkdir(parents=True, exist_ok=True)
         self._lock = DirectoryLock(path)
         try:
-            sync_path(path.parent)
+            self._prepare()
         except BaseException:
             self._lock.release()
             raise
+
+    def _prepare(self) -> None:
+        path, names = self._path, self.names()
+        sync_path(path.parent)
+        if WATERMARK not in names:  # no log has been started here
+            sync_parents(path.resolve().parent)
         with suppress(PermissionError):  # the directory is writable, but owned by another user
             path.chmod(0o700)  # the log may contain passwords and tokens
+        # The last process may have ended before it could discard the data of a failed sync.
+        for name in sorted(set(names) - settled_names(names)):
+            with suppress(PermissionError):  # an unreadable file cannot mislead recovery
+                if (path / name).is_file():
+                    drop_cache(path / name)
 
     def close(self) -> None:
-        """Unlock the directory. A second call does nothing."""
+        """Unlock the directory. A second call, or a call in a forked child, does nothing."""
+        if self._pid != getpid():
+            return
         with self._busy:
             self._is_closed = True
             try:
-                self._close_files(*self._open)
+                while self._open:
+                    name, file = self._open.popitem()
+                    for step in file.trim, file.close:  # a crash would skip both
+                        with _warn_on_error(), self._naming(name):
+                            step()
             finally:
                 self._lock.release()
 
     def names(self) -> list[str]:
         """Return the sorted names of all files in the directory, except the lock file."""
+        self._check_process()
         self._check_open()
         return sorted(path.name for path in self._path.iterdir() if path.name != DirectoryLock.NAME)
 
@@ -162,19 +192,17 @@ class Directory(Files):
 
         If `size` is None, read to the end of the file.
         """
-        with self._busy:
+        self._check_process()
+        with self._busy, self._naming(name):
             self._check_open()
             self._close_files(name)
-            try:
-                with (self._path / name).open("rb") as file:
-                    file.seek(begin)
-                    return file.read(size)
-            except OSError as error:
-                error.filename = str(self._path / name)
-                raise
+            with (self._path / name).open("rb") as file:
+                file.seek(begin)
+                return file.read(size)
 
     def append(self, name: str, data: SnapshotData) -> None:
         """Append all of the data to a file, which is created if it doesn't exist."""
+        self._check_process()
         with self._busy:
             file = self._open.get(name)
             if file is None:
@@ -189,30 +217,42 @@ class Directory(Files):
                 raise
 
     def sync(self, name: str) -> None:
-        """Make a file's content durable."""
+        """Make a file's content durable. A failure may discard the data since the last sync."""
+        self._check_process()
         with self._busy:
-            file = self._open.get(name)
-            if file is None:
-                self._check_open()
-                sync_path(self._path / name)
-                return
             try:
-                file.sync()
+                if (file := self._open.get(name)) is not None:
+                    file.sync()
+                else:
+                    self._check_open()
+                    sync_path(self._path / name)
             except OSError as error:
                 error.filename = str(self._path / name)
+                with suppress(OSError):  # repeated when the directory is opened
+                    drop_cache(self._path / name)
                 raise
 
     def sync_directory(self) -> None:
         """Make the creation and deletion of files durable."""
+        self._check_process()
         self._check_open()
         sync_path(self._path)
 
     def delete(self, name: str) -> None:
         """Delete a file."""
+        self._check_process()
         with self._busy:
             self._check_open()
             self._close_files(name)
             (self._path / name).unlink()
+
+    def _check_process(self) -> None:
+        """Call this before taking `_busy`, which a child may have inherited locked."""
+        if self._pid != getpid():
+            raise RuntimeError(
+                f"{self._path} was opened before a fork, by process {self._pid}: open it in the"
+                " process that uses it, such as in a web application's lifespan"
+            )
 
     def _check_open(self) -> None:
         if self._is_closed:
@@ -221,7 +261,26 @@ class Directory(Files):
     def _close_files(self, *names: str) -> None:
         for name in names:
             if name in self._open:
-                self._open.pop(name).close()
+                with self._naming(name):
+                    # If this fails, the file stays open: reopened, it would grow after the zeros.
+                    self._open[name].trim()
+                    self._open.pop(name).close()
+
+    @contextmanager
+    def _naming(self, name: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as error:
+            error.filename = str(self._path / name)
+            raise
+
+
+@contextmanager
+def _warn_on_error() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        LOGGER.warning("cannot close a file cleanly; its synced data is intact: %s", error)
 
 
 class _Open:
@@ -229,34 +288,41 @@ class _Open:
 
     def __init__(self, directory: Path, name: str) -> None:
         self._file = open_binary(directory / name, os.O_WRONLY | os.O_CREAT)
-        # The end of the content, and the end of the preallocated space after it.
-        self._end = self._room_end = os.fstat(self._file).st_size
-        self._syncs = 0
+        # The end of the content, that end at the last sync, and an upper bound of the file's size.
+        self._end = self._synced = self._size = os.fstat(self._file).st_size
+        self._syncs = self._mean_bytes = 0
 
     def append(self, data: SnapshotData) -> None:
-        """Append all of `data` to the file.
-
-        Once the open file has been synced `SYNCS_BEFORE_ROOM` times, this method also preallocates
-        space at the end of the file as needed. Later syncs are then faster, because they need not
-        persist a new file size.
-        """
-        end = self._end + len(data)
-        if end > self._room_end and self._syncs >= SYNCS_BEFORE_ROOM:
-            self._write(bytes(ROOM_BYTES), end)
-            self._room_end = end + ROOM_BYTES
+        size = len(data)
+        end = self._end + size
+        self._mean_bytes += (size - self._mean_bytes) >> 3
+        if end > self._size:
+            self._size = end
+            if self._syncs >= SYNCS_BEFORE_ROOM and self._mean_bytes < _LARGE_BYTES:
+                self._size += ROOM_BYTES
+                self._write(bytes(ROOM_BYTES), end)
         self._write(data, self._end)
         self._end = end
 
     def sync(self) -> None:
-        """Make the data written to this file durable."""
-        sync_data(self._file)
+        try:
+            sync_data(self._file)
+        except OSError:
+            # Recovery must not read the unwritten data, and `drop_cache` is only advice.
+            self._end = self._synced
+            with suppress(OSError):  # repeated when the file is closed
+                self.trim()
+            raise
+        self._synced = self._end
         self._syncs += 1
 
+    def trim(self) -> None:
+        """Remove the preallocated zeros, and the remains of a failed write."""
+        if self._size > self._end:
+            os.ftruncate(self._file, self._end)
+            self._size = self._end
+
     def close(self) -> None:
-        """Truncate the file's unused preallocated space, and close the file."""
-        if self._room_end > self._end:
-            with suppress(OSError):  # trailing zeros are harmless
-                os.ftruncate(self._file, self._end)
         os.close(self._file)
 
     def _write(self, data: SnapshotData, position: int) -> None:

@@ -63,6 +63,7 @@ def test_every_sync_flushes_the_drive(syncs, tmp_path):
         directory.sync_directory()
         directory.read("file")
         directory.sync("file")
+    (tmp_path / "tags").touch()
     files.replace(tmp_path / "tags", b"{}")
 
     assert syncs == ["full"] * 5

@@ -483,6 +483,8 @@ _PATCHES: Final = (
     # `close_files` closes the lock file of a killed process. If the lock stayed registered, a later
     # fork would redirect an unrelated descriptor with the same number to the null device.
     replacing(directory_lock, "let_go_in_children", lambda _: None, when=program),
+    # The number of syncs, and so the run, must not depend on the depth of the temporary directory.
+    replacing(platforms, "parents_on_device", lambda _: (), when=program),
     *map(_renaming, ("rename", "replace")),
     *map(_reading, ("stat", "lstat", "access")),
     *(_reading(name, listing=True) for name in ("listdir", "scandir")),
