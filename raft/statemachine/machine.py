@@ -247,6 +247,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             raft.bootstrap(members, now)
         else:
             data = self._keep(state.snapshot(status))
+            members = state.with_predecessors(members)
             raft.bootstrap(members, now, state=data, index=state.index, commands=state.commands)
 
     def _keep(self, chunks: Iterator[bytes]) -> SnapshotData | SnapshotFile:
@@ -789,6 +790,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         The request fails unless a majority of the remaining voters responds within an election
         timeout. With `force`, the server is removed anyway, and the cluster accepts no writes until
         that majority is back.
+
+        Removing an ID that is not a member succeeds. Under discovery, a member's name is refused.
         """
         check_type(force, bool, "force")
         goal = Goal(server, False, mode=Mode.FORCE if force else Mode.NORMAL)

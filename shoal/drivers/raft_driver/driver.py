@@ -424,15 +424,13 @@ class RaftDriver(Generic[ApplicationT]):
         return await self._read(partial(function, self._application), stale=stale)
 
     async def _read(
-        self, function: Callable[[], _T], *, stale: bool, allows_halted: bool = False
+        self, function: Callable[[], _T], *, stale: bool, is_backup: bool = False
     ) -> _T:
         runner, read = self._open(), Read(function)
         if stale:
-            if problem := runner.machine.problem:
-                is_halted = runner.applier.halted is not None
-                if not (is_halted and allows_halted):
-                    code = FailureCode.HALTED if is_halted else FailureCode.DIVERGED
-                    raise RequestError(problem, code)
+            if (problem := runner.machine.problem) and not is_backup:
+                code = FailureCode.DIVERGED if runner.applier.halted is None else FailureCode.HALTED
+                raise RequestError(problem, code)
             read.is_stale = True
         try:
             return await runner.read(read)  # type: ignore[no-any-return]
@@ -482,14 +480,14 @@ class RaftDriver(Generic[ApplicationT]):
         This server applies no commands while the application takes the snapshot.
 
         Args:
-            local: Back up what this server has, without a quorum. The backup may then lack
-                acknowledged commands; use it when the cluster is lost.
+            local: Back up what this server has, without a quorum, even if it has halted or
+                diverged. The backup may then lack acknowledged commands.
 
         Raises:
             RequestError: No quorum has confirmed that this server is up to date.
             ValueError: The server has no state yet.
         """
-        return await self._read(self._open().applier.backup, stale=local, allows_halted=True)
+        return await self._read(self._open().applier.backup, stale=local, is_backup=True)
 
     async def add_server(self, name: str) -> None:
         """Add a running server as a learner, and return once it is a voter.

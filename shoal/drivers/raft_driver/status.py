@@ -29,6 +29,7 @@ class ServerStatus:
         voters: The voters' names.
         learners: The learners' names.
         last_index: The index of the last log entry.
+        last_term: Its term. The highest `(last_term, last_index)` marks the most up-to-date log.
         durable_index: The last index that is on this server's disk.
         commit_index: The last index that is known to be committed.
         applied_index: The last index that the application has applied.
@@ -48,6 +49,7 @@ class ServerStatus:
     voters: tuple[str, ...]
     learners: tuple[str, ...]
     last_index: int
+    last_term: int = 0
     durable_index: int
     commit_index: int
     applied_index: int
@@ -74,6 +76,7 @@ def status_of(runner: Runner, *, is_ready: bool) -> ServerStatus:
         voters=tuple(map(name_of, raft.configuration.all_voters)),
         learners=tuple(map(name_of, raft.configuration.learners)),
         last_index=raft.last_index,
+        last_term=raft.last_term,
         durable_index=raft.durable_index,
         commit_index=raft.commit_index,
         applied_index=machine.applied_index,
@@ -102,7 +105,7 @@ def unreported_problems(runner: Runner) -> Iterator[str]:
     limit = _PROBLEM_AFTER * raft.config.election_timeout
     for peer in raft.status().peers:
         if peer.id in control.diverged.get(name, ()):
-            yield f"{peer.id!r} has diverged: correct the application, and empty its storage"
+            yield f"{peer.id!r} has diverged: if the majority is right, empty its storage"
         elif peer.id in control.ranges and not machine.may_promote(peer.id):
             yield f"{peer.id!r} does not support version {control.version(name)}: upgrade it"
         elif peer.regressed:
