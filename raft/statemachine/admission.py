@@ -10,9 +10,10 @@ Source: RFC 6817 (LEDBAT) for the delay target; Cardwell et al., "BBR", for the 
 
 from __future__ import annotations
 
-from collections import deque
+from collections import OrderedDict, deque
 from math import inf
 from typing import Any, Final, Protocol
+from zlib import crc32
 
 from raft.sessions.requests import OUTSTANDING_MAX
 from raft.statemachine.outputs import FailureCode
@@ -25,6 +26,7 @@ CANCELLED: Final = Failure(FailureCode.CANCELLED, "the request was cancelled")
 _COUNT_MIN: Final = 2
 _SIZE_MIN: Final = 16 << 10
 _SIZE_FIRST: Final = 256 << 10
+_REFUSALS_MAX: Final = 1 << 14
 #: A limit grows to at most this multiple of the load that was measured.
 _GROWTH: Final = 16
 #: Seconds. A clock may not advance at all during a measurement.
@@ -44,6 +46,7 @@ class Request:
 
     Attributes:
         entry: The entry's payload while the command is in flight; otherwise empty.
+        first_at: When the command was first requested, if it has been refused before.
         load: The bytes in flight just after the command was sent.
         before: The number of commands that had completed by then.
         position: For `execute`, the entry's term and index.
@@ -54,6 +57,7 @@ class Request:
 
     entry = b""
     sent_at = 0.0
+    first_at = inf
     load = before = serial = 0
     session: Any = None
     position = (0, 0)
@@ -115,18 +119,26 @@ class Admission:
         self._commit = (applied, -inf, 0)  # the run that was applied last
         self._commit_latency, self._apply_latency = _Latency(), _Latency()
         self._delay = 0.0
+        self._refusals: OrderedDict[int, float] = OrderedDict()  # `first_at` by checksum
 
     def is_open(self) -> bool:
         """Return whether a new command may bypass the queue."""
         return self.count < self.count_max and self.size < self.size_max and not self.queue.length
 
     def enqueue(self, request: Request, now: float) -> None:
-        queue = self.queue
-        queue.add(request)
-        if queue.is_overloaded:
-            for refused in queue.shed(now):
-                refused.sender.refuse(refused, BUSY)
-            self._send(1, now)
+        queue, refusals = self.queue, self._refusals
+        if not queue.is_overloaded:
+            refusals.clear()
+            queue.add(request)
+            return
+        request.first_at = refusals.pop(crc32(request.payload), now)
+        queue.add_retry(request, request.first_at)
+        for refused in queue.shed(now):
+            refused.sender.refuse(refused, BUSY)
+            refusals[crc32(refused.payload)] = min(refused.first_at, refused.since)
+            if len(refusals) > _REFUSALS_MAX:
+                refusals.popitem(last=False)
+        self._send(1, now)
 
     def send(self, now: float) -> None:
         """Admit queued commands while the window has room."""
@@ -194,7 +206,9 @@ class Admission:
         self._delay = now - last.since
 
         target = self._apply_latency.target(to_apply, queue, self.count_max <= 2 * _COUNT_MIN)
-        rate = (self._completed - before) / to_apply
+        throughput = (self._completed - last.before) / delay
+        # The application's own rate opens the window at once, but overshoots if servers compete.
+        rate = throughput if queue.is_overloaded else (self._completed - before) / to_apply
         ceiling = max(OUTSTANDING_MAX, _GROWTH * in_flight)
         self.count_max = min(rate * (target + to_commit) + 1, ceiling)
 
@@ -206,7 +220,7 @@ class Admission:
             self.size_max = fitting
         elif self.size_max < _SIZE_FIRST and not (queue.length or queue.is_overloaded):
             self.size_max = _SIZE_FIRST
-        queue.on_progress(count, (self._completed - last.before) / delay, delay, now)
+        queue.on_progress(count, throughput, delay, now)
 
     def apply_delay(self, now: float) -> float:
         """Return how long the oldest committed entry has waited for the application."""

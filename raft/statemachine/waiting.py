@@ -7,6 +7,9 @@ The queue is FIFO, so that a burst completes if it can. Two things change that:
   it stays short, and refuses its oldest requests. Shedding pauses now and then, because a fixed
   number of callers that retry looks like a flood until they are allowed to wait.
 
+No caller starves. A request that has outlasted the impatient callers gets its turn, and one that is
+retried for a while keeps the place of its first attempt.
+
 Source: Maurer, "Fail at Scale" (controlled delay and adaptive LIFO).
 """
 
@@ -31,6 +34,7 @@ _SHED_ABOVE: Final = 1.1
 _SHED_FOR: Final = 1.0
 _RESUME_ABOVE: Final = 0.6
 _CALM: Final = 0.2
+_RETRIED_FOR: Final = 0.1
 
 
 class Waiter(Protocol):
@@ -57,37 +61,52 @@ class WaitQueue(Generic[_W]):
         self.is_overloaded = False
         self._timely: OrderedDict[_W, None] = OrderedDict()
         self._late: OrderedDict[_W, None] = OrderedDict()
-        self._rate = self._delay = self._losses = 0.0
+        self._retried: OrderedDict[_W, None] = OrderedDict()
+        self._rate = self._delay = self._losses = self._patience_max = 0.0
         self._patience = inf
-        self._progress_at = self._impatient_until = self._shed_at = -inf
+        self._progress_at = self._impatient_until = self._shed_at = self._added_at = -inf
         self._shed_until: float | None = None  # in the past during a pause
         # When the queue was found too long, and the predicted wait at that time.
         self._suspicion: tuple[float, float] | None = None
 
     def __contains__(self, request: _W) -> bool:
-        return request in self._timely or request in self._late
+        return request in self._timely or request in self._late or request in self._retried
 
     def add(self, request: _W) -> None:
         if self.is_overloaded and not self.length:
             self._retarget(request.since)  # An old overload must not affect this burst.
         self._timely[request] = None
         self.length += 1
+        self._added_at = max(self._added_at, request.since)
+
+    def add_retry(self, request: _W, first_at: float) -> None:
+        """Add a request whose first attempt, at `first_at`, was refused."""
+        self.add(request)
+        wait = _RETRIED_FOR * self.timeout
+        if request.since - first_at >= wait and len(self._retried) <= self._rate * wait:
+            self._retried[request] = self._timely.pop(request)
 
     def put_back(self, request: _W) -> None:
         self.add(request)
         self._timely.move_to_end(request, last=False)
 
     def remove(self, request: _W) -> None:
-        del (self._timely if request in self._timely else self._late)[request]
+        if request in self._timely:
+            del self._timely[request]
+        else:
+            del (self._late if request in self._late else self._retried)[request]
         self.length -= 1
 
-    def oldest(self) -> _W:
+    def _oldest(self) -> _W:
         return next(iter(self._late or self._timely))
 
     def peek(self, now: float) -> _W:
         """Return the request to admit next. The queue must not be empty."""
-        if not self.is_overloaded:
-            return next(iter(self._timely or self._late))
+        if self._retried or not self.is_overloaded:
+            return next(iter(self._retried or self._timely or self._late))
+        request = self._oldest()
+        if 1.25 * self._patience_max < now - request.since < 0.75 * self.timeout - self._delay:
+            return request
         limit = now + self._delay - 0.75 * min(self._patience, self.timeout)
         while self._timely:
             if (request := next(iter(self._timely))).since >= limit:
@@ -100,7 +119,7 @@ class WaitQueue(Generic[_W]):
         return request
 
     def clear(self) -> list[_W]:
-        requests = [*self._late, *self._timely]
+        requests = [*self._retried, *self._late, *self._timely]
         for request in requests:
             self.remove(request)
         return requests
@@ -108,7 +127,7 @@ class WaitQueue(Generic[_W]):
     def expire(self, now: float) -> list[_W]:
         """Remove and return the requests that have waited for the whole timeout."""
         expired = []
-        while self.length and (request := self.oldest()).since + self.timeout <= now:
+        while self.length and (request := self._oldest()).since + self.timeout <= now:
             self.on_loss(request, now)
             self.remove(request)
             expired.append(request)
@@ -124,9 +143,9 @@ class WaitQueue(Generic[_W]):
             if self.length <= self._rate * _RESUME_ABOVE * timeout:
                 return refused
             self._shed_until = now + _SHED_FOR * timeout
-        excess = self.length - 1 - int(self._rate * _WAIT_SHEDDING * timeout)
+        excess = self.length - len(self._retried) - 1 - int(self._rate * _WAIT_SHEDDING * timeout)
         for _ in range(min(excess, _SHED_MAX) if self.is_moving(now) else 0):
-            if now - (request := self.oldest()).since < _WAIT_MIN * timeout:
+            if now - (request := self._oldest()).since < _WAIT_MIN * timeout:
                 break
             self.remove(request)
             refused.append(request)
@@ -144,6 +163,8 @@ class WaitQueue(Generic[_W]):
         if self._losses >= _LOSSES or (is_impatient and request in self._late):
             waited = max(now - request.since, _PATIENCE_MIN * self.timeout)
             self._patience = min(waited, 1.05 * self._patience) if is_impatient else waited
+            longest = self._patience_max if is_impatient else 0.0
+            self._patience_max = max(longest, waited) if waited < self.timeout else longest
             self._impatient_until = now + max(self._patience, _CALM * self.timeout)
             self._retarget(now)
 
@@ -166,7 +187,8 @@ class WaitQueue(Generic[_W]):
             self._retarget(now)
 
     def _retarget(self, now: float) -> None:
-        if now - self._shed_at > (2 * _SHED_FOR if self.length else _CALM) * self.timeout:
+        is_calm = not self.length and now - self._added_at > _CALM * self.timeout
+        if is_calm or now - self._shed_at > 2 * _SHED_FOR * self.timeout:
             self._shed_until = None
         if now >= self._impatient_until:
             self._patience = inf
