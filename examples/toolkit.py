@@ -20,12 +20,15 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from functools import partial
+from math import inf
 from multiprocessing.connection import Connection, wait
 from random import Random
 from tempfile import TemporaryDirectory
 from threading import Thread
 from time import monotonic
 from typing import Any
+
+from attrs import evolve
 
 import kvstore as kv
 import memberlist
@@ -43,6 +46,7 @@ GOSSIP, RAFT = b"g", b"r"  # the first byte of a message
 # Every message must fit in a datagram. A seed that is down is retried every `heal_interval`.
 GOSSIP_CONFIG = memberlist.Config.lan(message_size=8192, heal_interval=5.0, app_versions=(2, 5, 5))
 RAFT_CONFIG = raft.Config(append_size_max=8192, payload_size_max=7168)
+TTL = 3.0  # of the lock, in seconds
 
 
 class Agent:
@@ -129,22 +133,25 @@ class Driver:
     def __init__(self, agent: Agent, udp: socket.socket, log: Callable[[str], object]) -> None:
         self.agent, self.udp, self.log = agent, udp, log
         self.must_leave = False
+        self.deadline = inf  # From this time on, every wait raises `TimeoutError`.
         self._member_at = monotonic()
         self._outcomes: dict[int, RequestCompleted | RequestFailed] = {}
 
     def run_until(self, condition: Callable[[], object]) -> None:
-        while True:
+        while monotonic() < self.deadline:
             if self.must_leave and not self.agent.gossip.events.is_leaving:
                 self.agent.leave(monotonic())
             self.agent.handle_timeout(monotonic())
             while (output := self.agent.poll()) is not None:
                 self._handle(output)
             self._exit_if_removed()
-            if not self.must_leave and condition():
+            if not self.must_leave and condition() and monotonic() < self.deadline:
                 return
-            self.udp.settimeout(max(self.agent.next_timeout() - monotonic(), 0.001))
+            due = min(self.agent.next_timeout(), self.deadline)
+            self.udp.settimeout(max(due - monotonic(), 0.001))
             with suppress(TimeoutError, ConnectionResetError):  # Windows reports a dead peer here
                 self.agent.receive_message(self.udp.recv(65536), monotonic())
+        raise TimeoutError
 
     def sleep(self, seconds: float) -> None:
         end = monotonic() + seconds
@@ -153,12 +160,25 @@ class Driver:
     def call(self, method: Callable[[kv.Command, float], int], command: kv.Command) -> Any:
         """Return the result of a command that is safe to repeat."""
         while True:
-            request = method(command, monotonic())
-            self.run_until(lambda: self._outcomes)
-            if isinstance(outcome := self._outcomes.pop(request), RequestCompleted):
-                return outcome.result
-            self.log(f"retrying: {outcome.reason}")
+            self._outcomes.clear()  # of requests that passed the deadline
+            try:
+                request = method(command, monotonic())
+            except (raft.ProposalDropped, raft.ReadRefused) as error:
+                self.log(f"retrying: {error}")
+            else:
+                self.run_until(partial(self._outcomes.get, request))
+                if isinstance(outcome := self._outcomes[request], RequestCompleted):
+                    return outcome.result
+                self.log(f"retrying: {outcome.reason}")
             self.sleep(0.5)
+
+    def watch_lock(self) -> None:
+        """Log the lock's state on this replica, and then its changes."""
+        self._show_lock(self.agent.replica.store.get("lock"))
+        self.agent.replica.watches.watch(kv.WatchSpec(key="lock"), monotonic())
+
+    def _show_lock(self, entry: kv.Entry | None) -> None:
+        self.log(f"watch: 'lock' is {'held' if entry and entry.lock_session else 'free'}")
 
     def _exit_if_removed(self) -> None:
         state = self.agent.server.raft
@@ -175,10 +195,12 @@ class Driver:
                     self.udp.sendto(data, parse_address(name))
             case RequestCompleted() | RequestFailed():
                 self._outcomes[output.request] = output
+            case kv.WatchBatch(kind="lost"):
+                self.log("watch: changes were lost")
+                self.watch_lock()
             case kv.WatchBatch():
                 for event in output.events:
-                    state = "held" if event.entry and event.entry.lock_session else "free"
-                    self.log(f"watch: {event.key!r} is {state}")
+                    self._show_lock(event.entry)
             case serfevents.UserEventReceived():
                 self.log(f"event {output.name!r} from {output.payload.decode(errors='replace')}")
             case DiscoveryProblem():
@@ -190,26 +212,52 @@ class Driver:
 def work(driver: Driver) -> None:
     """Whichever server leads takes a lock, reads its predecessor's note, and leaves its own."""
     agent, log = driver.agent, driver.log
-    name, state = agent.gossip.name, agent.server.raft
-    read, write = partial(driver.call, agent.read), partial(driver.call, agent.write)
-    agent.replica.watches.watch(kv.WatchSpec(key="lock"), monotonic())
-
+    state = agent.server.raft
     driver.run_until(lambda: state.leader and agent.gossip.nearest())
     log(f"in cluster {state.cluster_id}; nearest peer: {agent.gossip.nearest()[0][0]}")
+
+    driver.call(agent.read, kv.Get("lock"))  # brings this replica up to date
+    config = evolve(agent.replica.store.config, history_bytes=16 << 20, soft_quotas=True)
+    for command in kv.Configure(config), kv.SetQuota("", max_bytes=256 << 20):
+        if not (result := driver.call(agent.write, command)):
+            sys.exit(f"cannot limit the store: {result}")
+    driver.watch_lock()
 
     while True:
         driver.run_until(lambda: state.role is raft.Role.LEADER)
         log(f"leader of term {state.term}")
-        session = write(kv.SessionOpen(ttl=kv.seconds(3), lock_delay=0)).session.id
-        is_held = False
-        while not write(kv.SessionRenew((session,))).missing:
-            if not is_held and isinstance(write(kv.Lock("lock", session)), kv.LockOk):
-                is_held = True
+        with suppress(TimeoutError):
+            hold_lock(driver)
+
+
+def hold_lock(driver: Driver) -> None:
+    """Wait for the lock, and keep it until it may be lost."""
+    agent, name = driver.agent, driver.agent.gossip.name
+    read, write = partial(driver.call, agent.read), partial(driver.call, agent.write)
+    session = write(kv.SessionOpen(ttl=kv.seconds(TTL), lock_delay=kv.seconds(TTL / 4))).session.id
+    held = None
+    try:
+        while True:
+            sent = monotonic()
+            if write(kv.SessionRenew((session,))).missing:
+                return
+            driver.deadline = sent + TTL  # A server that is cut off never hears of the expiry.
+            taken = write(kv.Lock("lock", session))
+            token = taken.fencing.revision if taken else None
+            if held and token != held:  # The key was deleted.
+                return
+            if token and not held:
                 note = read(kv.Get("note")).entry
-                write(kv.Put("note", f"{name} was here".encode()))
-                log(f"took the lock, and found the note {note and note.value.decode()!r}")
-                agent.gossip.fire("hello", name.encode(), monotonic())
+                is_ours = kv.Check("lock", "lock", "=", session)  # The write may arrive late.
+                if write(kv.Txn((is_ours,), (kv.Put("note", f"{name} was here".encode()),))):
+                    held, text = token, note and note.value.decode()
+                    driver.log(f"took the lock, and found the note {text!r}")
+                    agent.gossip.fire("hello", name.encode(), monotonic())
             driver.sleep(0.5)
+    finally:
+        driver.deadline = inf
+        if held:
+            driver.log("lost the lock")
 
 
 def serve(path: str, address: str, *seeds: str, log: Callable[[str], object]) -> None:
