@@ -10,6 +10,7 @@ from aiohttp.typedefs import Handler
 from attrs import asdict
 
 import kvstore as kv
+import shoal
 from shoal.drivers import RaftDriver, RequestError
 
 WATCH: dict[str, Any] = {"may_lag": True, "progress_interval": 1.0, "actor": None}
@@ -34,6 +35,12 @@ async def report_failures(request: web.Request, handler: Handler) -> web.StreamR
         return await handler(request)
     except RequestError as error:  # Only a 503 is safe to retry.
         return web.Response(status=504 if error.indeterminate else 503, text=str(error))
+    except (shoal.NoAnswer, shoal.LockTimeout, shoal.NotRunning) as error:
+        return web.Response(status=503, text=str(error))
+    except (shoal.OutcomeUnknown, shoal.LockLost) as error:
+        return web.Response(status=504, text=str(error))
+    except shoal.Refused as error:
+        return web.Response(status=400, text=str(error))
 
 
 def store_routes(server: RaftDriver[kv.Replica]) -> web.RouteTableDef:
@@ -63,14 +70,35 @@ def store_routes(server: RaftDriver[kv.Replica]) -> web.RouteTableDef:
         async with server.watch(spec) as batches:
             await (response := web.StreamResponse()).prepare(request)
             with suppress(RequestError, ConnectionError):  # The client resumes at another server.
+                rows: list[tuple[int, str, str | None]] = []
                 async for batch in batches:
-                    line = json.dumps([batch.kind, batch.revision, list(map(row, batch.events))])
-                    await response.write(f"{line}\n".encode())
+                    rows = [] if batch.final else [*rows, *map(row, batch.events)]
+                    if not rows or rows[-1][0] <= batch.revision:  # A line has whole revisions.
+                        line = json.dumps(["events" if rows else batch.kind, batch.revision, rows])
+                        await response.write(f"{line}\n".encode())
+                        rows = []
         return response
 
     @routes.post("/execute")
     async def execute(request: web.Request) -> web.Response:
         return web.Response(body=await server.execute(await request.read()))
+
+    return routes
+
+
+def lock_routes(store: shoal.Coordinator) -> web.RouteTableDef:
+    """Return a route that appends to a key under a lock, and responds with the fencing token."""
+    routes = web.RouteTableDef()
+
+    @routes.post("/append/{key:.+}")
+    async def append(request: web.Request) -> web.Response:
+        key, suffix = request.match_info["key"], await request.read()
+        async with store.lock(f"locks/{key}", timeout=10) as hold:
+            entry = await store.get(key)
+            put = shoal.txn.put(key, (entry.value if entry else b"") + suffix)
+            if not await store.transact(put, when=[shoal.txn.holding(hold)]):
+                raise web.HTTPServiceUnavailable(text="the lock was lost")
+        return web.Response(headers={"Fencing-Token": str(hold.fencing)})
 
     return routes
 

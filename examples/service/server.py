@@ -4,16 +4,18 @@ import argparse
 import asyncio
 import logging
 import signal
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
 from aiohttp import web
+from attrs import evolve
 
 import kvstore as kv
+from shoal import DriverCoordinator
 from shoal.disk import LogDirectory
-from shoal.drivers import RaftDriver
+from shoal.drivers import RaftDriver, RequestError
 
-from .front import operator_routes, report_failures, store_routes
+from .front import lock_routes, operator_routes, report_failures, store_routes
 from .gossip import Gossip
 from .tls import context
 from .transport import Address, Transport
@@ -35,8 +37,10 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
         backup=options.restore and options.restore.read_bytes,
     )
     transport.on_message = server.receive
+    store = DriverCoordinator(server)
     front = web.Application(middlewares=[report_failures])
-    front.add_routes([*store_routes(server), *operator_routes(server, gossip.leave)])
+    front.add_routes([*store_routes(server), *lock_routes(store)])
+    front.add_routes(operator_routes(server, gossip.leave))
     site = web.AppRunner(front, access_log=None, shutdown_timeout=1)
     async with AsyncExitStack() as stack:  # The server stops first, while its peers can hear it.
         await stack.enter_async_context(transport)
@@ -45,9 +49,27 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
         await site.setup()
         stack.push_async_callback(site.cleanup)
         await stack.enter_async_context(server)
+        await stack.enter_async_context(store)
+        stack.callback(asyncio.create_task(set_limits(server)).cancel)
         tls = context(secrets, "server", "client", listens=True)
         await web.TCPSite(site, host, port + 2, ssl_context=tls).start()
         await stop.wait()
+
+
+async def set_limits(server: RaftDriver[kv.Replica]) -> None:
+    """Limit the bytes of the history and of the keys, once the cluster has formed."""
+    while True:
+        with suppress(RequestError):
+            await server.ready()
+            config = await server.read(lambda replica: replica.store.config)
+            config = evolve(config, history_bytes=16 << 20, soft_quotas=True)
+            for command in kv.Configure(config), kv.SetQuota("", max_bytes=256 << 20):
+                if not (
+                    result := kv.decode_result(await server.submit(kv.encode_command(command)))
+                ):
+                    logging.getLogger("service").error("cannot limit the store: %s", result)
+            return
+        await asyncio.sleep(1)
 
 
 def address(text: str) -> Address:

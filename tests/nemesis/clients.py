@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from itertools import count
 from random import Random
 from typing import Any
@@ -49,6 +51,8 @@ class Clients:
         async with asyncio.TaskGroup() as group:
             for work in (self._use_registers, self._add, self._burst, self._lock, self._watch):
                 group.create_task(work())
+            if fence := getattr(self._store, "fence", None):
+                group.create_task(self._fence(fence))
 
     async def _read(self, key: str) -> tuple[str, int] | None:
         """Read a key and record the result. Return None if the key is absent or the read fails."""
@@ -119,6 +123,14 @@ class Clients:
             except (Nothing, Unsure):
                 pass
             await self._pause()
+
+    async def _fence(self, fence: Callable[[str], Awaitable[int]]) -> None:
+        """Record the tokens with which the servers themselves hold the lock."""
+        while True:
+            asked = time.monotonic()
+            with suppress(Unsure):
+                self._notes.note("token", fencing=await fence(LOCK), asked=asked)
+            await asyncio.sleep(self._rng.uniform(0, 4 * HOLDING))
 
     async def _watch(self) -> None:
         self._notes.note("watch")

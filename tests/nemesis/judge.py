@@ -17,6 +17,9 @@ from kvstore.testing import (
 )
 from tests.nemesis.history import REGISTERS, Change, Held, History, Note
 
+#: Begins the name of a holder that is a server, which took the lock for a client.
+SERVER_OF = "the server of "
+
 
 def gather(notes: Sequence[Note], final: Sequence[str], read: float = inf) -> History:
     """Build a `History` from the clients' records.
@@ -96,6 +99,9 @@ def _holdings(notes: Sequence[Note]) -> Iterator[Held]:
     for note in notes:
         if note.what == "held" and note.details["fencing"]:
             said.setdefault((note.client, note.details["fencing"]), []).append(note)
+        elif note.what == "token":  # held at one moment between the request and the note
+            details = note.details
+            yield Held(f"{SERVER_OF}{note.client}", details["fencing"], note.at, details["asked"])
     for (client, fencing), some in said.items():
         # `is_held` was true at a moment between the question and the note. So it was held from the
         # first note at the latest, and until the last question at least.
@@ -145,11 +151,13 @@ def _elements(history: History) -> Iterator[str]:
 
 
 def _locks(history: History) -> Iterator[str]:
+    last = None  # of the holders with lower tokens, the one that ended last
     for one, other in pairwise(sorted(history.held, key=lambda held: held.fencing)):
+        last = one if last is None or one.end > last.end else last
         if one.fencing == other.fencing:
             yield f"one fencing number for two: {one} {other}"
-        elif other.begin < one.end:
-            yield f"two holders at once, or numbers that don't grow: {one} {other}"
+        elif other.begin < last.end:
+            yield f"two holders at once, or numbers that don't grow: {last} {other}"
 
 
 def _watches(history: History) -> Iterator[str]:

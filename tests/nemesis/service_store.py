@@ -1,6 +1,6 @@
 """The clients' store interface for `examples/service`.
 
-Reads and plain writes use the HTTP front of any server. All else uses the remote client.
+Reads, plain writes and `fence` use the HTTP front of any server. All else uses the remote client.
 """
 
 from __future__ import annotations
@@ -91,13 +91,23 @@ class ServiceStore:
         until = time.monotonic() + ttl
         opened = await self.submit(kv.SessionOpen(ttl=kv.seconds(ttl), lock_delay=0))
         try:
-            taken = await self.submit(kv.Lock(name, opened.session.id))
+            taken = await self.submit(kv.Lock(f"locks/{name}", opened.session.id))
             if not isinstance(taken, kv.LockOk):
                 raise Nothing
             yield _Hold(taken.fencing.revision, until)
         finally:
             with suppress(Nothing, Unsure):
                 await self.submit(kv.SessionClose(opened.session.id))
+
+    async def fence(self, name: str) -> int:
+        """Have a server take the lock of `lock` through the recipes, and return its token."""
+        with suppress(aiohttp.ClientError, OSError):
+            url = f"{next(self._urls)}/append/{name}"
+            async with self._http.post(url, timeout=aiohttp.ClientTimeout(total=12)) as response:
+                if response.status == 200:
+                    return int(response.headers["Fencing-Token"])
+                assert response.status in (503, 504), response
+        raise Unsure
 
     async def watch(self, prefix: str) -> AsyncIterator[Change]:
         """See `Store`. After a failure, the watch resumes on another server."""

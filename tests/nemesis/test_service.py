@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from tests.nemesis.history import Note
 from tests.nemesis.hosts import missing
-from tests.nemesis.judge import judge
+from tests.nemesis.judge import SERVER_OF, gather, judge
 from tests.nemesis.run import Row, run, too_slow
 
 
@@ -19,6 +20,7 @@ def test_the_service_stays_linearizable_and_soon_takes_writes_again() -> None:
     assert judge(history) == []
     assert max(row.first for row in rows) < 20, rows  # the machine may be busy
     assert min(len(history.held), len(history.watches), len(history.added)) > 0
+    assert {held.client.startswith(SERVER_OF) for held in history.held} == {True, False}
 
 
 @pytest.mark.interop
@@ -28,6 +30,17 @@ def test_a_missing_fsync_is_found() -> None:
     _, history = run(["no_fsync"], 1, kind="service", lasting=1, tag="shoal-planted")
 
     assert any(line.startswith("acknowledged and lost") for line in judge(history))
+
+
+@pytest.mark.parametrize(("tokens", "count"), [((1, 2, 3), 0), ((3, 2, 1), 1), ((1, 2, 1), 1)])
+def test_a_token_that_does_not_increase_is_found(tokens: tuple[int, ...], count: int) -> None:
+    calls = zip(tokens, [(0, 1), (0, 9), (2, 3)], strict=True)  # the second overlaps the others
+    notes = [
+        Note(client="a", at=at, what="token", details={"fencing": token, "asked": asked})
+        for token, (asked, at) in calls
+    ]
+
+    assert len(judge(gather(notes, ()))) == count
 
 
 def test_a_long_pause_in_writes_is_found() -> None:

@@ -12,7 +12,9 @@ from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import pytest
 
+import kvstore as kv
 from examples.service.tls import context
+from raft.statemachine.backups import read_backup
 from tests.manual import ROOT, blocks
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
@@ -32,7 +34,7 @@ def three_ports():
     return ports[0] if ports[2] == ports[0] + 2 else three_ports()
 
 
-@pytest.mark.parametrize("number", [pytest.param(0, marks=pytest.mark.smoke), 1])
+@pytest.mark.parametrize("number", [pytest.param(0, marks=pytest.mark.smoke), 1, 2])
 def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
     [total, *_] = blocks("../raft/README.md", "python")
     (tmp_path / "total.py").write_text(total, encoding="utf-8")
@@ -64,7 +66,7 @@ def test_the_commands_of_the_guide_run(tmp_path):
         finally:
             with suppress(ProcessLookupError):
                 os.killpg(shell.pid, signal.SIGKILL)
-        assert shell.stdout.read() == b"blue1\n"
+        assert shell.stdout.read() == b"blue,green1\n"
 
 
 class Servers(ExitStack):
@@ -130,3 +132,16 @@ def test_a_cluster_moves_retires_its_leader_and_is_restored(tmp_path):
         servers.wait_for_voters(*"xyz")
 
         assert servers.call("z", "keys/k") == b"kept"
+
+
+def test_the_service_limits_its_store(tmp_path):
+    def limits():
+        (replica := kv.Replica()).restore_chunks(
+            read_backup(iter([servers.call("a", "backup")]))[1]
+        )
+        return replica.store.config.history_bytes, replica.store.quota()
+
+    with Servers(tmp_path) as servers:
+        servers.start("a", "--expect=1")
+        servers.wait_for_voters("a")
+        wait_until(lambda: limits() == (16 << 20, (None, 256 << 20)), timeout=30)
