@@ -309,6 +309,8 @@ class RaftDriver(Generic[ApplicationT]):
         good_at = self._loop.time()
         while runner.is_running:
             now = self._loop.time()
+            if warning := runner.load.update():
+                self._log.recurring("load", warning, now)
             if reason := self.why_not_ready():
                 if now - good_at > _REPORT_AFTER * config.election_timeout:
                     self._log.recurring("ready", f"not ready: {reason}", now)

@@ -38,6 +38,7 @@ from raft.statemachine.reasons import Failure, shows_removal
 from shoal.drivers.raft_driver.calls import Call
 from shoal.drivers.raft_driver.checks import check_not_coroutine
 from shoal.drivers.raft_driver.errors import RequestError, refusal
+from shoal.drivers.raft_driver.load import LoadMonitor
 from shoal.drivers.raft_driver.reads import Read, Reads
 from shoal.drivers.raft_driver.workers import Mailbox, Worker
 from shoal.metrics.recording import Distribution
@@ -86,6 +87,7 @@ class Runner:
         self.restores = 0
         self.failures = dict.fromkeys(map(str, _COMMON_CODES), 0)
         self.syncs = Distribution()
+        self.load = LoadMonitor(self)
         self.after_task: Callable[[], None] | None = None
         self.failure: BaseException | None = None
         self._calls: set[Call] = set()

@@ -8,6 +8,7 @@ from typing import Final
 
 from attrs import frozen
 
+from raft.statemachine import FailureCode
 from shoal.drivers.raft_driver.runner import REMOVED, Runner
 from shoal.drivers.raft_driver.workers import Worker
 from shoal.metrics.families import Family, counter, gauge
@@ -37,6 +38,9 @@ class ServerStatus:
         version: The application's version in force.
         versions_held: Whether `RaftDriver.hold_versions` keeps newer versions from activating.
         lag: On the leader, the number of entries that each other member lacks, by name.
+        apply_delay: Seconds for which the oldest committed entry has waited to be applied.
+        command_delay: Seconds from request to result of the latest command; 0 if none is recent.
+        refusals: The number of requests that have failed with `BUSY`.
         is_ready: Whether the server is ready; see `RaftDriver.ready`.
         problems: The conditions that an operator should correct.
     """
@@ -57,6 +61,9 @@ class ServerStatus:
     version: int
     versions_held: bool = False
     lag: dict[str, int]
+    apply_delay: float = 0.0
+    command_delay: float = 0.0
+    refusals: int = 0
     is_ready: bool
     problems: tuple[str, ...]
 
@@ -84,6 +91,9 @@ def status_of(runner: Runner, *, is_ready: bool) -> ServerStatus:
         version=machine.control.version(runner.applier.name),
         versions_held=machine.control.is_held,
         lag=lag,
+        apply_delay=machine.apply_delay(),
+        command_delay=machine.command_delay(),
+        refusals=runner.failures[FailureCode.BUSY],
         is_ready=is_ready,
         problems=_problems(runner),
     )
@@ -100,6 +110,7 @@ def unreported_problems(runner: Runner) -> Iterator[str]:
     """Yield the problems that no event keeps reporting. Each text lasts as long as its cause."""
     yield from own_problems(runner)
     yield from _cluster_problems(runner)
+    yield from runner.load.problems()
     machine, name = runner.machine, runner.applier.name
     raft, control = machine.raft, machine.control
     limit = _PROBLEM_AFTER * raft.config.election_timeout
@@ -143,11 +154,15 @@ def own_problems(runner: Runner) -> Iterator[str]:
         if is_stalled(runner, worker):
             limit = _PROBLEM_AFTER * raft.config.election_timeout
             yield f"a call of the {what} has not returned for over {limit:g} s"
+    if runner.load.lag_problem:
+        yield runner.load.lag_problem
 
 
 def is_stalled(runner: Runner, worker: Worker) -> bool:
-    """Return whether a worker's job has run for too long."""
+    """Return whether a worker's job has run for too long without progress."""
     limit = _PROBLEM_AFTER * runner.machine.raft.config.election_timeout
+    if worker is runner.worker and time.monotonic() - runner.load.progress_at <= limit:
+        return False
     return (since := worker.busy_since) is not None and time.monotonic() - since > limit
 
 
@@ -177,6 +192,11 @@ def families(runner: Runner, status: ServerStatus) -> Iterator[Family]:
         ("pending_requests", "Requests without an outcome.", runner.pending),
     ):
         yield gauge(f"shoal_raft_{name}", text, int(value))
+    for name, text, seconds in (
+        ("apply", "Wait of the oldest committed entry that is not applied.", status.apply_delay),
+        ("command", "Time from request to result of the latest command.", status.command_delay),
+    ):
+        yield gauge(f"shoal_raft_{name}_delay_seconds", text, seconds)
     yield gauge("shoal_raft_lag", "Entries that a member lacks, on the leader.", status.lag, "peer")
     yield counter("shoal_raft_proposals_total", "Entries proposed as the leader.", stats.proposed)
     yield counter("shoal_raft_elections_total", "Elections started.", stats.elections)

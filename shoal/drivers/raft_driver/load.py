@@ -1,0 +1,105 @@
+"""Detects overload, and servers that cannot keep up with their cluster."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+from raft import ProgressState
+from raft.sessions.requests import OUTSTANDING_MAX
+from raft.statemachine import FailureCode
+from shoal.drivers.raft_driver.reads import Read
+
+if TYPE_CHECKING:
+    from shoal.drivers.raft_driver.runner import Runner
+
+#: A follower is reported once it needs this many snapshots without catching up in between.
+_SNAPSHOTS_MAX: Final = 3
+
+
+class LoadMonitor:
+    """Follows one server. Call `update` about once per election timeout.
+
+    Attributes:
+        lag_problem: Why this server is too far behind to serve, or "".
+        progress_at: When the application was last seen to have applied an entry.
+    """
+
+    def __init__(self, runner: Runner) -> None:
+        self._runner = runner
+        self.lag_problem = ""
+        self.progress_at = self._refused_at = -inf
+        self._applied = self._refusals = self._timeouts = self._last_index = 0
+        self._is_slow = self._reads_time_out = False
+        self._probe: Read | None = None
+        # For each follower that has not caught up, its match index before each snapshot.
+        self._snapshots: dict[str, set[int]] = {}
+
+    def update(self) -> str:
+        """Take a sample. Return a warning if requests were refused or slow, and otherwise ""."""
+        runner, now = self._runner, time.monotonic()
+        machine = runner.machine
+        timeout = machine.settings.request_timeout
+        if self._applied != runner.applier.index:
+            self._applied, self.progress_at = runner.applier.index, now
+        self._is_slow = machine.apply_delay() > (timeout / 2 if self._is_slow else timeout)
+        self._check_reads()
+        self._check_followers()
+        self.lag_problem = self._find_lag_problem()
+        refusals = runner.failures[FailureCode.BUSY]
+        delay = max(machine.command_delay(), machine.apply_delay())
+        if refusals != self._refusals:
+            self._refusals, self._refused_at = refusals, now
+        elif delay < timeout / 2:
+            return ""
+        return f"commands take {delay:.2f} s; requests refused since the start: {refusals}"
+
+    def problems(self) -> Iterator[str]:
+        """Yield the problems that do not affect this server's readiness."""
+        timeout = self._runner.machine.settings.request_timeout
+        is_refusing = time.monotonic() - self._refused_at < timeout
+        if (is_refusing or self._is_slow) and not self.lag_problem:
+            yield "this server is overloaded"
+        for peer, matches in self._snapshots.items():
+            if len(matches) >= _SNAPSHOTS_MAX:
+                yield f"{peer!r} keeps needing snapshots: check its link, disk and application"
+
+    def _find_lag_problem(self) -> str:
+        machine = self._runner.machine
+        raft = machine.raft
+        # Overload delays all servers alike, so the leader stays ready. But if it is behind by more
+        # than all servers can have in flight, the others are faster.
+        in_flight = OUTSTANDING_MAX * len(raft.configuration.members) + self._runner.pending
+        if raft.leader == raft.id and raft.commit_index - self._applied <= in_flight:
+            return ""
+        if self._is_slow:
+            return "the application is too far behind the log"
+        return "this server is too far behind the leader" if self._reads_time_out else ""
+
+    def _check_reads(self) -> None:
+        """After a timeout, test whether a follower can read. It may not know how far it lags."""
+        runner = self._runner
+        raft, timeouts = runner.machine.raft, runner.failures[FailureCode.TIMEOUT]
+        if raft.leader in (None, raft.id):
+            self._reads_time_out = False
+        elif self._probe is None and (self._reads_time_out or timeouts != self._timeouts):
+            self._probe = runner.read(Read(int, is_counted=False))
+            self._probe.add_done_callback(self._on_probed)
+        self._timeouts = timeouts
+
+    def _on_probed(self, probe: asyncio.Future[Any]) -> None:
+        self._probe = None
+        self._reads_time_out = getattr(probe.exception(), "code", None) is FailureCode.TIMEOUT
+
+    def _check_followers(self) -> None:
+        status = self._runner.machine.raft.status()
+        behind = [peer for peer in status.peers if peer.match < self._last_index]
+        self._snapshots = {peer.id: self._snapshots.get(peer.id, set()) for peer in behind}
+        self._last_index = status.commit_index
+        for peer in behind:
+            matches = self._snapshots[peer.id]
+            if peer.state is ProgressState.SNAPSHOT and len(matches) < _SNAPSHOTS_MAX:
+                matches.add(peer.match)
