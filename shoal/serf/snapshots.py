@@ -135,11 +135,8 @@ class SnapshotFile:
         try:
             for step in replacing_steps(self._path, self._snapshot.compacted()):
                 carry_out(step)
-        except OSError:
-            if self._file.closed:
-                self._reopen()
-            raise
-        self._reopen()
+        finally:
+            self._reopen()  # a step may also fail after the rename
         self._snapshot.replaced()
         self._journal.debug("serf", "Compacted the snapshot")
 

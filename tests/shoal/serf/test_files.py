@@ -136,3 +136,15 @@ def test_broken_tags_are_refused(tmp_path: Path, content: bytes, complaint: str)
 
     with pytest.raises(FileError, match=f"the tags file {path}.*{complaint}"):
         files.read_tags(path)
+
+
+def test_a_new_file_whose_directory_cannot_be_synced_leaves_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(path: Path) -> None:
+        raise OSError("failed")
+
+    monkeypatch.setattr("shoal.platforms.sync_path", fail)
+    with pytest.raises(OSError, match="failed"):
+        files.replace(tmp_path / "keyring", b"secret")
+    assert list(tmp_path.iterdir()) == []

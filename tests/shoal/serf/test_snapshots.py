@@ -260,3 +260,25 @@ def test_records_after_a_leave_count_only_after_a_rejoin(disk: Disk) -> None:
         assert disk.open().recovered.alive == (Alive("b", ADDRESS),)
 
     disk.run(work)
+
+
+def test_records_reach_a_compacted_file_whose_directory_was_not_synced(
+    disk: Disk, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def sync(path: Path) -> None:
+        if path.is_dir():
+            raise OSError("failed")
+
+    async def work() -> None:
+        file = disk.open()
+        monkeypatch.setattr(snapshots, "FLUSH_INTERVAL", 0.0)
+        monkeypatch.setattr(snapshots, "RETRY_INTERVAL", 3600.0)
+        monkeypatch.setattr(serf_snapshot, "sync_path", sync)
+        for time in range(SIZE_MIN // 20):
+            file.append(EventClock(10**15 + time))
+        await disk.failed()
+        file.append(Alive("a", ADDRESS))
+        await asyncio.sleep(0.001)  # the flush's timer is earlier
+        assert disk.restored() == (Alive("a", ADDRESS),)
+
+    disk.run(work)
