@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 try:
     import fcntl
     import resource
-except ImportError:
+except ImportError:  # pragma: no cover - Windows
     fcntl = resource = None  # type: ignore[assignment]
 
 if sys.platform == "win32":

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
@@ -97,6 +98,9 @@ def _answer(head: bytes, page: Callable[[str], Page]) -> bytes:
             found = page(path.decode("latin-1"))
         except ShoalError as error:  # the member has stopped
             found = Page("503 Service Unavailable", f"{error}\n")
+        except Exception:
+            logging.getLogger("shoal.metrics").exception("cannot serve %r", path)
+            found = Page("500 Internal Server Error", "see the server's log\n")
     body = found.body.encode()
     lines = (
         f"HTTP/1.1 {found.status}",

@@ -369,7 +369,7 @@ class Routing:
                     keyring.add(wanted.key)
                 case KeyChange.USE:
                     keyring.use(wanted.key)
-                case KeyChange.REMOVE:
+                case _:
                     keyring.remove(wanted.key)
         except (KeyringError, ValueError):
             error = KEY_ERRORS[wanted.change]

@@ -127,3 +127,12 @@ def test_a_forked_worker_refuses_the_log_and_leaves_it_intact(tmp_path):
     assert "still locked" in output
     with closing(LogDirectory(tmp_path)) as log:
         assert log.stored.entries.last_index == 15
+
+
+def test_a_second_close_leaves_the_next_owners_lock(tmp_path):
+    first = Directory(tmp_path)
+    first.close()
+    with closing(Directory(tmp_path)):
+        first.close()
+        with pytest.raises(DirectoryInUse, match="by this process"):
+            Directory(tmp_path)
