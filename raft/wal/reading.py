@@ -79,8 +79,8 @@ def salvage(disk: Files, *, snapshot_index: Callable[[bytes], int | None] | None
     index 1; otherwise the result has no entries.
 
     Acknowledged entries and votes may be missing from the result. Use this function only when no
-    intact server or backup is left. Then start a new cluster from the result with
-    `Raft.unsafe_force_configuration`. The files are not changed.
+    intact server or backup is left. Then start a new cluster from the result: restore a local
+    backup of it, or call `Raft.unsafe_force_configuration`. The files are not changed.
 
     Args:
         disk: The directory with the files.
