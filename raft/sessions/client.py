@@ -8,9 +8,11 @@ Source: Raft dissertation 6.3.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+
 from raft.copying import NoShallowCopy
 from raft.errors import RaftError
-from raft.sessions.requests import OUTSTANDING_MAX, encode_command
+from raft.sessions.requests import OUTSTANDING_MAX, encode_command, encode_run
 
 
 class SessionFull(RaftError):
@@ -116,6 +118,28 @@ class ClientSession(NoShallowCopy):
         outstanding.pop(serial, None)
         while self._acknowledged not in outstanding and self._acknowledged < self._next:
             self._acknowledged += 1
+
+
+class RunSession(ClientSession):
+    """A session that can also start and end many commands at once, without checking them."""
+
+    @property
+    def room(self) -> int:
+        """The number of commands that may start."""
+        return self._acknowledged + self._outstanding_max - self._next
+
+    def start_run(self, payloads: list[bytes]) -> tuple[int, Iterator[bytes]]:
+        """Return the first serial number, and the encoded requests."""
+        first, self._next = self._next, self._next + len(payloads)
+        self._outstanding.update(enumerate(payloads, first))
+        return first, encode_run(self.id, first, self._acknowledged, payloads)
+
+    def end_run(self, serials: Iterable[int]) -> None:
+        """Like `answered`, for commands that are in flight."""
+        outstanding = self._outstanding
+        for serial in serials:
+            del outstanding[serial]
+        self._acknowledged = next(iter(outstanding), self._next)
 
 
 Session = ClientSession  # the name before version 0.4

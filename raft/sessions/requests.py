@@ -12,8 +12,9 @@ Source: Raft dissertation 6.3.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import partial
+from itertools import count, repeat
 from typing import Any, ClassVar, NoReturn, TypeAlias, assert_never
 
 import msgpack
@@ -142,6 +143,14 @@ def encode_command(session: int, serial: int, acknowledged: int, payload: bytes)
         (_VERSION, _COMMAND, session, serial, acknowledged, payload)
     )
     return data
+
+
+def encode_run(
+    session: int, first: int, acknowledged: int, payloads: Iterable[bytes]
+) -> Iterator[bytes]:
+    """Encode commands whose serial numbers count from `first`."""
+    shared = map(repeat, (_VERSION, _COMMAND, session))
+    return map(msgpack.Packer().pack, zip(*shared, count(first), repeat(acknowledged), payloads))
 
 
 def decode_request(data: bytes) -> Request:

@@ -44,6 +44,7 @@ b'5'
 # - `tasks`: the order of `Apply` and `Restore` tasks, and their backlog.
 # - `state`: the formats of entries and snapshots, and the session table; `applier`: runs the tasks;
 #   `calls`: the arguments of the application's methods; `checkpoints`: durable applications.
+# - `runs`: finds the commands that share their bookkeeping.
 # - `chunks`: chunked and concurrent snapshots; `extended`: two applications on one log.
 # - `inline`: both halves on one thread; `draining`, `driver`: `pump`; `memory`: `MemoryStorage`.
 # - `snapshots`: when to compact the log (5.1); `membership`: adding and removing servers (4.2.1).

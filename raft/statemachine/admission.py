@@ -10,8 +10,11 @@ Source: RFC 6817 (LEDBAT) for the delay target; Cardwell et al., "BBR", for the 
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import OrderedDict, deque
+from itertools import accumulate, groupby
 from math import inf
+from operator import attrgetter
 from typing import Any, Final, Protocol
 from zlib import crc32
 
@@ -161,6 +164,28 @@ class Admission:
         request.entry, request.sent_at, request.before = entry, now, self._completed
         self.count += 1
         self.size = request.load = self.size + len(entry)
+
+    def next_run(self, sender: Sender, limit: int, overhead: int) -> list[Request]:
+        """Return the next requests of `sender` that fit, with `overhead` bytes for each."""
+        front = self.queue.front(max(0, int(min(limit, self.count_max - self.count))))
+        if not front or front[0].sender is not sender:
+            return []
+        run = list(next(groupby(front, attrgetter("sender")))[1])
+        sizes = accumulate(map(len, map(attrgetter("payload"), run)))
+        return run[: bisect_right(list(sizes), self.size_max - self.size - overhead * len(run))]
+
+    def on_run_sent(self, run: list[Request], entries: list[bytes], now: float) -> None:
+        """Like `on_sent`, for the result of `next_run`, which leaves the queue."""
+        self.queue.remove_front(run)
+        completed, size = self._completed, self.size
+        for request, entry in zip(run, entries, strict=True):
+            request.entry, request.sent_at, request.before = entry, now, completed
+            request.load = size = size + len(entry)
+        self.count, self.size = self.count + len(run), size
+
+    def release_completed(self, entries: list[bytes]) -> None:
+        self.count -= len(entries)
+        self.size -= sum(map(len, entries))
 
     def release(self, request: Request) -> None:
         """Take a command out of the window or the queue."""

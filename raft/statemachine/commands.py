@@ -13,13 +13,15 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
+from itertools import groupby
 from math import inf
+from operator import attrgetter
 from random import Random
-from typing import Any
+from typing import Any, Final
 
 from raft.entries import Entries
 from raft.raft import Raft
-from raft.sessions.client import ClientSession, SessionFull
+from raft.sessions.client import RunSession, SessionFull
 from raft.sessions.outcomes import SessionRegistered
 from raft.sessions.requests import Register, encode_request
 from raft.statemachine.admission import BUSY, CANCELLED, Admission, Request
@@ -27,7 +29,13 @@ from raft.statemachine.clock import unstamped
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import FailureCode, Output, RequestCompleted
 from raft.statemachine.reasons import HOW_TO_JOIN, Failure, explain_timeout
-from raft.statemachine.state import milliseconds, request_entry
+from raft.statemachine.runs import RUN_MIN
+from raft.statemachine.state import ENTRY_OVERHEAD, milliseconds, request_entry
+
+_ENTRY: Final = attrgetter("entry")
+_PAYLOAD: Final = attrgetter("payload")
+_SERIAL: Final = attrgetter("serial")
+_SESSION: Final = attrgetter("session")
 
 
 class Commands:
@@ -45,6 +53,7 @@ class Commands:
         pending: The unfinished commands by request number, in the order of their deadlines.
         registration: The encoded `Register` request that is in flight, or None.
         is_paused: Whether commands stay queued.
+        is_corked: Whether new commands wait for `send`, so that they form a run.
     """
 
     def __init__(
@@ -56,9 +65,9 @@ class Commands:
         self._emit = emit
         self.pending: OrderedDict[int, Request] = OrderedDict()
         self._sent: dict[bytes, Request] = {}
-        self._session: ClientSession | None = None
+        self._session: RunSession | None = None
         self.registration: bytes | None = None
-        self.is_paused = False
+        self.is_paused = self.is_corked = False
 
     @property
     def due(self) -> float:
@@ -69,13 +78,33 @@ class Commands:
         """Send the command `payload` under the request number `number`, or queue it."""
         command = self.pending[number] = Request(self, number, payload, context, now, timeout)
         admission = self._admission
-        if (  # `is_open`, without the call
+        if self.is_corked and not admission.queue.is_overloaded:
+            admission.queue.add(command)
+        elif (  # `is_open`, without the call
             admission.queue.length
             or admission.count >= admission.count_max
             or admission.size >= admission.size_max
             or not self.try_send(command, now)
         ):
             admission.enqueue(command, now)
+
+    def send(self, now: float) -> None:
+        """Admit the queued requests that fit the window, as a run if possible."""
+        admission, session = self._admission, self._session
+        if (
+            admission.queue.length >= RUN_MIN
+            and session is not None
+            and not self.is_paused
+            and (run := admission.next_run(self, session.room, ENTRY_OVERHEAD))
+        ):
+            first, requests = session.start_run(list(map(_PAYLOAD, run)))
+            for serial, command in enumerate(run, first):
+                command.session, command.serial = session, serial
+            entries = list(map(request_entry(b"", milliseconds(now)).__add__, requests))
+            admission.on_run_sent(run, entries, now)
+            self._sent.update(zip(entries, run, strict=True))
+            self._outbox.add_run(entries, now)
+        admission.send(now)
 
     def try_send(self, command: Request, now: float) -> bool:
         """Send a command if the session has room. Without a session, start to register one."""
@@ -98,21 +127,26 @@ class Commands:
 
     def on_applied(self, entries: Entries, results: Iterable[object]) -> Request | None:
         """Handle the results of this server's entries, and return the last completed command."""
-        sent, last = self._sent, None
+        sent, pending, emit, done = self._sent, self.pending, self._emit, []
         for (_, entry), result in zip(entries.commands(), results):  # noqa: B905  # fewer if halted
             command = sent.get(entry) or sent.get(unstamped(entry))
             if command is None:
                 if isinstance(result, SessionRegistered) and unstamped(entry) == self.registration:
-                    self._session = ClientSession(result.session)
+                    self._session = RunSession(result.session)
                     self._end_registration()
             elif isinstance(result, bytes):
-                del self.pending[command.number]
-                self._withdraw(command)
-                self._emit(RequestCompleted(command.number, result, command.context))
-                last = command
+                del pending[command.number], sent[command.entry]
+                emit(RequestCompleted(command.number, result, command.context))
+                done.append(command)
             else:
                 self._on_session_expired(command)
-        return last
+        if not done:
+            return None
+        for session, run in groupby(done, _SESSION):
+            session.end_run(map(_SERIAL, run))
+        self._outbox.discard_commands(payloads := list(map(_ENTRY, done)))
+        self._admission.release_completed(payloads)
+        return done[-1]
 
     def cancel(self, command: Request, now: float) -> None:
         """Drop a command, unless it is on its way to the log."""

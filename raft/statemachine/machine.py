@@ -70,6 +70,7 @@ from raft.statemachine.reasons import REMOVED, WITNESS, Failure, refused, shows_
 from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
 from raft.statemachine.snapshots import Snapshots
 from raft.statemachine.state import (
+    ENTRY_OVERHEAD,
     INTERNAL,
     MEMBERSHIP,
     ReplicaStatus,
@@ -86,9 +87,6 @@ from raft.stored import (
     SnapshotFile,
     Stored,
 )
-
-#: Maximum number of bytes that the session header adds to a command in a log entry's payload.
-ENTRY_OVERHEAD: Final = 44
 
 _NO_STATUS: Final = ReplicaStatus()
 _OUTCOMES: Final = (RequestCompleted, RequestFailed)
@@ -845,6 +843,17 @@ class ReplicatedStateMachine(NoShallowCopy):
 
     # --- internals: requests
 
+    def _cork(self) -> None:
+        """Queue the commands of `submit` until `_uncork`, so that they are sent as a run."""
+        self._commands.is_corked = True
+
+    def _uncork(self, now: float) -> None:
+        self._commands.is_corked = False
+        queue = self._admission.queue
+        # Under overload, the results of the commands in flight pace the queue.
+        if queue.length and not (queue.is_overloaded and self._admission.count):
+            self._commands.send(self._clock(now))
+
     def _adjusted(self, config: Config) -> Config:
         check_type(config, Config, "config")
         return evolve(config, forwarding=True) if self._forwards else config
@@ -1003,7 +1012,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         if last is not None and self._queues_proposals:
             admission.on_completed(in_flight - admission.count, last, now)
         if admission.queue.length:
-            admission.send(now)
+            self._commands.send(now)
         if max(entries.payloads) >= MEMBERSHIP:  # The first byte is the entry's kind.
             self._membership.on_applied(entries, self._log_tasks.applied, now)
         for _, configuration in entries.marks:

@@ -68,6 +68,25 @@ class Outbox:
         if retry_at < self._retry_due:
             self._retry_due, self.due = retry_at, min(retry_at, self.due)
 
+    def add_run(self, entries: list[bytes], now: float) -> None:
+        """Like `add_command` for each entry, with one append if the leader has room for all."""
+        server = self._server
+        leader, core, config = server.leader, server.core, server.core.config
+        sizes = list(map(len, entries))
+        if (
+            leader is not None
+            and server.transfer.to is None
+            and not core.quiescent
+            and max(sizes) <= config.payload_size_max
+            and core.log.last_index - core.applied + len(sizes) <= config.uncommitted_entries_max
+            and leader.backlog_size + (size := sum(sizes)) <= config.uncommitted_size_max
+        ):
+            leader.propose(tuple(entries), size, now)
+            self._retry_at.update(dict.fromkeys(entries, inf))
+        else:
+            for entry in entries:
+                self.add_command(entry, now)
+
     def _forward(self, leader: str, entry: bytes, now: float) -> float:
         """Forward an entry, and return when to repeat it."""
         core, forwarding = self._server.core, self._server.forwarding
@@ -107,6 +126,17 @@ class Outbox:
         if self._pipeline is not None and self._pipeline.queued:
             self._pipeline.queued.pop(entry, None)
         if not self._retry_at:
+            self.due = self._retry_due = inf
+
+    def discard_commands(self, entries: list[bytes]) -> None:
+        """Like `discard`, for pending entries that did not come from `add`."""
+        retry_at = self._retry_at
+        for entry in entries:
+            del retry_at[entry]
+        if self._pipeline is not None and (queued := self._pipeline.queued):
+            for entry in entries:
+                queued.pop(entry, None)
+        if not retry_at:
             self.due = self._retry_due = inf
 
     def follow_leader(self, now: float) -> None:

@@ -59,6 +59,8 @@ FORMATS: Final = (VERSION, 2)
 REQUEST, INTERNAL, MEMBERSHIP = b"\x00", b"\x01", b"\x02"
 _WORD: Final = 8
 REQUEST_OFFSET: Final = 1 + _WORD
+#: Maximum number of bytes that the session header adds to a command in a log entry's payload.
+ENTRY_OVERHEAD: Final = 44
 _TIME_MAX: Final = (1 << 63) - 1
 
 #: The `time_from_version` of an application that does not use time.

@@ -16,6 +16,7 @@ Source: Maurer, "Fail at Scale" (controlled delay and adaptive LIFO).
 from __future__ import annotations
 
 from collections import OrderedDict
+from itertools import islice
 from math import inf
 from typing import Final, Generic, Protocol, TypeVar
 
@@ -96,6 +97,13 @@ class WaitQueue(Generic[_W]):
         else:
             del (self._late if request in self._late else self._retried)[request]
         self.length -= 1
+
+    def front(self, count: int) -> list[_W]:
+        """Return up to `count` requests to admit next; none if each needs its own `peek`."""
+        return [] if self.is_overloaded or self._retried else list(islice(self._timely, count))
+
+    def remove_front(self, requests: list[_W]) -> None:
+        self.length -= len(list(map(self._timely.pop, requests)))
 
     def _oldest(self) -> _W:
         return next(iter(self._late or self._timely))
