@@ -1,0 +1,89 @@
+"""`examples/fastapi_raft.py` under uvicorn, in real processes."""
+
+import os
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack, suppress
+from textwrap import indent
+
+import httpx
+import pytest
+from websockets import InvalidStatus
+from websockets.sync.client import connect
+
+from tests.manual import ROOT, blocks
+from tests.support.ports import free_port
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+PROGRAM = ROOT / "examples/fastapi_raft.py"
+
+
+class Servers(ExitStack):
+    def __init__(self, folder, names):
+        super().__init__()
+        self.folder, self.processes = folder, {}
+        self.addresses = {name: f"127.0.0.1:{free_port()}" for name in names}
+        self.http = self.enter_context(httpx.Client(trust_env=False, timeout=30))
+
+    def start(self, *names, program=PROGRAM):
+        options = {"SECRET": "s", "EXPECT": str(len(self.addresses)), "PYTHONPATH": str(ROOT)}
+        for name in names:
+            command = [sys.executable, program, name, name, *map("=".join, self.addresses.items())]
+            process = subprocess.Popen(command, cwd=self.folder, env=os.environ | options)
+            self.processes[name] = self.enter_context(process)
+            self.callback(process.kill)
+        wait_until(lambda: all(self.has(name, "ready") for name in names), timeout=90)
+
+    def url(self, name, path="visits"):
+        return f"http://{self.addresses[name]}/{path}"
+
+    def has(self, name, gauge):
+        with suppress(httpx.TransportError):
+            return f"shoal_raft_{gauge} 1\n" in self.http.get(self.url(name, "metrics")).text
+
+
+def test_a_leader_with_an_open_stream_hands_over_and_a_lost_disk_is_replaced(tmp_path, capfd):
+    with Servers(tmp_path, "abc") as servers:
+        servers.start(*"abc")
+        *_, follower, leader = sorted("abc", key=lambda name: servers.has(name, "leads"))
+        with (
+            pytest.raises(InvalidStatus, match="403"),
+            connect(f"ws://{servers.addresses[leader]}/raft", proxy=None),
+        ):
+            pass
+        with servers.http.stream("GET", servers.url(leader)) as stream:
+            next(lines := stream.iter_lines())
+            assert servers.http.post(servers.url(follower)).json() == 1
+            assert next(filter(None, lines)) == "1"
+            capfd.readouterr()
+            servers.processes[leader].terminate()
+            servers.processes[leader].wait(30)
+            assert not any(lines)
+        log = capfd.readouterr().err
+        assert "the leader is" in log[: log.index("Shutting down")], log
+        assert "Traceback" not in log
+        assert servers.http.post(servers.url(follower)).json() == 2
+        shutil.rmtree(tmp_path / leader)
+        servers.start(leader)
+
+        assert servers.http.post(servers.url(leader)).json() == 3
+
+
+def test_a_failure_of_the_application_ends_the_process_with_an_error(tmp_path):
+    bug = "kv.Replica.apply = lambda self, index, command, now: 1 / 0\nif __name__"
+    (broken := tmp_path / "broken.py").write_text(PROGRAM.read_text().replace("if __name__", bug))
+    with Servers(tmp_path, "a") as servers:
+        servers.start("a", program=broken)
+        with suppress(httpx.TransportError):
+            servers.http.post(servers.url("a"))
+
+        assert servers.processes["a"].wait(30) == 1
+
+
+def test_the_guide_quotes_the_example():
+    [quoted] = blocks("how-to/web-server.md", "python")
+
+    for part in quoted.split("\n\n\n"):
+        assert indent(part, "    ") in PROGRAM.read_text()
