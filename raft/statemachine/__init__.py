@@ -61,6 +61,7 @@ from typing import TYPE_CHECKING
 from raft.outputs import DigestMismatch, Halted, VersionActivated
 from raft.statemachine.control import Control
 from raft.statemachine.initial import advance_backup
+from raft.statemachine.draining import LoadableStorage
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,
@@ -108,6 +109,7 @@ __all__ = [
     "FailureCode",
     "Halted",
     "InlineStateMachine",
+    "LoadableStorage",
     "MemoryStorage",
     "Output",
     "Query",

@@ -243,6 +243,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "Extended",
         "FailureCode",
         "InlineStateMachine",
+        "LoadableStorage",
         "MemoryStorage",
         "Output",
         "Query",
