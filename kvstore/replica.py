@@ -49,6 +49,7 @@ class Replica(NoShallowCopy):
     """
 
     time_from_version = 1
+    concurrent_snapshots = True
 
     def __init__(self, *, watches_max: int = 1_000_000) -> None:
         self._store: Store = _ReplicatedStore(Config(feature_level=LEVEL))
