@@ -42,6 +42,7 @@ class Reads:
     Attributes:
         unchecked: The linearizable reads whose quorum check has not started.
         pending: The number of reads.
+        is_open: Whether `open` was called.
     """
 
     def __init__(
@@ -55,9 +56,15 @@ class Reads:
         self._time = asyncio.get_running_loop().time
         self.unchecked: list[Read] = []
         self.pending = self._admitted = 0
+        self.is_open = False
         self._queue: WaitQueue[Read] = WaitQueue(machine.settings.request_timeout)
         self._window = ReadWindow(self._queue)
         self._jobs: deque[list[Read]] = deque()
+
+    def open(self) -> None:
+        """Let reads run. Call this once the tasks that load the stored state are queued."""
+        self.is_open = True
+        self._admit(self._time())
 
     def add(self, read: Read) -> None:
         read.since = self._time()
@@ -80,7 +87,7 @@ class Reads:
 
     def on_checked(self, reads: list[Read]) -> None:
         queue, now = self._queue, self._time()
-        if not queue.length and self._admitted + len(reads) <= self._window.size:
+        if self.is_open and not queue.length and self._admitted + len(reads) <= self._window.size:
             self._start(reads, now)
             return
         for read in reads:
@@ -120,7 +127,7 @@ class Reads:
     def _admit(self, now: float) -> None:
         queue = self._queue
         count = min(queue.length, self._window.size - self._admitted)
-        if count > 0:
+        if count > 0 and self.is_open:
             self._start([queue.pop(now) for _ in range(count)], now)
 
     def _start(self, reads: list[Read], now: float) -> None:

@@ -252,6 +252,8 @@ class Runner:
                 self._unwritten.append(output)
             else:
                 self._perform(output)
+        if not self.reads.is_open:
+            self.reads.open()
         if self._unwritten and not self._is_writing:
             batch, self._unwritten, self._is_writing = self._unwritten, [], True
             self.disk.run(partial(self._write, batch), self._on_written)
