@@ -8,6 +8,8 @@ from inspect import iscoroutine, iscoroutinefunction
 from typing import Final
 from weakref import WeakValueDictionary
 
+from raft.statemachine import Extended
+
 _METHODS: Final = (
     *("apply", "query", "snapshot", "restore", "snapshot_chunks", "restore_chunks"),
     *("state_digest", "upgrade", "next_deadline", "expire", "backup_restored"),
@@ -19,6 +21,8 @@ _used: Final[WeakValueDictionary[int, object]] = WeakValueDictionary()
 
 
 def check_application(application: object) -> None:
+    for part in _parts(application):
+        check_application(part)
     name = type(application).__name__
     for method in _METHODS:
         if iscoroutinefunction(getattr(application, method, None)):
@@ -30,7 +34,13 @@ def check_application(application: object) -> None:
         )
 
 
+def _parts(application: object) -> tuple[object, ...]:
+    return (application.base, application.extension) if isinstance(application, Extended) else ()
+
+
 def mark_used(application: object) -> None:
+    for part in _parts(application):
+        mark_used(part)
     with suppress(TypeError):  # It has `__slots__` without `__weakref__`.
         _used[id(application)] = application
 

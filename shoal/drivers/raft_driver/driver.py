@@ -254,8 +254,9 @@ class RaftDriver(Generic[ApplicationT]):
         """Stop the server before its block ends, while the transport is still open.
 
         The server hands over the leadership, and waits up to an election timeout for the pending
-        requests. It then fails the rest and the watches, and closes the storage. Any task may call
-        this method, also repeatedly. If cancelled, it waits only for the storage to close.
+        requests. It takes a snapshot within `Settings.request_timeout`, or logs why it could not.
+        It then fails the remaining requests and the watches, and closes the storage. Any task may
+        call this method, also repeatedly. If cancelled, it waits only for the storage to close.
         """
         await self._entered()
         runner = self._started()
@@ -265,6 +266,10 @@ class RaftDriver(Generic[ApplicationT]):
         try:
             async with self._stopping:
                 await self._hand_over(runner)
+                if not (is_stalled(runner, runner.worker) or is_stalled(runner, runner.disk)):
+                    await runner.snapshots.take_last()
+                if runner.is_running and runner.step_down():  # It was elected meanwhile.
+                    await self._hand_over(runner, has_led=True)
         finally:
             runner.stop()
             if self._hub is not None:
@@ -276,8 +281,8 @@ class RaftDriver(Generic[ApplicationT]):
         while self._runner is not None and not (self._runner.is_stopped or self._supervisor):  # noqa: ASYNC110
             await asyncio.sleep(0.01)
 
-    async def _hand_over(self, runner: Runner) -> None:
-        raft, has_led = runner.machine.raft, False
+    async def _hand_over(self, runner: Runner, *, has_led: bool = False) -> None:
+        raft = runner.machine.raft
         deadline = self._loop.time() + raft.config.election_timeout
         while runner.is_running and self._loop.time() < deadline:
             has_led = runner.step_down() or has_led

@@ -24,6 +24,7 @@ from raft import (
 from raft.discovery import DiscoveryProblem
 from raft.statemachine import DigestMismatch, Halted, VersionActivated
 from shoal.drivers.raft_driver.runner import SendFailed
+from shoal.drivers.raft_driver.snapshots import SnapshotFailed
 
 logger: Final = logging.getLogger("shoal.raft")
 
@@ -48,6 +49,8 @@ class ServerLog:
             error = event.error if isinstance(event, SendFailed) else None
             is_expected = isinstance(error, (OSError, QueueFull))
             self.recurring(key, warning, now, None if is_expected else error)
+        elif isinstance(event, SnapshotFailed):
+            self.write(ERROR, "could not take a snapshot, and keeps the log", event.error)
         elif found := _routine(event) or _fault(event):
             self.write(*found)
 

@@ -40,6 +40,7 @@ from shoal.drivers.raft_driver.checks import check_not_coroutine
 from shoal.drivers.raft_driver.errors import RequestError, refusal
 from shoal.drivers.raft_driver.load import LoadMonitor
 from shoal.drivers.raft_driver.reads import Read, Reads
+from shoal.drivers.raft_driver.snapshots import Snapshotter
 from shoal.drivers.raft_driver.workers import Mailbox, Worker
 from shoal.metrics.recording import Distribution
 
@@ -53,7 +54,7 @@ _COMMON_CODES: Final = (FailureCode.TIMEOUT, FailureCode.BUSY)
 
 
 class Runner:
-    """Owns a state machine, its timer and its two threads. `start` supplies the state machine.
+    """Owns a state machine, its timer and its threads. `start` supplies the state machine.
 
     Attributes:
         failures: The number of failed requests, by code.
@@ -83,6 +84,8 @@ class Runner:
         self.mailbox = Mailbox(loop, self._collect)
         self.disk = Worker(f"shoal-{name}-disk", self.mailbox, self._on_worker_error)
         self.worker = Worker(f"shoal-{name}-application", self.mailbox, self._on_worker_error)
+        writer = Worker(f"shoal-{name}-snapshot", self.mailbox, self._on_worker_error)
+        self.snapshots = Snapshotter(self, writer, self._on_finished, on_event)
         self.is_running = self.is_stopped = self.is_removed = False
         self.restores = 0
         self.failures = dict.fromkeys(map(str, _COMMON_CODES), 0)
@@ -310,11 +313,13 @@ class Runner:
     def _perform(self, output: object) -> None:
         if type(output) is Query:  # a quorum check of `reads`
             self.machine.finished(output, None, self.machine.now)
-        elif isinstance(output, (Apply, TakeSnapshot, Restore)):
+        elif isinstance(output, (Apply, Restore)):
             self.restores += type(output) is Restore
             self.worker.run(partial(self._run_task, output), self._on_finished)
         elif type(output) is RequestFailed:
             self._complete(output)
+        elif type(output) is TakeSnapshot:
+            self.snapshots.take(output)
         elif type(output) is SnapshotChunkRequested:
             self.disk.run(partial(self._read_chunk, output), self._on_chunk)
         else:
@@ -435,7 +440,7 @@ class Runner:
         was_running, self.is_running, self.is_stopped = self.is_running, False, True
         if self._timer is not None:
             self._timer.cancel()
-        self.worker.stop(partial(self.disk.stop, self._close_storage))
+        self.snapshots.stop(partial(self.disk.stop, self._close_storage))
         for call in list(self._calls):
             if not call.done():
                 call.set_exception(self.stop_error())

@@ -114,6 +114,7 @@ def unreported_problems(runner: Runner) -> Iterator[str]:
     machine, name = runner.machine, runner.applier.name
     raft, control = machine.raft, machine.control
     limit = _PROBLEM_AFTER * raft.config.election_timeout
+    yield from runner.snapshots.problems(limit)
     for peer in raft.status().peers:
         if peer.id in control.diverged.get(name, ()):
             yield f"{peer.id!r} has diverged: if the majority is right, empty its storage"

@@ -1,0 +1,247 @@
+"""Takes a server's snapshots, repeats those that fail, and takes the last one at a clean stop.
+
+The application's thread produces the chunks in steps. A thread of its own stores them, and asks for
+each step. Other tasks run between the steps if the application has `concurrent_snapshots`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import queue
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from raft.statemachine import FailureCode, TakeSnapshot
+from raft.statemachine.chunks import OpenSnapshot, SnapshotCancelled
+from shoal.drivers.raft_driver.workers import Callback, Worker
+
+if TYPE_CHECKING:
+    from raft.wal.streaming import SnapshotFiles
+    from shoal.drivers.raft_driver.runner import Runner
+
+#: A step lasts this long, or a quarter of its wait, so that a backlog cannot starve the snapshot.
+_STEP_SECONDS: Final = 0.005
+_STEP_BYTES_MAX: Final = 16 << 20
+#: The delay after a failure doubles within this range, but is at least ten times the failed work.
+_RETRY_MIN, _RETRY_MAX = 1.0, 60.0
+
+
+class SnapshotFailed:
+    """An event: the server could not take a snapshot, and keeps its log."""
+
+    def __init__(self, error: BaseException) -> None:
+        self.error = error
+
+
+class _Attempt:
+    """One `TakeSnapshot` task, on its way from the application's thread to the writer's.
+
+    Attributes:
+        is_serializing: Whether a step is running.
+        writing_since: When the writer received its latest chunks, or None while it waits.
+        cost: The seconds that the steps have taken.
+    """
+
+    def __init__(self, runner: Runner, task: TakeSnapshot) -> None:
+        self._applier, self._worker, self.task = runner.applier, runner.worker, task
+        self._snapshot: OpenSnapshot | None = None
+        # A step's chunks, which end with None after the last one.
+        self._steps: queue.SimpleQueue[list[bytes | None] | Exception] = queue.SimpleQueue()
+        self._demand: queue.SimpleQueue[bool] = queue.SimpleQueue()
+        self._error: Exception | None = None
+        self._is_concurrent = False
+        self.is_serializing = False
+        self.writing_since: float | None = None
+        self.cost = 0.0
+
+    def cancel(self) -> None:
+        self._steps.put(SnapshotCancelled())
+        self._demand.put(False)
+
+    # --- on the application's thread
+
+    def begin(self) -> None:
+        has_more = self._step(self._open)
+        while has_more and not self._is_concurrent and self._demand.get():
+            has_more = self._step(partial(self._read, time.monotonic()))
+
+    def _step(self, read: Callable[[], list[bytes | None]]) -> bool:
+        start, self.is_serializing = time.monotonic(), True
+        step: list[bytes | None] | Exception
+        try:
+            step = read()
+        except Exception as error:  # noqa: BLE001  # A snapshot changes no state.
+            step = error
+        self.cost, self.is_serializing = self.cost + time.monotonic() - start, False
+        self._steps.put(step)
+        return isinstance(step, list) and step[-1] is not None
+
+    def _open(self) -> list[bytes | None]:
+        self._snapshot = snapshot = self._applier.open_snapshot(self.task)
+        if snapshot is None:
+            raise SnapshotCancelled
+        self._is_concurrent = snapshot.is_concurrent
+        return [snapshot.read()]
+
+    def _read(self, asked_at: float) -> list[bytes | None]:
+        assert self._snapshot is not None
+        start, size, chunks = time.monotonic(), 0, list[bytes | None]()
+        until = start + max(_STEP_SECONDS, (start - asked_at) / 4)
+        while (chunk := self._snapshot.read()) is not None:
+            chunks.append(chunk)
+            size += len(chunk)
+            if size >= _STEP_BYTES_MAX or time.monotonic() >= until:
+                return chunks
+        return [*chunks, None]
+
+    def close(self) -> None:
+        if self._snapshot is not None:
+            self._snapshot.close()
+
+    # --- on the writer's thread
+
+    def write(self, files: SnapshotFiles | None) -> object:
+        """Return the task's result, or the application's exception. The storage's is raised."""
+        self.writing_since = time.monotonic()
+        try:
+            return b"".join(self._chunks()) if files is None else files.write(self._chunks())
+        except SnapshotCancelled:
+            return self._error
+
+    def _chunks(self) -> Iterator[bytes]:
+        while True:
+            self.writing_since = None
+            step = self._steps.get()
+            self.writing_since = time.monotonic()
+            if isinstance(step, Exception):
+                self._error = None if isinstance(step, SnapshotCancelled) else step
+                raise SnapshotCancelled
+            if step[-1] is None:
+                yield from filter(None, step)
+                return
+            if self._is_concurrent:
+                self._worker.run(partial(self._step, partial(self._read, time.monotonic())), bool)
+            else:
+                self._demand.put(True)
+            yield from filter(None, step)
+
+
+class Snapshotter:
+    """The snapshots of one server. Its methods run on the loop."""
+
+    def __init__(
+        self,
+        runner: Runner,
+        writer: Worker,
+        on_finished: Callback,
+        on_event: Callable[[object], None],
+    ) -> None:
+        self._runner, self._writer = runner, writer
+        self._on_finished, self._on_event = on_finished, on_event
+        self._loop = asyncio.get_running_loop()
+        self._attempt: _Attempt | None = None
+        # The state machine starts no other snapshot until it learns of the failure.
+        self._failed: tuple[asyncio.TimerHandle, TakeSnapshot, Exception] | None = None
+        self._delay = _RETRY_MIN
+        self._problem = ""
+        self._last: asyncio.Future[Any] | None = None
+
+    def problems(self, limit: float) -> Iterator[str]:
+        """Yield why the log is not being compacted. A write may take `limit` seconds."""
+        if self._problem:
+            yield self._problem
+        since = self._attempt and self._attempt.writing_since
+        if since is not None and time.monotonic() - since > limit:
+            yield f"a write of the snapshot has not returned for over {limit:g} s"
+
+    def take(self, task: TakeSnapshot) -> None:
+        runner = self._runner
+        self._attempt = attempt = _Attempt(runner, task)
+        runner.worker.run(attempt.begin, bool)
+        write = partial(attempt.write, runner.applier._snapshots)  # noqa: SLF001
+        self._writer.run(write, partial(self._on_written, attempt))
+
+    def _on_written(self, attempt: _Attempt, result: object) -> None:
+        self._attempt = None
+        if not isinstance(result, Exception):
+            self._delay, self._problem = _RETRY_MIN, ""
+            self._on_finished((attempt.task, result))
+            return
+        self._problem = (
+            f"the application's snapshot raised {type(result).__name__}, so the log keeps growing:"
+            " correct the state or the code"
+        )
+        if self._last is not None:
+            self._last.cancel()
+        timer = self._loop.call_later(max(self._delay, 10 * attempt.cost), self._retry)
+        self._failed, self._delay = (timer, attempt.task, result), min(2 * self._delay, _RETRY_MAX)
+        self._on_event(SnapshotFailed(result))
+
+    def _retry(self) -> None:
+        if self._failed is not None:
+            (timer, task, error), self._failed = self._failed, None
+            timer.cancel()
+            self._on_finished((task, error))
+            self._runner.wake()
+
+    async def take_last(self) -> None:
+        """Take a snapshot, so that the next start does not replay the log under changed code."""
+        runner, machine = self._runner, self._runner.machine
+        raft, timeout = machine.raft, machine.settings.request_timeout
+        deadline = self._loop.time() + timeout
+        # Another server may have acknowledged entries whose commit index is still on its way.
+        last, interval = raft.last_index, raft.config.heartbeat_interval
+        until = min(deadline, self._loop.time() + 2 * interval)
+        while self._needs_last() and raft.leader:
+            if raft.applied_index >= last or self._loop.time() >= until:
+                break
+            await asyncio.sleep(interval / 20)
+        if not self._needs_last() or raft.applied_index <= 1:
+            return
+        self._retry()
+        self._last = outcome = self._loop.create_future()
+        runner.request(
+            outcome, lambda _, now, context: machine.take_snapshot(now, context=context), b""
+        )
+        try:
+            await asyncio.wait([outcome], timeout=deadline - self._loop.time())
+        finally:
+            is_late = outcome.cancel()
+        error = None if outcome.cancelled() else outcome.exception()
+        if is_late:
+            error = TimeoutError(f"the last snapshot was not stored within {timeout:g} s")
+        if isinstance(runner.failure, OSError):  # such as a full disk; the log is intact
+            error, runner.failure = runner.failure, None
+        if error is not None and getattr(error, "code", None) is not FailureCode.SNAPSHOT_SKIPPED:
+            self._on_event(SnapshotFailed(error))
+
+    def _needs_last(self) -> bool:
+        """A snapshot of a doubtful state would destroy the log from which it can be rebuilt."""
+        runner = self._runner
+        is_durable = hasattr(runner.applier.application, "load_checkpoint")
+        is_doubtful = runner.machine.problem or runner.machine.control.disputed
+        return runner.is_running and not (is_durable or is_doubtful or runner.is_removed)
+
+    def stop(self, then: Callable[[], object]) -> None:
+        """Stop the application's thread and the writer, and call `then` after both."""
+        if self._failed is not None:
+            self._failed[0].cancel()
+        attempt, worker = self._attempt, self._runner.worker
+        stop_writer = partial(self._writer.stop, then)
+        if attempt is None:
+            worker.stop(stop_writer)
+            return
+        attempt.cancel()
+        if self._last is not None and attempt.is_serializing:
+            # The call may never return, and does not use the storage.
+            worker.stop(attempt.close)
+            stop_writer()
+        else:
+            worker.stop(partial(_close, attempt, stop_writer))
+
+
+def _close(attempt: _Attempt, then: Callable[[], object]) -> None:
+    attempt.close()
+    then()
