@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 
 from raft.discovery.bootstrap import BootstrapState
 from raft.discovery.peers import Peer, Stage
-from raft.messages import AppendEntries, InstallSnapshot, Message
+from raft.messages import AppendEntries, Heartbeat, HeartbeatResponse, InstallSnapshot, Message
 from raft.raft import Raft
 from raft.statemachine.initial import INDEX_GAP
 
@@ -50,6 +50,10 @@ class Admission:
             index = message.prev_index if isinstance(message, AppendEntries) else message.index
             if index // INDEX_GAP >= self._restores:
                 self._restores, self._latest = index // INDEX_GAP, cluster
+        elif isinstance(message, Heartbeat) and message.to == self._raft.id:
+            # The leader then sends an index. This server is its learner, so no quorum is affected.
+            response = HeartbeatResponse(message.source, message.to, message.term, message.round)
+            self._raft._core.send(response)  # noqa: SLF001
         return False
 
     def problems(self) -> Iterator[str]:

@@ -31,7 +31,12 @@ def find_problems(raft: Raft, state: BootstrapState, peers: Mapping[str, Peer]) 
                 f"{peer.name!r} has expect={peer.expect}, but this server has expect={own.expect}:"
                 " use the same value on both"
             )
-        if own.stage is peer.stage is Stage.MEMBER and peer.cluster != own.cluster:
+        if peer.cluster and peer.cluster in dict(raft.configuration.predecessors):
+            yield (
+                f"{peer.name!r} belongs to another cluster, which a restore has replaced: stop its"
+                " servers, and restart them with an empty storage and expect=0"
+            )
+        elif own.stage is peer.stage is Stage.MEMBER and peer.cluster != own.cluster:
             yield (
                 f"{peer.name!r} belongs to another cluster: clusters cannot be merged, so stop the"
                 " servers of one, and restart them with an empty storage and without `initial`"

@@ -44,6 +44,8 @@ def explain_timeout(raft: Raft, reason: str, advice: str = "") -> Failure:
     may_be_joining = raft.leader is not None or raft.applied_index < raft.commit_index
     if not may_be_joining and raft.id not in raft.configuration.members:
         reason += f", and {raft.id!r} has not joined a Raft cluster{advice}"
+    elif raft.last_index < raft.configuration.bootstrap_index:
+        reason += ", and this server has only a part of the initial state: start one that has it"
     elif (leader := raft._server.leader) and leader.backlog_size > _BACKLOG_LARGE:  # noqa: SLF001
         reason += f", and the leader has yet to commit {leader.backlog_size} bytes"
     return Failure(FailureCode.TIMEOUT, reason)
