@@ -1,0 +1,230 @@
+"""An application of the user's beside a `kvstore.Replica`."""
+
+import json
+from copy import deepcopy
+from random import Random
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+import kvstore as kv
+from raft.statemachine import (
+    Applier,
+    Extended,
+    InlineStateMachine,
+    MemoryStorage,
+    Settings,
+    for_extension,
+)
+from raft.testing import Cluster
+from raft.testing.strategies import calls, fast_settings, play, scenarios
+from tests.raft.statemachine.support import Ledger
+
+pytestmark = pytest.mark.filterwarnings("error")
+
+
+class Notes(Ledger):
+    def state_digest(self):
+        return self.snapshot()
+
+
+class Alarm:
+    """Uses every optional member, and records the calls."""
+
+    supported_versions = (1, 2)
+    time_from_version = 1
+
+    def __init__(self):
+        self.due, self.calls = None, []
+
+    def apply(self, index, command, version, now):
+        self.due = now + int(command)
+        return b"%d" % version
+
+    def next_deadline(self):
+        return self.due
+
+    def expire(self, index, now):
+        self.due = None
+        self.calls.append("expire")
+
+    def upgrade(self, version):
+        self.calls.append(version)
+
+    def backup_restored(self, index):
+        self.calls.append("restored")
+
+    def snapshot(self):
+        return json.dumps([self.due, self.calls]).encode()
+
+    state_digest = snapshot
+
+    def restore(self, data):
+        self.due, self.calls = json.loads(data)
+
+
+class Server:
+    def __init__(self, application, storage=None, **options):
+        self.application, self.storage, self.now = application, storage or MemoryStorage(), 0.0
+        options |= {"initial": ["a"], "rng": Random(1), "settings": Settings(snapshot_entries=5)}
+        self.machine = InlineStateMachine(application, "a", storage=self.storage, now=0, **options)
+        self.run(3)
+
+    def run(self, seconds):
+        outcomes = []
+        for _ in range(round(seconds * 10)):
+            self.now += 0.1
+            outcomes += self.machine.pump(self.now, print)
+        return outcomes
+
+    def call(self, data, method="submit"):
+        getattr(self.machine, method)(data, self.now)
+        return self.run(0.1)[0].result
+
+    def store(self, command, method="submit"):
+        return kv.decode_result(self.call(kv.encode_command(command), method))
+
+
+def test_both_states_survive_a_restart():
+    server = Server(Extended(kv.Replica(), Notes()))
+    for _ in range(20):
+        server.call(for_extension(b"note"))
+        server.store(kv.Increment("n"))
+    server = Server(Extended(kv.Replica(), Notes()), server.storage)
+
+    assert server.machine.raft.snapshot.index > 10
+    assert server.call(for_extension(b""), "query") == 20
+    assert server.store(kv.Get("n"), "query").entry.value == b"20"
+    assert isinstance(kv.decode_result(server.call(b"note")), kv.Unsupported)
+
+
+def test_each_application_expires_at_its_own_deadline():
+    server = Server(both := Extended(kv.Replica(), Alarm()))
+    both.watches.watch(kv.WatchSpec(prefix="", actor=kv.UNRESTRICTED), 0)
+    assert server.call(for_extension(b"3")) == b"2"
+    server.store(kv.Put("k", b"", ttl=1000))
+    server.run(2)
+    assert (both.store.get("k"), both.extension.calls) == (None, [2])
+    server.run(2)
+
+    assert both.extension.calls == [2, "expire"]
+    assert sum(len(batch.events) for batch in both.watches.drain(0)) == 2
+
+
+@pytest.mark.parametrize("make", [Alarm, Notes])
+def test_a_restored_backup_reaches_both(make):
+    server = Server(Extended(kv.Replica(), make()))
+    session = server.store(kv.SessionOpen(ttl=60_000)).session.id
+    server = Server(Extended(kv.Replica(), make()), initial_state=server.machine.applier.backup())
+
+    assert server.store(kv.SessionRenew((session,))).missing == (session,)
+    assert make is Notes or server.application.extension.calls == [2, "restored"]
+
+
+def test_the_digest_covers_both():
+    both = Extended(kv.Replica(), Notes())
+    digests = {both.state_digest(1)}
+    for index, command in enumerate([for_extension(b"x"), kv.encode_command(kv.Put("k", b""))], 1):
+        both.apply(index, command, 1)
+        digests.add(both.state_digest(1))
+    assert len(digests) == 3
+
+
+def test_before_its_version_the_extension_is_invisible():
+    old, new = kv.Replica(), Extended(kv.Replica(), Notes(), from_version=2)
+
+    assert new.apply(1, for_extension(b"x"), 1) == old.apply(1, for_extension(b"x"), 0.0)
+    assert (new.snapshot(1), new.state_digest(1)) == (old.snapshot(), old.state_digest())
+
+
+def test_an_existing_store_gains_an_extension():
+    server = Server(kv.Replica())
+    for _ in range(10):
+        server.store(kv.Increment("n"))
+    server = Server(Extended(kv.Replica(), Notes(), from_version=2), server.storage)
+
+    assert server.call(for_extension(b"x")) == b"1"
+    assert server.store(kv.Increment("n")).entry.value == b"11"
+
+
+def test_an_extension_has_no_time_before_it_asks_for_it():
+    both = Extended(kv.Replica(), with_attributes(Alarm, time_from_version=2))
+    both.apply(1, for_extension(b"3"), 1, 100.0)
+    assert (both.next_deadline(1), both.next_deadline(2)) == (None, 3)
+
+
+@pytest.mark.parametrize("make", [Notes, kv.Replica])
+@pytest.mark.parametrize("size", [1, 7, 10_000])
+def test_a_snapshot_is_fixed_at_its_first_chunk_and_may_be_split_anywhere(make, size):
+    both, put = Extended(kv.Replica(), make()), kv.encode_command(kv.Increment("k"))
+    copy = deepcopy(both)
+    both.apply(1, for_extension(put), 1)
+    digest, data = both.state_digest(1), b""
+    for index, chunk in enumerate(both.snapshot_chunks(1), 1):
+        data += chunk
+        both.apply(2 * index, put, 1)
+        both.apply(2 * index + 1, for_extension(put), 1)
+    copy.restore_chunks([data[at : at + size] for at in range(0, len(data), size)], 1)
+
+    assert both.concurrent_snapshots
+    assert copy.state_digest(1) == digest != both.state_digest(1)
+    with pytest.raises(ValueError, match="ends within"):
+        copy.restore(data[:13], 1)
+
+
+def test_plain_applications_nest_and_ask_for_nothing():
+    server = Server(Extended(Ledger(), Extended(Ledger(), inner := Ledger())))
+    server.call(for_extension(for_extension(b"x")))
+
+    assert inner.commands == [b"x"]
+    assert Applier(Extended(Ledger(), Ledger())).status() == Applier(Ledger()).status()
+    assert not server.application.concurrent_snapshots
+
+
+def with_attributes(base, **attributes):
+    return type("Mine", (base,), attributes)()
+
+
+@pytest.mark.parametrize(
+    ("declared", "first", "common"), [((2, 3), 1, (2, 3)), ((2, 3), 2, (1, 3)), ((1, 3), 2, (1, 3))]
+)
+def test_the_supported_versions(declared, first, common):
+    extension = with_attributes(Alarm, supported_versions=declared)
+    assert Extended(kv.Replica(), extension, from_version=first).supported_versions == common
+
+
+@pytest.mark.parametrize(
+    ("misuse", "message"),
+    [
+        (lambda: Extended(kv.Replica(), Ledger()), "Ledger must have a method `state_digest`"),
+        (lambda: Extended(kv.Replica, Notes()), "not the class"),
+        (lambda: Extended(Extended(Notes(), Notes()), Notes()), "already extended"),
+        (lambda: Extended(Notes(), with_attributes(Notes, load_checkpoint=id)), "checkpoints"),
+        (lambda: Extended(Notes(), with_attributes(Notes, restore=None)), "method `restore`"),
+        (lambda: Extended(Notes(), Notes(), from_version=0), "positive integer"),
+        (lambda: Extended(Notes(), Alarm(), from_version=3), "no common version"),
+        (lambda: for_extension("text"), "must be bytes"),
+        (
+            lambda: Extended(Notes(), with_attributes(Notes, snapshot=str)).snapshot(1),
+            "`Mine.snapshot` must return bytes",
+        ),
+        (
+            lambda: Extended(Notes(), with_attributes(Alarm, next_deadline=str)).next_deadline(1),
+            "`Mine.next_deadline` must return seconds",
+        ),
+    ],
+)
+def test_misuse_is_refused(misuse, message):
+    with pytest.raises((TypeError, ValueError), match=message):
+        misuse()
+
+
+COMMANDS = [for_extension(b"1"), kv.encode_command(kv.Put("k", b"v", ttl=1000))]
+
+
+@pytest.mark.simulation
+@fast_settings(max_examples=10)
+@given(scenarios(calls("submit", st.sampled_from(COMMANDS))), st.sampled_from([1, 2]))
+def test_the_replicas_agree_under_faults(scenario, first):
+    play(scenario, Cluster(lambda: Extended(kv.Replica(), Alarm(), from_version=first), seed=1))
