@@ -21,8 +21,8 @@ import kvstore as kv
 from tests.nemesis.disk import STALLED
 
 KEY = "open-loop-load"
-#: Calls per second that a server can apply.
-CAPACITY = 25
+#: Calls per second that a server can apply. Few, because each timeout costs a TLS handshake.
+CAPACITY = 10
 #: The servers sleep only while this file exists, so that a later restart replays the log quickly.
 LOADED = "loaded"
 #: A caller waits this many seconds for each of this many attempts.
