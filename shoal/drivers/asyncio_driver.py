@@ -30,7 +30,8 @@ _T = TypeVar("_T")
 class Driver(asyncio.DatagramProtocol, Generic[_M]):
     """Owns the sockets of one state machine.
 
-    Create the driver with `Driver.start`, pass inputs with `call`, and finish with `close`.
+    Create the driver with `Driver.start`, pass inputs with `call`, and finish with `close`. An
+    exception in `on_event` goes to the loop's exception handler, and the driver keeps running.
 
     Attributes:
         machine: The state machine, for read-only access. Pass inputs through `call`, which also
@@ -94,7 +95,12 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         """Call `method(*args, now, **options)`, handle all outputs, and return the result.
 
         `method` is an input method of the state machine, and `now` is the event loop's time.
+
+        Raises:
+            RuntimeError: The driver is closed.
         """
+        if self._is_over:
+            raise RuntimeError("the driver is closed")
         result = method(*args, self._loop.time(), **options)
         self.pump()
         return result
@@ -104,7 +110,6 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
 
         Leave the cluster first, or the other members will report this member as failed.
         """
-        self._on_event = lambda _: None
         if self._timer is not None:
             self._timer.cancel()
         assert self._server is not None
@@ -130,7 +135,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
 
     def datagram_received(self, data: bytes, addr: tuple[Any, ...]) -> None:
         """Pass a packet to the state machine (asyncio calls this)."""
-        self.call(self.machine.receive_datagram, data, addr[:2])  # IPv6 gives 4-tuples
+        self._input(self.machine.receive_datagram, data, addr[:2])  # IPv6 gives 4-tuples
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's API
         """Record that the UDP socket has finished closing (asyncio calls this)."""
@@ -153,7 +158,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         One `pump` is enough after several direct calls. `pump` invokes the `on_event` callback, and
         that callback may use `Driver.call`.
         """
-        while (output := self.machine.poll()) is not None:
+        while not self._is_over and (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
                     if self._packets is not None and not self._congested:
@@ -165,8 +170,20 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
                 case CloseStream(stream):
                     self._finish(stream)
                 case event:
-                    self._on_event(event)
+                    self._notify(event)
         self._arm()
+
+    def _notify(self, event: object) -> None:
+        try:
+            self._on_event(event)
+        except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - reported
+            message = f"on_event failed for {type(event).__name__}"
+            self._loop.call_exception_handler({"message": message, "exception": error})
+
+    def _input(self, method: Callable[..., None], *args: Any) -> None:
+        """Pass an input from the network, which may still arrive after `close`."""
+        if not self._is_over:
+            self.call(method, *args)
 
     def wake_by(self, at: float | None) -> None:
         """Ensure that the driver's timer fires no later than the state machine's new deadline `at`.
@@ -185,7 +202,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         If the deadline has not changed, the existing timer is kept, because setting a timer is
         expensive.
         """
-        at = self.machine.next_timeout()
+        at = None if self._is_over else self.machine.next_timeout()
         if at != self._armed_for:
             if self._timer is not None:
                 self._timer.cancel()
@@ -229,10 +246,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             async with asyncio.timeout(limit):
                 reader, writer = await asyncio.open_connection(*to)
         except (OSError, UnicodeError):  # UnicodeError: not a valid host name
-            self.call(self.machine.stream_closed, stream)
+            self._input(self.machine.stream_closed, stream)
             return
         self._writers[stream] = writer
-        self.call(self.machine.stream_opened, stream)
+        self._input(self.machine.stream_opened, stream)
         await self._serve(stream, reader, writer)
 
     async def _serve(
@@ -241,7 +258,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         try:
             while data := await self._read(reader, writer):
                 self.received(stream, data)
-            self.call(self.machine.stream_closed, stream)
+            self._input(self.machine.stream_closed, stream)
             self._finish(stream)
             with suppress(OSError):
                 await writer.wait_closed()
@@ -251,7 +268,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
 
     def received(self, stream: int, data: bytes) -> None:
         """Pass a connection's next bytes to the state machine; a subclass may intercept them."""
-        self.call(self.machine.stream_received, stream, data)
+        self._input(self.machine.stream_received, stream, data)
 
     @staticmethod
     async def _read(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bytes:
@@ -272,7 +289,8 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             return  # the connection was lost, and `stream_closed` will follow
         writer.write(data)
         if eof:
-            writer.write_eof()
+            with suppress(OSError):  # the peer has reset the connection
+                writer.write_eof()
 
     def _finish(self, stream: int) -> None:
         """Flush and close a stream, or cancel the connection attempt if it is not open yet."""

@@ -50,7 +50,8 @@ class Stream:
 class Driver(Generic[_M]):
     """Owns the sockets of one state machine.
 
-    Run the driver with `step` or `run`, pass inputs with `call`, and finish with `close`.
+    Run the driver with `step` or `run`, pass inputs with `call`, and finish with `close`. An
+    exception in `on_event` propagates from these methods, and the next `step` resumes the work.
 
     Attributes:
         machine: The state machine, for read-only access. Pass inputs through `call`, which also
@@ -77,18 +78,27 @@ class Driver(Generic[_M]):
             self._tcp.close()
             raise
         self._on_event = on_event
+        self._is_closed = False
         self._streams: dict[int, Stream] = {}
         self._selector = selectors.DefaultSelector()
         for listener in (self._udp, self._tcp):
             listener.setblocking(False)
             self._selector.register(listener, selectors.EVENT_READ)
-        self._pump()
+        try:
+            self._pump()
+        except BaseException:
+            self.close()
+            raise
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
         """Call `method(*args, now, **options)`, handle all outputs, and return the result.
 
         `method` is an input method of the state machine, and `now` is `time.monotonic()`.
+
+        Raises:
+            RuntimeError: The driver is closed.
         """
+        self._require_open()
         result = method(*args, time.monotonic(), **options)
         self._pump()
         return result
@@ -105,11 +115,14 @@ class Driver(Generic[_M]):
 
     def step(self, timeout: float) -> None:
         """Wait for sockets or timers, at most `timeout` seconds, and handle their events."""
+        self._require_open()
+        if self._pump():  # outputs that an exception in `on_event` left behind
+            timeout = 0.0
         at = self.machine.next_timeout()
         lingering = [s.deadline for s in self._streams.values() if s.deadline is not None]
         now = time.monotonic()
         wake = min(now + timeout, *lingering, *([] if at is None else [at]), now + 3600.0)
-        for key, _ in self._selector.select(max(0.0, wake - now)):
+        for key, _ in () if self._is_closed else self._selector.select(max(0.0, wake - now)):
             if key.fileobj is self._udp:
                 self._receive()
             elif key.fileobj is self._tcp:
@@ -119,7 +132,7 @@ class Driver(Generic[_M]):
         now = time.monotonic()
         for stream in [s for s in self._streams.values() if (s.deadline or now) < now]:
             self._drop(stream)
-        if at is not None and now >= at:
+        if at is not None and now >= at and not self._is_closed:
             self.call(self.machine.handle_timeout)
 
     def close(self) -> None:
@@ -128,6 +141,7 @@ class Driver(Generic[_M]):
         This method does not leave the cluster. If the member has not left beforehand, the other
         members will report it as failed.
         """
+        self._is_closed = True
         for stream in list(self._streams.values()):
             stream.ended = True
             self._drop(stream)
@@ -135,14 +149,20 @@ class Driver(Generic[_M]):
         self._udp.close()
         self._tcp.close()
 
+    def _require_open(self) -> None:
+        if self._is_closed:
+            raise RuntimeError("the driver is closed")
+
     # --- outputs ------------------------------------------------------------------------------
 
-    def _pump(self) -> None:
-        """Handle all pending outputs of the state machine.
+    def _pump(self) -> bool:
+        """Handle all pending outputs of the state machine; return whether there were any.
 
         This method is reentrant, so the `on_event` callback may invoke `Driver.call`.
         """
-        while (output := self.machine.poll()) is not None:
+        found = False
+        while not self._is_closed and (output := self.machine.poll()) is not None:
+            found = True
             match output:
                 case SendDatagram(to, data):
                     # Treat a send error as packet loss, which the protocol tolerates.
@@ -156,6 +176,7 @@ class Driver(Generic[_M]):
                     self._finish(stream)
                 case event:
                     self._on_event(event)
+        return found
 
     # --- sockets ------------------------------------------------------------------------------
 
@@ -203,14 +224,16 @@ class Driver(Generic[_M]):
         except OSError:
             self._drop(stream)
             return
-        if opening:
-            self.call(self.machine.stream_opened, stream.number)
-        elif data:
-            self.call(self.machine.stream_received, stream.number, data)
-        elif data is not None:  # EOF
-            self._end(stream)
-            self._finish(stream.number)
-        self._update(stream)
+        try:
+            if opening:
+                self.call(self.machine.stream_opened, stream.number)
+            elif data:
+                self.call(self.machine.stream_received, stream.number, data)
+            elif data is not None:  # EOF, which the selector reports again if `on_event` raises
+                self._end(stream)
+                self._finish(stream.number)
+        finally:
+            self._update(stream)
 
     @staticmethod
     def _transfer(stream: Stream) -> bytes | None:

@@ -75,7 +75,9 @@ def bind(host: str, port: int = 0) -> tuple[socket.socket, socket.socket]:
         OSError: The address can't be bound, for example because the port is in use.
     """
     family, target = find_own(host, port)
-    for attempt in range(PORT_TRIES):
+    tries = 1 if port else PORT_TRIES
+    while True:
+        tries -= 1
         tcp = tcp_socket(family)
         udp = udp_socket(family)
         try:
@@ -90,11 +92,10 @@ def bind(host: str, port: int = 0) -> tuple[socket.socket, socket.socket]:
         except OSError:
             tcp.close()
             udp.close()
-            if port or attempt == PORT_TRIES - 1:
+            if not tries:
                 raise
         else:
             return udp, tcp
-    raise AssertionError("unreachable: the last attempt to bind returns or raises")
 
 
 def find_own(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...]]:

@@ -8,6 +8,7 @@ bounded, so the reader threads stop reading when the owner thread cannot keep up
 
 from __future__ import annotations
 
+import logging
 import queue
 import socket
 import threading
@@ -27,6 +28,8 @@ INBOX = 256
 
 #: The interval in seconds at which a blocked thread checks whether the driver has been closed.
 TICK = 0.1
+
+_LOGGER = logging.getLogger("shoal.drivers")
 
 _M = TypeVar("_M", bound=Machine)
 _T = TypeVar("_T")
@@ -86,7 +89,8 @@ class Driver(Generic[_M]):
     """Owns the sockets and threads of one state machine.
 
     Use `call` to invoke a method of the state machine that takes the current time. Use `ask` to
-    read the state machine's state, and `close` to stop the driver.
+    read the state machine's state, and `close` to stop the driver. An exception in `on_event` is
+    logged to `shoal.drivers`, and the driver keeps running.
 
     Attributes:
         machine: The state machine, which runs on a dedicated thread (the owner thread). Other
@@ -119,16 +123,21 @@ class Driver(Generic[_M]):
         self._streams: dict[int, Stream] = {}
         self._stopped = threading.Event()
         self._owner = threading.Thread(target=self._own, daemon=True)
-        self._threads = {self._owner}
-        self._owner.start()
+        self._threads: set[threading.Thread] = set()
         self._begin(self._receive)
         self._begin(self._accept)
+        self._owner.start()
 
     def ask(self, question: Callable[[_M], _T]) -> _T:
         """Run `question(machine)` on the state machine's thread, and return the result.
 
         An exception from `question` is raised in the calling thread.
+
+        Raises:
+            RuntimeError: The driver is closed.
         """
+        if self._stopped.is_set():
+            raise RuntimeError("the driver is closed")
         if threading.current_thread() is self._owner:  # called from `on_event`
             return question(self.machine)
         answer: Future[_T] = Future()
@@ -158,7 +167,8 @@ class Driver(Generic[_M]):
         Leave the cluster first, or the other members will report this member as failed.
         """
         self._stopped.set()
-        self._owner.join()
+        if threading.current_thread() is not self._owner:  # `on_event` may close the driver
+            self._owner.join()
         for stream in list(self._streams.values()):
             stream.finish()
             if stream.connection is not None:
@@ -176,21 +186,25 @@ class Driver(Generic[_M]):
 
         Only the thread that runs this method uses the state machine or changes `_streams`.
         """
-        while not self._stopped.is_set():
+        try:
             self._pump()
-            at = self.machine.next_timeout()
-            pause = TICK if at is None else min(TICK, at - time.monotonic())
-            with suppress(queue.Empty):
-                self._inbox.get(timeout=max(0.0, pause))()
-            if at is not None and (now := time.monotonic()) >= at:
-                self.machine.handle_timeout(now)
+            while not self._stopped.is_set():
+                at = self.machine.next_timeout()
+                pause = TICK if at is None else min(TICK, at - time.monotonic())
+                with suppress(queue.Empty):
+                    self._inbox.get(timeout=max(0.0, pause))()
+                if at is not None and (now := time.monotonic()) >= at:
+                    self.machine.handle_timeout(now)
+                self._pump()
+        finally:
+            self._stopped.set()  # If the state machine raised, callers must not wait for the inbox.
 
     def _pump(self) -> None:
         """Perform the I/O that the state machine requests, and pass its events to `on_event`.
 
         The `on_event` callback may call `Driver.call`, which can produce further outputs.
         """
-        while (output := self.machine.poll()) is not None:
+        while not self._stopped.is_set() and (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
                     # Treat a send error as packet loss, which the protocol tolerates.
@@ -206,7 +220,13 @@ class Driver(Generic[_M]):
                 case SendStream() | CloseStream():
                     pass  # the stream has already closed, and the close was reported
                 case event:
-                    self._on_event(event)
+                    self._notify(event)
+
+    def _notify(self, event: object) -> None:
+        try:
+            self._on_event(event)
+        except Exception:
+            _LOGGER.exception("on_event failed for %s", type(event).__name__)
 
     def _put(self, work: Callable[[], object]) -> bool:
         """Queue a function for the thread that runs the state machine.

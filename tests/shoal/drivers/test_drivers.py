@@ -457,7 +457,7 @@ def test_one_cluster_runs_on_all_runtimes() -> None:
 
     def make(name: str) -> Callable[[Address, float], Memberlist]:
         return lambda address, now: Memberlist(
-            name, address, Config.local(), rng=Random(name), now=now
+            name, address, Config.local(stream_timeout=TIMEOUT), rng=Random(name), now=now
         )
 
     running = {kind: Running(kind, make(kind)) for kind in HOSTS}
