@@ -6,8 +6,10 @@ from typing import Final, Generic, TypeVar
 
 Value = TypeVar("Value")
 
-#: The number of entries in each of the cache's two generations, and the maximum key size in bytes.
+#: The initial and maximum number of entries in each of a cache's two generations.
+MEMO_SIZE_MIN: Final = 256
 MEMO_SIZE: Final = 16384
+#: The maximum key size in bytes.
 MEMO_KEY_SIZE_MAX: Final = 1152  # a member with the largest name and metadata takes 1100
 
 
@@ -29,6 +31,10 @@ class Memo(Generic[Value]):
         self._size = size
         self.recent: dict[bytes, Value] = {}
         self._older: dict[bytes, Value] = {}
+
+    def reserve(self, size: int) -> None:
+        """Let a generation hold `size` entries, up to `MEMO_SIZE`."""
+        self._size = max(self._size, min(size, MEMO_SIZE))
 
     def get(self, key: bytes) -> Value | None:
         """Return the cached value for `key`, or None."""

@@ -35,6 +35,7 @@ from memberlist.wire.codec import (
     decode_ping,
     encode_compressed,
     encode_node_state,
+    reserve_caches,
 )
 from memberlist.wire.dialect import (
     INT_MAX,
@@ -334,6 +335,7 @@ class StreamDecoder:
             )
         self._size = take_uint(fields, b"UserStateLen", INT_MAX)
         _check("the user state", self._size, limits.user_state_size)
+        reserve_caches(self._nodes_missing)
         self._extent.reset(NODE_STATE_SIZE_MAX)
         self._step = self._read_nodes
         return True
@@ -480,6 +482,8 @@ def encode_push_pull(join: bool, nodes: Iterable[Node], user_state: bytes) -> by
 
     Complexity: O(nodes), 50 ns for a record that was encoded before.
     """
+    nodes = list(nodes)
+    reserve_caches(len(nodes))
     entries = [node.wire_state or encode_node_state(node) for node in nodes]
     header = b"".join(
         (
