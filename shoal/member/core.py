@@ -255,7 +255,8 @@ class MemberCore(Running):
     async def start(self) -> None:
         """Open the listening sockets, and try to join the cluster.
 
-        Return after the first join attempt, even if the attempt fails.
+        Return after the first join attempt, even if it fails. Once a peer is found, the other seeds
+        have half a second to respond.
 
         Raises:
             CannotStart: The address or the directory cannot be used, or the tags are too large.

@@ -34,7 +34,7 @@ from shoal.serf.agent import SerfAgent
 #: `SEARCH_PAUSE_MAX`. Otherwise, the interval is `SEARCH_INTERVAL`.
 SEARCH_PAUSE, SEARCH_PAUSE_MAX, SEARCH_INTERVAL = 1.0, 4.0, 30.0
 
-#: Seconds for which a new client waits for its other seeds once one has responded.
+#: Seconds for which a new member waits for its other seeds once one has responded.
 SEED_TIMEOUT = 0.5
 
 #: The interval in seconds between two checks of whether the host's IP address has changed.
@@ -100,8 +100,8 @@ class Discovery:
         The host's IP address is monitored only if the member binds a wildcard address, such as
         0.0.0.0, and no address to advertise was configured.
 
-        If there are seeds, wait until the first attempt to contact them has ended, or until another
-        member has been found.
+        If there are seeds, wait until the first attempt to contact them has ended, or for
+        `SEED_TIMEOUT` after another member has been found.
         """
         self._first_search = asyncio.Event()  # a restart may run on another event loop
         self._searched = asyncio.Event()
@@ -113,10 +113,7 @@ class Discovery:
         if self.seeds:
             self._tasks.append(asyncio.create_task(self._search()))
             await self._first_search.wait()
-
-    async def wait_for_seeds(self) -> None:
-        """Wait briefly for the seeds that have not responded, if `start` has returned early."""
-        if self.seeds:
+            # The first peer may be new too, and know neither the cluster nor its Lamport times.
             with suppress(TimeoutError):
                 async with asyncio.timeout(SEED_TIMEOUT):
                     await self._searched.wait()
@@ -143,6 +140,7 @@ class Discovery:
     def end_first_search(self) -> None:
         """Let `Discovery.start` return now, even if the first join attempt has not finished."""
         self._first_search.set()
+        self._searched.set()
 
     def peers_found(self) -> None:
         """Record that this member has discovered at least one other member."""

@@ -138,7 +138,8 @@ class Member(PublicObject):
     async def start(self) -> None:
         """Open the listening sockets, and try to join the cluster.
 
-        Return after the first join attempt, even if the attempt fails.
+        Return after the first join attempt, even if it fails. Once a peer is found, the other seeds
+        have half a second to respond.
 
         Raises:
             CannotStart: The listening address or the data directory cannot be used, or the tags are

@@ -306,12 +306,6 @@ class NodeCore(CoordinationAPI, MemberCore):
     async def start(self) -> None:
         """Start the node, and return after the first join attempt; see `Member.start`."""
         await super().start()
-        if self.server is None:
-            try:
-                await self._discovery.wait_for_seeds()  # another seed may lead to a later cluster
-            except BaseException:
-                await self.close()
-                raise
         self.machine.searched(asyncio.get_running_loop().time())
 
     async def _wait_until_left(self, limits: Config) -> None:
