@@ -152,11 +152,11 @@ class Answers:
     __slots__ = (
         "_answered",
         "_core",
-        "_direct",
         "_pending",
         "_restarted_at",
         "_roster",
         "buffer",
+        "direct",
         "internal",
         "queries",
     )
@@ -166,7 +166,7 @@ class Answers:
         self._core = core
         self._roster = roster
         self.buffer = QueryBuffer(config.query_buffer, config.query_ids_max, ltime_min)
-        self._direct = DirectBuffer(config.query_ids_max)
+        self.direct = DirectBuffer(config.query_ids_max)
         self._restarted_at = ltime_min
         self.queries: Queries | None = None
         self.internal: dict[str, Callable[[int, Query], None]] = {}
@@ -238,11 +238,11 @@ class Answers:
         return self.buffer.add(query.ltime, query.id, core.query_clock.time)
 
     def _add_direct(self, query: Query) -> str:
-        if query in self._direct:
+        if query in self.direct:
             return DUPLICATE
-        if query.ltime < self._restarted_at or self._direct.is_too_old(query):
+        if query.ltime < self._restarted_at or self.direct.is_too_old(query):
             return TOO_OLD
-        self._direct.add(query)
+        self.direct.add(query, self._core.now)
         return NEW
 
     def _process(self, query: Query, source: Source) -> None:
@@ -472,7 +472,7 @@ class Answers:
     def check_invariants(self) -> None:
         """Assert the invariants; for tests."""
         self.buffer.check_invariants()
-        self._direct.check_invariants()
+        self.direct.check_invariants()
         assert self._answered.keys() <= self._pending.keys()
         assert len(self._pending) <= self._core.config.pending_queries_max
 

@@ -73,8 +73,10 @@ class Window:
 class MemberChanges:
     """Coalesces member changes by keeping only the newest change of each member.
 
-    A change is dropped if the last change that was reported for the member had the same kind, such
-    as a second join. `Change.UPDATE` and `Change.REAP` are exempt from this rule.
+    An update does not replace another kind of change. A change that repeats the last reported kind,
+    such as a second join, is dropped, or becomes an update if a live member's record has changed.
+
+    Deviation: in Serf, an update replaces a join.
     """
 
     __slots__ = ("_gathered", "_reported")
@@ -82,26 +84,28 @@ class MemberChanges:
     def __init__(self) -> None:
         self._gathered: dict[str, tuple[Change, Member]] = {}
         # The last reported change of each member. An entry is removed when the member is reaped.
-        self._reported: dict[str, Change] = {}
+        self._reported: dict[str, tuple[Change, Member]] = {}
 
     def __len__(self) -> int:
         return len(self._gathered)
 
     def add(self, change: Change, member: Member) -> None:
-        """Buffer a change of `member`, replacing any change that is already buffered for it."""
+        """Buffer a change of `member`."""
+        if change is Change.UPDATE and member.name in self._gathered:
+            change = self._gathered[member.name][0]
         self._gathered[member.name] = change, member
 
     def flush(self) -> list[MembersChanged]:
         """Return the events to report, one for each kind of change, and clear the buffer."""
         groups: dict[Change, list[Member]] = {}
         for name, (change, member) in self._gathered.items():
-            if self._reported.get(name) is change and change is not Change.UPDATE:
-                continue
-            if change is Change.REAP:
-                self._reported.pop(name, None)
-            else:
-                self._reported[name] = change
-            groups.setdefault(change, []).append(member)
+            last, record = self._reported.pop(name, (None, None))
+            if change is not Change.REAP:
+                self._reported[name] = change, member
+            if change is not last or change is Change.UPDATE:
+                groups.setdefault(change, []).append(member)
+            elif change is Change.JOIN and member != record:
+                groups.setdefault(Change.UPDATE, []).append(member)
         self._gathered.clear()
         return [MembersChanged(change, tuple(members)) for change, members in groups.items()]
 

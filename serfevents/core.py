@@ -51,6 +51,7 @@ class Core:
             on this number. If `queue_depth_min` is set, the queue limit also depends on it.
         waiting: Maps the `Broadcast.number` of each unfinished broadcast to the broadcast's kind.
         backlogs: One `Backlog` for the user events in flight, and one for the queries in flight.
+        events_queued_at: When each unfinished event broadcast was queued, by number, oldest first.
         own_broadcasts: The numbers of the unfinished event and query broadcasts that originate at
             this member.
         finished_queries: The numbers of the queued query broadcasts for which this member expects
@@ -67,6 +68,7 @@ class Core:
         "clock",
         "config",
         "event_clock",
+        "events_queued_at",
         "finished_queries",
         "gossiped_query_ltime",
         "leaving",
@@ -99,6 +101,7 @@ class Core:
             Kind.EVENT: Backlog(config.event_buffer),
             Kind.QUERY: Backlog(config.query_buffer),
         }
+        self.events_queued_at: dict[int, float] = {}
         self.own_broadcasts: dict[int, None] = {}
         self.finished_queries: dict[int, None] = {}
         self._depths = dict.fromkeys(Kind, 0)
@@ -217,6 +220,8 @@ class Core:
         self._numbers += 1
         self.waiting[self._numbers] = kind
         self._depths[kind] += 1
+        if kind is Kind.EVENT:
+            self.events_queued_at[self._numbers] = self.now
         self.stats.messages_sent += 1
         self.stats.bytes_sent += len(payload)
         self.outputs.append(Broadcast(self._numbers, payload, kind, key))
@@ -233,6 +238,7 @@ class Core:
         self._depths[kind] -= 1
         if kind is not Kind.INTENT:
             self.backlogs[kind].remove(number, self.now + self.rounds(SETTLE_ROUNDS))
+            self.events_queued_at.pop(number, None)
             self.own_broadcasts.pop(number, None)
             self.finished_queries.pop(number, None)
         return True

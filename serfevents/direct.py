@@ -11,6 +11,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable
+from heapq import heappop, heappush
 from typing import Final
 
 from serfevents.core import Core
@@ -22,6 +23,8 @@ from serfevents.wire.messages import Query
 QUERIES_PER_LTIME: Final = 256
 #: The clock is gossiped this many times while it advances by `Config.query_buffer`.
 _ANNOUNCEMENTS: Final = 8
+#: The minimum seconds for which a query is stored. Only the network duplicates a direct query.
+_RETENTION: Final = 60.0
 
 
 class DirectClock:
@@ -75,17 +78,18 @@ class DirectClock:
 
 
 class DirectBuffer:
-    """The latest `size` direct queries that this member received.
+    """Up to `size` received direct queries, each until its timeout and for at least a minute.
 
-    A query is too old if its sender's queries with that Lamport time are no longer all stored, so
+    A query is too old if its sender's queries with that Lamport time were evicted for space, so
     one sender's clock does not affect another sender.
     """
 
-    __slots__ = ("_evicted", "_seen", "_size")
+    __slots__ = ("_evicted", "_expiries", "_seen", "_size")
 
     def __init__(self, size: int) -> None:
         self._size = size
-        self._seen: OrderedDict[tuple[str, int, int], None] = OrderedDict()
+        self._seen: set[tuple[str, int, int]] = set()
+        self._expiries: list[tuple[float, tuple[str, int, int]]] = []  # a heap
         # The highest evicted Lamport time of each of at most `size` senders.
         self._evicted: OrderedDict[str, int] = OrderedDict()
 
@@ -96,15 +100,27 @@ class DirectBuffer:
         """Return whether `query` could be a duplicate of an evicted query."""
         return query.ltime <= self._evicted.get(query.source, -1)
 
-    def add(self, query: Query) -> None:
-        """Store a query; evict the oldest one if the buffer is full."""
+    def expire(self, now: float) -> None:
+        """Discard the queries whose duplicates can no longer arrive."""
+        expiries = self._expiries
+        while expiries and expiries[0][0] < now:
+            self._seen.remove(heappop(expiries)[1])
+            if not expiries:
+                self._seen.clear()  # frees the hash table
+                self._evicted.clear()
+
+    def add(self, query: Query, now: float) -> None:
+        """Store a query; if the buffer is full, evict the stored one that expires first."""
         seen, evicted = self._seen, self._evicted
-        seen[query.source, query.ltime, query.id] = None
-        if len(seen) > self._size:
-            (source, ltime, _), _ = seen.popitem(last=False)
+        if len(seen) >= self._size:
+            source, ltime, _ = first = heappop(self._expiries)[1]
+            seen.remove(first)
             evicted[source] = max(ltime, evicted.pop(source, 0))
             if len(evicted) > self._size:
                 evicted.popitem(last=False)
+        key = query.source, query.ltime, query.id
+        seen.add(key)
+        heappush(self._expiries, (now + max(query.timeout, _RETENTION), key))
 
     def check_invariants(self) -> None:
         """Assert the invariants; for tests."""

@@ -36,12 +36,15 @@ from serfevents.errors import DecodeError
 from serfevents.lamport import LTIME_MAX
 from serfevents.members import ALIVE, FAILED, LEAVING, LEFT, NAME_SIZE_MAX, Member
 from serfevents.outputs import Change, Kind, MembersChanged, Reconnect
-from serfevents.records import Address, Alive, NotAlive
+from serfevents.records import Address, Alive, NotAlive, Recovered
 from serfevents.roster import HEARSAY, JOIN, JOIN_AND_LEAVE, LEAVE, Entry, Roster, is_active
 from serfevents.wire.codec import decode_join, decode_leave, encode_join, encode_leave
 from serfevents.wire.messages import JoinIntent, LeaveIntent, PushPull
 
 _INTENT: Final = Kind.INTENT
+
+#: Seconds after a restart in which a member keeps its snapshot's peers although strangers join it.
+_REJOIN_TIME: Final = 60.0
 
 
 @frozen
@@ -67,6 +70,7 @@ class Membership:
         self,
         core: Core,
         roster: Roster,
+        recovered: Recovered,
         *,
         forget_after: Callable[[Member, float], float] | None,
         gone: Callable[[str], None],
@@ -77,6 +81,8 @@ class Membership:
         self._forget_after = forget_after
         # Called with the name of each member that failed or left, so that no query waits for it.
         self._gone = gone
+        self._recovered = [each.name for each in recovered.alive if each.name != core.name]
+        self._rejoin_until = core.now + _REJOIN_TIME
         # In order of arrival, oldest first.
         self._early: OrderedDict[str, _EarlyIntent] = OrderedDict()
         self._coalesced = config.coalesce_period > 0
@@ -410,6 +416,17 @@ class Membership:
             evidence = staying.get(name, HEARSAY)
             if name not in gone and not self._merge_here(name, ltime, evidence, source):
                 return
+
+    def prune_snapshot(self, *, is_own_join: bool) -> None:
+        """After a state exchange, record the members that departed while this one was stopped."""
+        core, roster = self._core, self._roster
+        if not self._recovered or roster.active_count <= 1:
+            return
+        absent = [name for name in self._recovered if roster.get(name) is None]
+        if is_own_join or len(absent) < len(self._recovered) or core.now >= self._rejoin_until:
+            self._recovered = []
+            for name in absent:
+                core.remember(NotAlive(name))
 
     def _merge_here(self, name: str, ltime: int, evidence: int, source: Source) -> bool:
         """Merge the push/pull record of the member `name`, which the peer does not list as left.

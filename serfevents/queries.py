@@ -26,7 +26,7 @@ from serfevents.filters import compile_filters
 from serfevents.members import Member
 from serfevents.outputs import Kind, QueryAcknowledged, QueryAnswered, QueryFinished
 from serfevents.records import Address
-from serfevents.roster import Roster, is_active
+from serfevents.roster import Roster
 from serfevents.tags import check_tags
 from serfevents.timers import Timer
 from serfevents.wire.codec import decode_query_response, encode_query
@@ -283,8 +283,8 @@ class Queries:
 
         return {
             entry.member.name: entry.member.address
-            for entry in self._roster
-            if is_active(entry) and is_concerned(entry.member)
+            for entry in self._roster.active
+            if is_concerned(entry.member)
         }
 
     # --- responses ---------------------------------------------------------------------------

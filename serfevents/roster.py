@@ -6,10 +6,10 @@ sampling. The module does not process join or leave intents, messages or events.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from functools import lru_cache
+from collections.abc import Callable, Iterable, Iterator
 from random import Random
 from typing import Any, Final
+from weakref import WeakValueDictionary
 
 from serfevents.members import ALIVE, FAILED, LEAVING, LEFT, Member, Status
 from serfevents.records import Address
@@ -30,17 +30,21 @@ LEAVE: Final = 1
 JOIN: Final = 2
 JOIN_AND_LEAVE: Final = JOIN | LEAVE
 
+_members: Final[WeakValueDictionary[tuple[object, ...], Member]] = WeakValueDictionary()
 
-@lru_cache(maxsize=65536)
+
 def make_member(
     name: str, address: Address, meta: bytes, status: Status, versions: bytes
 ) -> Member:
     """Return a `Member` with the given fields; `meta` holds the encoded tags.
 
-    The results are cached, so that all state machines in one process can share equal `Member`
-    objects.
+    The state machines of one process, as in a simulator, share equal records while they use them.
     """
-    return Member(name, address, decode_tags(meta), status, versions)
+    key = name, address, meta, status, versions
+    member = _members.get(key)
+    if member is None:
+        member = _members[key] = Member(name, address, decode_tags(meta), status, versions)
+    return member
 
 
 class Entry:
@@ -84,10 +88,12 @@ class Roster:
         left: The names of members that left, in order of departure.
     """
 
-    __slots__ = ("_by_address", "_entries", "_order", "_shadowed", "failed", "left")
+    __slots__ = ("_active", "_by_address", "_entries", "_order", "_shadowed", "failed", "left")
 
     def __init__(self) -> None:
         self._entries: dict[str, Entry] = {}
+        # An index of `_entries` in the same order; None until `active` builds it.
+        self._active: dict[str, Entry] | None = None
         self._order: list[Entry] = []
         self._by_address: dict[Address, str] = {}
         # For each shared address, the members other than the one in `_by_address`, oldest first.
@@ -114,6 +120,17 @@ class Roster:
         return None if name is None else self._entries[name]
 
     @property
+    def names(self) -> Iterable[str]:
+        return self._entries.keys()
+
+    @property
+    def active(self) -> Iterable[Entry]:
+        """The entries of the members that are alive or leaving."""
+        if self._active is None:
+            self._active = {name: it for name, it in self._entries.items() if is_active(it)}
+        return self._active.values()
+
+    @property
     def active_count(self) -> int:
         """The number of members that are alive or leaving."""
         return len(self._entries) - len(self.failed) - len(self.left)
@@ -123,6 +140,8 @@ class Roster:
         member = make_member(name, address, meta, ALIVE, versions)
         entry = Entry(member, meta, len(self._order))
         self._entries[name] = entry
+        if self._active is not None:
+            self._active[name] = entry
         self._order.append(entry)
         self._index_address(name, address)
         return entry
@@ -150,10 +169,17 @@ class Roster:
         elif status is LEFT:
             self.left[member.name] = None
         entry.member = make_member(member.name, member.address, entry.meta, status, member.versions)
+        if self._active is not None:
+            if not is_active(entry):
+                self._active.pop(member.name, None)
+            elif member.name not in self._active:
+                self._active = None  # A member that returns keeps its position.
 
     def remove(self, entry: Entry) -> None:
         name = entry.member.name
         del self._entries[name]
+        if self._active is not None:
+            self._active.pop(name, None)
         self.failed.pop(name, None)
         self.left.pop(name, None)
         self._forget_address(entry.member)
@@ -212,6 +238,7 @@ class Roster:
     def check_invariants(self) -> None:
         """Assert the invariants; for tests."""
         assert len(self._order) == len(self._entries)
+        assert list(self.active) == list(filter(is_active, self))
         for index, entry in enumerate(self._order):
             name = entry.member.name
             assert entry.index == index

@@ -44,7 +44,7 @@ from serfevents.errors import DecodeError, NotRunning, SerfEventsError, Unsuppor
 from serfevents.filters import encode_filters
 from serfevents.history import History
 from serfevents.keys import LIST_KEYS, KeyManager, Keys
-from serfevents.members import Member
+from serfevents.members import ALIVE, Member
 from serfevents.membership import Membership
 from serfevents.outputs import (
     KeyChange,
@@ -85,6 +85,8 @@ QUERY_TIMEOUT_MAX: Final = 86400.0
 #: a peer joins. Older events reach that peer only through a push/pull state exchange, so that they
 #: do not delay new events.
 EVENTS_KEPT_ALONE: Final = 32
+#: The seconds for which they stay in the queue.
+_WAIT_FOR_PEER: Final = 60.0
 
 _GOSSIPED: Final = (
     MessageType.USER_EVENT.value,
@@ -174,6 +176,7 @@ class SerfEvents:
         self._over = self._shut_down = False
         self._history = History(self._core, self._roster, recovered)
         self._joins = 0
+        self._alone_until = now  # when this member last gained a first peer
         self._membership.joined(name, self._address, self._meta, versions)
         self._membership.start()
         self._offer_rejoin(recovered)
@@ -196,7 +199,7 @@ class SerfEvents:
         )
         self._answers.queries = self._queries
         self._membership = Membership(
-            core, roster, forget_after=forget_after, gone=self._queries.member_gone
+            core, roster, recovered, forget_after=forget_after, gone=self._queries.member_gone
         )
         self._departure = Departure(core, roster, self._membership, self._finish)
         self._events = UserEvents(core, _after(recovered.event_clock))
@@ -266,23 +269,34 @@ class SerfEvents:
         """
         return tuple(entry.member for entry in self._roster)
 
+    @property
+    def alive_members(self) -> tuple[Member, ...]:
+        """Those of `members` whose status is `ALIVE`. Departed members add no cost."""
+        return tuple(entry.member for entry in self._roster.active if entry.member.status is ALIVE)
+
     def member(self, name: str) -> Member | None:
         """Return the member called `name`, whatever its status, or None if it is unknown. O(1)."""
         entry = self._roster.get(check_text(name, "name"))
         return None if entry is None else entry.member
 
-    def state(self, join: bool = False) -> bytes:  # noqa: ARG002 -- as memberlist asks for it
+    def state(self, join: bool = False, *, at: float | None = None) -> bytes:  # noqa: ARG002
         """Return the encoded Serf state that memberlist sends as `user_state` in a push/pull.
 
-        The call has no side effects, and ignores `join`. Complexity: O(members + buffered events).
+        The call has no side effects. Complexity: O(members + buffered events).
+
+        Args:
+            join: Ignored; memberlist passes it.
+            at: The current time, for the events' ages. The default is the time of the last input.
         """
+        if at is not None:
+            check_time(at)
+        now = self._core.now if at is None else max(at, self._core.now)
         state = PushPull(
             event_ltime=self._core.event_clock.time,
-            events=self._events.recent(),
+            events=self._events.recent(now),
             query_ltime=self._core.query_clock.time,
         )
         self._membership.describe(state)
-        self._history.describe(state)
         return encode_state(state)
 
     def statistics(self) -> dict[str, str]:
@@ -331,7 +345,7 @@ class SerfEvents:
 
         After cancelling such a broadcast, call `broadcast_finished`. The broadcast of an event or
         query is obsolete once a newer message has displaced that event or query from this member's
-        duplicate-detection window.
+        duplicate-detection window. So is an event that has waited a minute for a first peer.
 
         While this member has no alive or leaving peers, these broadcasts are obsolete too:
 
@@ -342,11 +356,17 @@ class SerfEvents:
         core = self._core
         events, queries = core.backlogs.values()  # hot path: hashing an enum is slow
         numbers = events.expired | queries.expired
+        alone_until = self._alone_until
         if self._roster.active_count <= 1:
+            alone_until = core.now
             numbers |= core.finished_queries
             kept = min(EVENTS_KEPT_ALONE, core.depth_max - 1)
             surplus = 0 if self._joins else max(len(events.queued) - kept, 0)
             numbers |= dict.fromkeys(islice(events.queued, surplus))
+        for number, queued_at in core.events_queued_at.items():
+            if alone_until - queued_at < _WAIT_FOR_PEER:
+                break
+            numbers[number] = None
         return tuple(numbers)
 
     @property
@@ -386,6 +406,7 @@ class SerfEvents:
         # A timer that a callback re-arms is due later, unless its period is 0.
         while (due := core.timers.pop_due(core.now)) is not None:
             due[0](due[1])
+            self._answers.direct.expire(core.now)
 
     # --- inputs from the network -------------------------------------------------------------
 
@@ -440,31 +461,36 @@ class SerfEvents:
                 events_size_max=config.event_buffer_size_max,
             )
             self._membership.merge(decoded, source)
-            self._merge_events(decoded, source, join=join)
+            is_own_join = join and self._joins > 0
+            self._merge_events(decoded, source, is_own_join=is_own_join)
+            self._membership.prune_snapshot(is_own_join=is_own_join)
         except DecodeError as error:
             core.reject(source, error.reason, str(error))
 
-    def _merge_events(self, state: PushPull, source: str | Address | None, *, join: bool) -> None:
+    def _merge_events(
+        self, state: PushPull, source: str | Address | None, *, is_own_join: bool
+    ) -> None:
         core = self._core
         # The peer's clock is one higher than the Lamport time of its newest message.
         if state.event_ltime:
             core.witness(core.event_clock, state.event_ltime - 1, source)
         if state.query_ltime:
             core.witness(core.query_clock, state.query_ltime - 1, source)
-        self._events.merge(state, self._history.classify(state, join=join), source)
+        since, unknown = self._history.classify(state, is_own_join=is_own_join)
+        self._events.merge(state, since, unknown, source)
 
     def member_joined(
         self, name: str, address: Address, meta: bytes, versions: bytes, now: float
     ) -> None:
         """Handle memberlist's report that a member has joined.
 
-        The member is either new, or was previously dead or had left. Members that are reported with
-        the constructor's `now` count as this member's own cluster, unless it joins at once.
+        The member is either new, or was previously dead or had left.
         """
         check_record(name, meta, versions)
         if self._enter(now):
+            if self._roster.active_count <= 1:
+                self._alone_until = self._core.now
             self._membership.joined(name, address, meta, versions)
-            self._history.member_joined(name)
 
     def member_updated(
         self, name: str, address: Address, meta: bytes, versions: bytes, now: float
@@ -526,7 +552,7 @@ class SerfEvents:
                 stacklevel=2,
             )
         if self._enter(now):
-            self._history.join_begun(replay=not ignore_old)
+            self._history.join_begun()
             self._events.set_replay(replay=not ignore_old)
             self._joins += 1
 
@@ -709,7 +735,6 @@ class SerfEvents:
             self._over = False
             self._membership.start()
             self._history.restart()
-            self._events.restart()
         for entry in self._roster:
             # After a leave the snapshot lists no members, so write the members again.
             if is_active(entry) and entry.member.name != core.name:

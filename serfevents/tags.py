@@ -55,7 +55,7 @@ def encode_tags(tags: Mapping[str, str], protocol_version: int) -> bytes:
     return meta
 
 
-@lru_cache(maxsize=16384)
+@lru_cache(maxsize=256)
 def decode_tags(meta: bytes) -> Mapping[str, str]:
     r"""Decode a member's memberlist metadata into a read-only mapping of tags.
 

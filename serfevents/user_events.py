@@ -12,7 +12,9 @@ Source: serf/serf.go UserEvent, handleUserEvent.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Iterator
+from math import inf
 from typing import Final
 
 from serfevents.coalesce import NewestEvents, Window
@@ -20,7 +22,6 @@ from serfevents.config import USER_EVENT_SIZE_MAX
 from serfevents.core import Core, Source
 from serfevents.errors import PayloadTooLarge
 from serfevents.history import Skip
-from serfevents.lamport import LTIME_MAX
 from serfevents.outputs import Kind, UserEventReceived
 from serfevents.stats import count_name
 from serfevents.wire.codec import decode_user_event, encode_user_event
@@ -31,6 +32,11 @@ _EVENT: Final = Kind.EVENT
 
 #: Estimated bytes that an event costs in the buffer in addition to its name and payload.
 _OVERHEAD: Final = 64
+
+#: The largest age in a state, in milliseconds.
+_AGE_MAX: Final = 2**53
+#: Seconds of rounding error that must not make an event precede a start at the same instant.
+_ROUNDING: Final = 1e-6
 
 NEW: Final = "new"
 DUPLICATE: Final = "duplicate"
@@ -43,14 +49,15 @@ class _Slot:
 
     `replayed` contains the `(name, payload)` of each event that has arrived through a push/pull
     state exchange, but not yet by gossip. `skipped` contains those that were not delivered because
-    they were history.
+    they were history. `fired_at` has the latest possible firing time of those with a known age.
     """
 
-    __slots__ = ("events", "ltime", "replayed", "skipped")
+    __slots__ = ("events", "fired_at", "ltime", "replayed", "skipped")
 
     def __init__(self, ltime: int) -> None:
         self.ltime = ltime
         self.events: dict[tuple[str, bytes], UserEvent] = {}
+        self.fired_at: dict[tuple[str, bytes], float] = {}
         self.replayed: set[tuple[str, bytes]] = set()
         self.skipped: dict[tuple[str, bytes], Skip] = {}
 
@@ -79,7 +86,7 @@ class EventBuffer:
         for slot in self._slots.values():
             yield from slot.events.values()
 
-    def add(self, event: UserEvent, time: int) -> str:
+    def add(self, event: UserEvent, time: int, fired_at: float | None = None) -> str:
         """Try to buffer an event; return `NEW` if it was added, or else the reason why it was not.
 
         The reasons are `DUPLICATE`, `TOO_OLD` and `FULL`.
@@ -88,6 +95,7 @@ class EventBuffer:
             event: The event.
             time: The local event clock, which the caller must already have advanced past the
                 event's Lamport time.
+            fired_at: When the event was fired, on the caller's clock; None if unknown.
         """
         ltime = event.ltime
         if ltime < self.ltime_min or ltime < time - self._times:
@@ -109,8 +117,16 @@ class EventBuffer:
         if slot is None:
             slot = self._slots[index] = _Slot(ltime)
         slot.events[key] = event
+        if fired_at is not None:
+            slot.fired_at[key] = fired_at
         self.size += cost
         return NEW
+
+    def with_age(self, event: UserEvent, now: float) -> UserEvent:
+        """Return a copy of a buffered event, with its age at `now`."""
+        fired_at = self._slots[event.ltime % self._times].fired_at.get((event.name, event.payload))
+        age = None if fired_at is None else int(min((now - fired_at) * 1000, _AGE_MAX))
+        return UserEvent(event.ltime, event.name, event.payload, event.coalesce, age)
 
     def mark_replayed(self, event: UserEvent) -> None:
         """Record that a buffered event has arrived in a push/pull, but not yet by gossip.
@@ -213,7 +229,7 @@ class UserEvents:
         "_core",
         "_history_before",
         "_newest",
-        "_received_min",
+        "_own",
         "_replay",
         "_window",
         "buffer",
@@ -224,10 +240,10 @@ class UserEvents:
         self._core = core
         self.buffer = EventBuffer(config.event_buffer, config.event_buffer_size_max, ltime_min)
         self._coalesced = config.user_coalesce_period > 0
-        # Events in a peer's state before this Lamport time are history. Gossip is not affected.
+        # Events of unknown age before this Lamport time are history. Gossip is not affected.
         self._history_before = 0
-        # The lowest Lamport time among the buffered events of other members.
-        self._received_min = LTIME_MAX
+        # The Lamport time, name and firing time of this member's latest events.
+        self._own: deque[tuple[int, str, float]] = deque(maxlen=config.event_buffer)
         self._replay = False
         self._newest = NewestEvents()
         self._window = Window(
@@ -253,7 +269,8 @@ class UserEvents:
         core.require_room(_EVENT)
         core.event_clock.increment()
         core.clock_moved()
-        self.buffer.add(event, core.event_clock.time)
+        self.buffer.add(event, core.event_clock.time, core.now)
+        self._own.append((event.ltime, name, core.now))
         self._deliver(event)
         core.originate(_EVENT, message, event.ltime)
         return event.ltime
@@ -268,11 +285,10 @@ class UserEvents:
         core = self._core
         if not self._is_plausible(event, source):
             return False
-        outcome = self.buffer.add(event, core.event_clock.time)
+        outcome = self.buffer.add(event, core.event_clock.time, core.now)
         if outcome is NEW or (
-            outcome is DUPLICATE and self.buffer.take_skipped(event, Skip.FINISHED)
+            outcome is DUPLICATE and self.buffer.take_skipped(event, Skip.UNLESS_GOSSIPED)
         ):
-            self._received_min = min(self._received_min, event.ltime)
             core.pass_on(_EVENT, payload, ltime=event.ltime)
             self._deliver(event)
             return True
@@ -292,8 +308,8 @@ class UserEvents:
             )
         return False
 
-    def recent(self) -> tuple[UserEvent, ...]:
-        """Return the events for a push/pull state.
+    def recent(self, now: float) -> tuple[UserEvent, ...]:
+        """Return the events for a push/pull state, with their ages at `now`.
 
         Their size is limited to that of one full event for each Lamport time, and to half of what a
         peer with the same settings accepts.
@@ -301,7 +317,8 @@ class UserEvents:
         config = self._core.config
         size = config.event_buffer * (config.user_event_size_limit + _OVERHEAD)
         size = min(size, config.state_size_max // 2)
-        return tuple(self.buffer.newest(size, self._history_before))
+        events = self.buffer.newest(size, self._history_before)
+        return tuple(self.buffer.with_age(event, now) for event in events)
 
     def set_replay(self, *, replay: bool) -> None:
         """Set whether peers' states also deliver the history that was skipped earlier."""
@@ -309,13 +326,10 @@ class UserEvents:
         if replay:
             self._history_before = 0
 
-    def restart(self) -> None:
-        """Let the events from before a leave no longer show that later ones are not history."""
-        self._received_min = LTIME_MAX
-
-    def merge(self, state: PushPull, skip: Skip, source: Source) -> None:
+    def merge(self, state: PushPull, since: float, unknown: Skip, source: Source) -> None:
         """Deliver the unseen events from a peer's push/pull state, in Lamport time order.
 
+        Events from before the time `since` are skipped. `unknown` applies to those without an age.
         Skipped events are buffered like the others. A lower bound on the Lamport time would also
         reject the next event of a member whose clock is slightly behind.
 
@@ -326,34 +340,71 @@ class UserEvents:
         """
         core = self._core
         events = in_ltime_order(state.events)
-        # An event that is no older than one already received from this cluster is not history.
-        skip_before = {Skip.NONE: 0, Skip.FINISHED: self._received_min, Skip.ALL: LTIME_MAX}[skip]
-        if skip is not Skip.NONE:
+        self._report_lost(state, source, is_first_contact=unknown is not Skip.NO)
+        if self._replay:
+            since, unknown = -inf, Skip.NO
+        if unknown is not Skip.NO:
             # Other peers may have older events than this one.
-            oldest = events[0].ltime if events else state.event_ltime
-            oldest = min(oldest, core.event_clock.time, skip_before)
+            oldest = min(events[0].ltime if events else state.event_ltime, core.event_clock.time)
             self._history_before = max(self._history_before, oldest)
-            core.remember_clocks()  # A restart must not deliver the history either.
         for event in events:
             if not self._is_plausible(event, source):
                 return
-            if event.ltime >= self._history_before:
-                self._merge_event(event, skip if event.ltime < skip_before else Skip.NONE)
+            if event.age is not None:
+                fired_at = core.now - event.age / 1000
+                is_history = fired_at < since - _ROUNDING
+                self._merge_event(event, fired_at, Skip.YES if is_history else Skip.NO)
+            elif event.ltime >= self._history_before:
+                self._merge_event(event, None, unknown)
 
-    def _merge_event(self, event: UserEvent, skip: Skip) -> None:
+    def _merge_event(self, event: UserEvent, fired_at: float | None, skip: Skip) -> None:
         buffer = self.buffer
-        outcome = buffer.add(event, self._core.event_clock.time)
+        outcome = buffer.add(event, self._core.event_clock.time, fired_at)
         if outcome is NEW:
-            self._received_min = min(self._received_min, event.ltime)
-            if skip is Skip.NONE:
+            if skip is Skip.NO:
                 buffer.mark_replayed(event)
                 self._deliver(event)
             else:
                 buffer.mark_skipped(event, skip)
+                self._core.remember_clocks()  # A restart must not deliver it either.
         elif outcome is not DUPLICATE:
             self._core.stats.reject(outcome)
-        elif self._replay and buffer.take_skipped(event, Skip.FINISHED, Skip.ALL):
+        elif self._replay:
+            if buffer.take_skipped(event, Skip.UNLESS_GOSSIPED, Skip.YES):
+                self._deliver(event)
+        elif (
+            fired_at is not None
+            and skip is Skip.NO
+            and buffer.take_skipped(event, Skip.UNLESS_GOSSIPED)
+        ):
             self._deliver(event)
+
+    def _report_lost(self, state: PushPull, source: Source, *, is_first_contact: bool) -> None:
+        """Report this member's events that were too old for a peer before they could reach it."""
+        core, own = self._core, self._own
+        window = core.config.event_buffer
+        ltime_min = min(state.event_ltime, core.event_clock.time) - window
+        if not own or own[0][0] >= ltime_min:
+            return
+        # The firing and Lamport times of the peer's events, latest first.
+        theirs = sorted(
+            ((core.now - it.age / 1000, it.ltime) for it in state.events if it.age is not None),
+            reverse=True,
+        )
+        reached, lost = 0, []
+        while own and own[0][0] < ltime_min:
+            ltime, name, fired_at = own.popleft()
+            while theirs and theirs[-1][0] < fired_at - _ROUNDING:
+                reached = max(reached, theirs.pop()[1])
+            if is_first_contact or reached >= ltime + window:
+                lost.append(name)
+        if lost:
+            core.reject(
+                source,
+                "own-event-too-old",
+                f"{len(lost)} of this member's events, beginning with {lost[0]!r}, were lost: it "
+                "fired them before it had learned the cluster's Lamport time",
+            )
 
     def flush(self) -> None:
         """Emit `UserEventReceived` for the events that were buffered for coalescing.

@@ -15,9 +15,8 @@ from tests.support.workload import shared_state
 
 pytestmark = pytest.mark.slow
 
-#: Classes with a shared cache of a pure function. They never iterate over the cache, and a lost
-#: update costs only time.
-CACHES = {"Form", "Memo"}
+#: Shared caches of pure functions. Nothing iterates over them, and a lost update costs only time.
+CACHES = {"Form", "Memo", "serfevents.roster._members: WeakValueDictionary"}
 
 
 def run(task, **variables):

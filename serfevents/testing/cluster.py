@@ -400,7 +400,7 @@ class Cluster(Network):
         self.expect(name, other)
         if not self._connects(name, other):
             return False
-        states = self.machine(name).state(join), self.machine(other).state(join)
+        states = [self.machine(each).state(join, at=self.now) for each in (name, other)]
         self.give(other, "merge", (states[0], self._addresses[name], join))
         self.give(name, "merge", (states[1], self._addresses[other], join))
         return True

@@ -12,7 +12,7 @@ from __future__ import annotations
 from enum import IntEnum, IntFlag
 from typing import Final, TypeAlias
 
-from attrs import Factory, define, frozen
+from attrs import Factory, define, field, frozen
 
 from serfevents.records import Address
 
@@ -90,12 +90,15 @@ class UserEvent:
         payload: Application-defined data, which Serf does not interpret.
         coalesce: Whether a receiver is allowed to skip this event in favour of a newer event with
             the same name.
+        age: In a push/pull state, a lower bound on the milliseconds since the event was fired.
+            None if unknown.
     """
 
     ltime: int
     name: str
     payload: bytes
     coalesce: bool = False
+    age: int | None = field(default=None, eq=False)
 
 
 @define

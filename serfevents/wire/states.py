@@ -4,12 +4,13 @@ A peer's state is read value by value, and unknown fields are skipped without de
 limits the time and memory that a malicious state can consume. This module is independent of how
 states are merged.
 
-Three fields are Shoal extensions, which Serf ignores:
+Four fields are Shoal extensions, which Serf ignores:
 
 - `LeavingMembers` lists the members that are about to leave.
 - `StayingMembers` lists the members that have a join intent and a leave intent with the same
   Lamport time.
 - `CC` preserves an event's coalesce flag.
+- `Age` is an event's age in milliseconds, and is omitted if unknown.
 
 Serf's own fields are not always enough to make two peers agree on a member's status after a
 push/pull. `LeavingMembers` and `StayingMembers` supply the missing information.
@@ -80,7 +81,9 @@ def _encode_slot(ltime: int, events: Iterable[UserEvent]) -> bytes:
 
 
 def _encode_event(event: UserEvent) -> bytes:
-    fields = [("CC", TRUE)] if event.coalesce else []
+    fields = [] if event.age is None else [("Age", encode_uint(event.age))]
+    if event.coalesce:
+        fields.append(("CC", TRUE))
     fields += [("Name", encode_text(event.name)), ("Payload", encode_bytes(event.payload))]
     return encode_map(fields)
 
@@ -199,6 +202,8 @@ class _StateReader:
                 event.payload = self._raw()
             elif key == b"CC" and self._peek() in (0xC2, 0xC3):
                 event.coalesce = self._unpacker.unpack()
+            elif key == b"Age" and ((first := self._peek()) < 0x80 or 0xCC <= first <= 0xCF):
+                event.age = self._unpacker.unpack()
             else:
                 self._unpacker.skip()
         self._events_room -= len(event.name) + len(event.payload) + 64

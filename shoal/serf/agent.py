@@ -29,7 +29,6 @@ from serfevents import (
     Recovered,
     Rotation,
     SerfEvents,
-    Status,
     encode_tags,
     is_valid_name,
 )
@@ -114,8 +113,7 @@ class SerfAgent(Routing):
         recovered: The state of an earlier run, if you store the `Remember` outputs yourself.
         incarnation: The highest incarnation number that this member used before its restart, if
             known.
-        known: Members to consider alive at startup. The agent receives their recent events, unless
-            it calls `join` at once.
+        known: Members to consider alive at startup.
         entropy: A function that returns the given number of random bytes, for encryption nonces.
 
     Attributes:
@@ -186,7 +184,7 @@ class SerfAgent(Routing):
             incarnation=incarnation,
             keyring=keyring,
             entropy=entropy,
-            user_state=self.events.state,
+            user_state=lambda join: self.events.state(join, at=self._now),
             accept=lambda node: (not validates_names or is_valid_name(node.name)) and accept(node),
             accept_merge=lambda others: self._fits(others) and accept_merge(others),
             known=known,
@@ -218,7 +216,7 @@ class SerfAgent(Routing):
 
         `events.members` also lists the members whose status is not `ALIVE`.
         """
-        return tuple(member for member in self.events.members if member.status is Status.ALIVE)
+        return self.events.alive_members
 
     @property
     def keys(self) -> tuple[bytes, ...]:

@@ -1,13 +1,14 @@
-"""Joins, direct queries and large histories, with Serf's agent and with Shoal 0.6.0's."""
+"""Joins, direct queries and large histories, with Serf's agent and with earlier releases."""
 
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from random import Random
 
 import pytest
 
 from memberlist import JoinFinished
 from serfevents import QueryFinished, UserEventReceived
+from serfevents.serfevents import EVENTS_KEPT_ALONE
 from serfevents.wire.codec import encode_user_event
 from serfevents.wire.messages import UserEvent
 from shoal import SerfAgent
@@ -19,7 +20,7 @@ from tests.support.releases import unpack
 pytestmark = pytest.mark.interop
 
 
-@pytest.fixture(params=["serf", "0.6.0"])
+@pytest.fixture(params=["serf", "0.6.0", "0.7.0"])
 def peers(request, serf, tmp_path):
     """Two agents of another implementation, which form a cluster."""
 
@@ -93,6 +94,39 @@ def test_a_new_member_receives_only_new_events_while_it_joins_repeatedly(peers, 
 
     until(lambda: len(payloads(us)) >= len(new))
     assert sorted(payloads(us)) == new
+
+
+def test_a_peer_reads_the_events_of_a_state_with_ages(peers, us):
+    listener = Listener(peers[0].rpc, "user")
+    us.call(lambda agent, now: agent.fire("deploy", b"", now))
+    for _ in range(EVENTS_KEPT_ALONE):  # Only a state exchange can now carry the first event.
+        us.call(lambda agent, now: agent.fire("later", b"", now))
+    assert b"Age" in us.ask(lambda agent: agent.events.state())
+
+    peers[0].cli("join", "-replay", "{}:{}".format(*us.address))
+
+    until(lambda: "deploy" in listener.names())
+    listener.close()
+
+
+def test_a_new_member_of_a_mixed_cluster_receives_only_new_events(peers, us):
+    fire(peers[0], b"unknown")
+    until(lambda: all(peer.info("event_time") == "2" for peer in peers))
+    join(us, *peers)
+    fire(peers[0], b"old")
+    until(lambda: b"old" in payloads(us))
+    until(lambda: all(peer.info("event_queue") == "0" for peer in peers))
+
+    def make(at, now):
+        return SerfAgent("new", at, rng=Random(2), now=now)
+
+    with closing(Running("asyncio", make)) as new:
+        join(new, us)
+        fire(peers[1], b"new")
+        join(new, *peers)
+
+        until(lambda: b"new" in payloads(new))
+        assert payloads(new) == [b"new"]
 
 
 def test_direct_queries_are_answered_and_leave_other_queries_intact(peers, us):

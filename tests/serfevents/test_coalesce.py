@@ -42,6 +42,17 @@ def test_repeated_changes_are_suppressed_except_for_updates() -> None:
     assert flushed(Change.JOIN) != []
 
 
+def test_new_tags_are_reported_although_a_failure_and_a_return_cancel_out() -> None:
+    changes = MemberChanges()
+    changes.add(Change.JOIN, member("a"))
+    changes.flush()
+
+    changes.add(Change.FAILED, member("a", Status.FAILED))
+    changes.add(Change.JOIN, member("a", version="2"))
+
+    assert changes.flush() == [changed(Change.UPDATE, member("a", version="2"))]
+
+
 def test_the_members_final_state_is_reported() -> None:
     changes = MemberChanges()
 

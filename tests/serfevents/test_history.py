@@ -1,4 +1,4 @@
-"""A new member skips a cluster's old events, and no member skips those of its own cluster."""
+"""Events of unknown age are skipped in the first contact with a cluster, and only then."""
 
 import pytest
 
@@ -65,19 +65,32 @@ def test_a_failed_join_decides_for_the_retry(replay, expected):
     a.join_begun(1.0, ignore_old=not replay)
     a.join_ended(0, 2.0)
 
-    exchange(a, "bc", [1, 2], join=True)
+    exchange(a, "b", [1, 2], join=True)
 
     assert received(a) == expected
 
 
-def test_a_second_seed_delivers_what_was_fired_since_the_first():
+@pytest.mark.parametrize("was_found", [False, True])
+def test_the_first_contact_includes_every_seed_of_the_first_join(was_found):
     a = machine()
-    a.join_begun(5.0, ignore_old=True)
+    if was_found:
+        exchange(a, "ab", now=0.1)
+    a.join_begun(0.2, ignore_old=True)
 
-    exchange(a, "bc", [1], join=True)
-    exchange(a, "bc", [1, 2], join=True)
+    exchange(a, "b", join=True)
+    exchange(a, "bcd", [1, 2], join=True)
+    hears(a, event("x", 2))
 
     assert received(a) == [2]
+
+
+def test_the_first_join_of_a_member_that_was_found_long_ago_loses_nothing():
+    a = machine()
+    exchange(a, "bc")
+
+    join(a, "abc", [1], now=60.0)
+
+    assert received(a) == [1]
 
 
 def test_a_join_that_ends_does_not_end_another():
@@ -89,56 +102,6 @@ def test_a_join_that_ends_does_not_end_another():
     exchange(a, "b", [1], join=True)
 
     assert received(a) == []
-
-
-def test_new_members_that_meet_first_still_skip_the_history():
-    a = machine()
-    join(a, "b")
-    exchange(a, "ab")
-
-    exchange(a, "abcd", [1, 2])
-
-    assert received(a) == []
-
-
-@pytest.mark.parametrize(
-    ("members", "ltimes", "now", "expected"),
-    [
-        ("abcde", [1, 2, 3], 119.0, []),
-        ("abcde", [1, 2, 3], 121.0, [1, 2, 3]),
-        ("abcde", [1, 2], 119.0, [1, 2]),
-        ("abcd", [1, 2, 3], 119.0, [1, 2, 3]),
-    ],
-)
-def test_new_members_that_outnumber_the_cluster_skip_its_history(members, ltimes, now, expected):
-    a = machine()
-    join(a, "bcd")
-
-    exchange(a, members, ltimes, now=now)
-
-    assert received(a) == expected
-
-
-def test_a_new_member_does_not_vouch_for_a_cluster_that_it_knows_only_from_gossip():
-    a, b = machine(), machine("b")
-    join(b, "a")
-    for name in "cde":
-        joins(b, name, 5.0)
-
-    a.merge(b.state(), 5.0, join=False)
-    exchange(a, "abcde", [1, 2])
-
-    assert received(a) == []
-
-
-def test_new_members_that_share_a_gossiped_event_still_skip_the_history():
-    a = machine()
-    join(a, "b")
-    exchange(a, "ab", [3])
-
-    exchange(a, "abcd", [1, 2, 3])
-
-    assert received(a) == [3]
 
 
 def test_a_clusters_first_event_is_not_history_because_a_member_joined():
@@ -210,15 +173,6 @@ def test_an_event_in_flight_arrives_once_if_the_cluster_knew_the_member(members,
     assert received(a) == expected
 
 
-def test_an_event_after_one_that_was_gossiped_is_not_history():
-    a = machine()
-    hears(a, event("x", 3))
-
-    exchange(a, "abc", [1, 2, 3, 4])
-
-    assert received(a) == [3, 4]
-
-
 @pytest.mark.parametrize("members", ["bc", "abc"])
 def test_a_later_replay_delivers_the_skipped_events_once(members):
     a = machine()
@@ -256,15 +210,6 @@ def test_the_snapshot_records_skipped_history_at_once():
     exchange(a, "bc", [1, 2])
 
     assert Remember(EventClock(2)) in drain(a)
-
-
-@pytest.mark.parametrize(("now", "expected"), [(0.1, []), (5.0, [1])])
-def test_peers_given_at_startup_are_the_members_cluster_unless_it_joins_at_once(now, expected):
-    a = machine(knows="bc")
-
-    join(a, "abc", [1], now=now)
-
-    assert received(a) == expected
 
 
 def test_a_join_after_a_leave_skips_the_events_in_between():

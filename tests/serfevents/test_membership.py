@@ -292,8 +292,7 @@ def test_changes_are_gathered_by_their_kind() -> None:
     assert wait(a, 7.5) == []
     assert wait(a, 9.0) == [
         changed(Change.FAILED, member("b", FAILED)),
-        changed(Change.UPDATE, member("c", x="y")),
-        changed(Change.JOIN, member("d")),
+        changed(Change.JOIN, member("c", x="y"), member("d")),
     ]
 
 
