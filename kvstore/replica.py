@@ -39,7 +39,8 @@ class Replica(NoShallowCopy):
     A new store has the default `Config`; submit `Configure` to change it. The feature level stays
     at 4: a lower one is raised, and a higher one is refused.
 
-    Only the server calls the methods. Use `store` and `watches` on the thread that runs it.
+    Only the server calls the methods. Use `store` and `watches` on the thread that runs it. To add
+    your own state, use `raft.statemachine.Extended`.
 
     Args:
         watches_max: The limit on this replica's watches and blocking queries.
