@@ -13,7 +13,7 @@ Source: Raft dissertation 6.3.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from functools import partial
+from contextlib import suppress
 from itertools import count, repeat
 from typing import Any, ClassVar, NoReturn, TypeAlias, assert_never
 
@@ -166,24 +166,31 @@ def decode_request(data: bytes) -> Request:
     return Command(*request) if isinstance(request, tuple) else request
 
 
-def read_columns(requests: Iterable[bytes]) -> tuple[tuple[Any, ...], ...] | None:
-    """Decode commands into one tuple per field; return None if a request is of another form.
+def read_run(entries: Iterable[bytes], offset: int, first: CommandFields) -> list[bytes]:
+    """Return the payloads of the commands that continue `first`, up to the first that does not.
 
-    Unlike `read_request`, this does not check the ranges of `session` and `acknowledged`.
+    They have the following serial numbers, and the same session and acknowledgement. Each request
+    begins at `offset` in its entry.
     """
-    unpack = partial(msgpack.unpackb, use_list=False, max_array_len=6, max_map_len=0)
-    try:
-        rows = map(unpack, requests)
-        versions, kinds, sessions, serials, acknowledged, payloads = zip(*rows, strict=True)
-        is_valid = (
-            versions.count(_VERSION) == kinds.count(_COMMAND) == len(payloads)
-            and type(sum(sessions + serials + acknowledged)) is int
-            and max(serials) <= _SERIAL_MAX
-            and set(map(type, payloads)) == {bytes}
-        )
-    except (ValueError, TypeError):
-        return None
-    return (sessions, serials, acknowledged, payloads) if is_valid else None
+    session, last, acknowledged, _ = first
+    payloads, unpack = [], msgpack.unpackb
+    with suppress(ValueError, TypeError):
+        for expected, entry in enumerate(entries, last + 1):
+            version, kind, its_session, serial, its_acknowledged, payload = unpack(
+                entry[offset:], use_list=False, max_array_len=6, max_map_len=0
+            )
+            if (
+                serial != expected
+                or its_session != session
+                or its_acknowledged != acknowledged
+                or version != _VERSION
+                or kind != _COMMAND
+                or type(its_session + serial + its_acknowledged) is not int
+                or type(payload) is not bytes
+            ):
+                break
+            payloads.append(payload)
+    return payloads[: _SERIAL_MAX - last]
 
 
 def read_request(data: bytes) -> CommandFields | Register | Close:

@@ -353,10 +353,15 @@ class Sessions(NoShallowCopy):
     def _acknowledge(self, record: _Record, acknowledged: int) -> None:
         """Drop a session's stored responses whose serial numbers are below `acknowledged`."""
         responses = record.responses
+        count = acknowledged - record.acknowledged
+        if count >= len(responses) and max(responses, default=0) < acknowledged:  # a whole run
+            self._retained_bytes -= sum(map(len, responses.values()))
+            responses.clear()
+            return
         # Iterate over the shorter of the serial range and the responses, so that acknowledging a
         # few commands never scans the whole window.
         serials: Iterable[int] = range(record.acknowledged, acknowledged)
-        if acknowledged - record.acknowledged > len(responses):
+        if count > len(responses):
             serials = [serial for serial in responses if serial < acknowledged]
         self._retained_bytes -= sum(map(len, map(responses.pop, serials, repeat(b""))))
 

@@ -33,7 +33,6 @@ from raft.statemachine.runs import RUN_MIN
 from raft.statemachine.state import ENTRY_OVERHEAD, milliseconds, request_entry
 
 _ENTRY: Final = attrgetter("entry")
-_PAYLOAD: Final = attrgetter("payload")
 _SERIAL: Final = attrgetter("serial")
 _SESSION: Final = attrgetter("session")
 
@@ -97,10 +96,11 @@ class Commands:
             and not self.is_paused
             and (run := admission.next_run(self, session.room, ENTRY_OVERHEAD))
         ):
-            first, requests = session.start_run(list(map(_PAYLOAD, run)))
+            first, requests = session.start_run([command.payload for command in run])
             for serial, command in enumerate(run, first):
                 command.session, command.serial = session, serial
-            entries = list(map(request_entry(b"", milliseconds(now)).__add__, requests))
+            header = request_entry(b"", milliseconds(now))
+            entries = [header + request for request in requests]
             admission.on_run_sent(run, entries, now)
             self._sent.update(zip(entries, run, strict=True))
             self._outbox.add_run(entries, now)

@@ -1,19 +1,19 @@
 """Finds runs of commands, whose bookkeeping a replica does once.
 
 The commands of a run are adjacent in the log. They have consecutive serial numbers, and the same
-session, acknowledgement and timestamp. Applying the first one validates all that they share.
+session, acknowledgement and timestamps. Applying the first one validates all that they share.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import count, groupby
-from operator import itemgetter, sub
+from contextlib import suppress
+from itertools import groupby
 from typing import Final, NamedTuple
 
-from raft.sessions.requests import OUTSTANDING_MAX, read_columns
-from raft.statemachine.clock import STAMP, STAMP_SIZE
-from raft.statemachine.state import REQUEST, REQUEST_OFFSET
+from raft.sessions.requests import OUTSTANDING_MAX, read_request, read_run
+from raft.statemachine.clock import STAMP, STAMP_SIZE, unstamped
+from raft.statemachine.state import REQUEST_OFFSET
 
 #: Fewer commands are cheaper one by one.
 RUN_MIN: Final = 4
@@ -29,24 +29,22 @@ class Run(NamedTuple):
 
 
 def find_runs(entries: Sequence[bytes]) -> Iterator[Run]:
-    """Yield runs in order. Those near an entry that is no command may be missed."""
-    for start in range(0, len(entries), OUTSTANDING_MAX):
-        yield from _runs_in(entries[start : start + OUTSTANDING_MAX], start)
-
-
-def _runs_in(entries: Sequence[bytes], position: int) -> Iterator[Run]:
-    kinds = set(map(itemgetter(slice(1)), entries))
-    if kinds not in ({REQUEST}, {STAMP}):
-        return
-    offset = STAMP_SIZE if STAMP in kinds else 0
-    columns = read_columns(map(itemgetter(slice(offset + REQUEST_OFFSET, None)), entries))
-    if columns is None:
-        return
-    sessions, serials, acknowledged, commands = columns
-    headers, end = map(itemgetter(slice(offset + 1)), entries), 0
-    shared = zip(headers, sessions, acknowledged, map(sub, serials, count()), strict=True)
-    for _, group in groupby(shared):
-        first, end = end, end + len(list(group))
-        if end - first >= RUN_MIN:
-            following = range(serials[first] + 1, serials[end - 1] + 1)
-            yield Run(position + first + 1, sessions[first], following, commands[first + 1 : end])
+    """Yield runs in order. The search skips the places where it is unlikely to pay."""
+    end = 0
+    offset = REQUEST_OFFSET + (STAMP_SIZE if entries[-1][:1] == STAMP else 0)
+    for header, group in groupby([entry[:offset] for entry in entries]):
+        start, end = end, end + len(list(group))
+        if end - start < RUN_MIN or len(unstamped(header)) != REQUEST_OFFSET:
+            continue
+        with suppress(ValueError):
+            while (
+                end - start >= RUN_MIN
+                and type(first := read_request(entries[start][offset:])) is tuple
+            ):
+                start += 1
+                following = entries[start : min(end, start + OUTSTANDING_MAX)]
+                if not (commands := read_run(following, offset, first)):
+                    break  # Remote clients have a session each, so further attempts would fail.
+                serial = first[1] + 1
+                yield Run(start, first[0], range(serial, serial + len(commands)), commands)
+                start += len(commands)

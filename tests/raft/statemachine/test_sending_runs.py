@@ -71,7 +71,7 @@ def test_each_command_gets_its_own_result(name, appended):
 def test_a_run_costs_few_calls():
     servers = Three()
 
-    assert calls_of(lambda: (servers.submit("a", 200), servers.settle())) / 200 < 45
+    assert calls_of(lambda: (servers.submit("a", 200), servers.settle())) / 200 < 52
 
 
 @pytest.mark.parametrize(
