@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from inspect import iscoroutine, iscoroutinefunction
+from inspect import CO_COROUTINE, iscoroutine, iscoroutinefunction
+from types import FunctionType
 from typing import Final
 from weakref import WeakValueDictionary
 
@@ -51,6 +52,12 @@ def check_functions(**functions: object) -> None:
             raise TypeError(f"`{name}` must be a function, not {type(function).__name__}")
         if iscoroutinefunction(function):
             raise _not_a_plain_function(name)
+
+
+def check_read(function: object) -> None:
+    """Like `check_functions`, which would take much of a read's time."""
+    if type(function) is not FunctionType or function.__code__.co_flags & CO_COROUTINE:
+        check_functions(function=function)
 
 
 def check_not_coroutine(result: object, name: str) -> None:

@@ -35,6 +35,7 @@ from shoal.drivers.raft_driver.checks import (
     check_application,
     check_functions,
     check_not_coroutine,
+    check_read,
     mark_used,
 )
 from shoal.drivers.raft_driver.errors import RequestError
@@ -427,7 +428,7 @@ class RaftDriver(Generic[ApplicationT]):
             stale: Read this server's state as it is, without a quorum. By default, the read is
                 linearizable.
         """
-        check_functions(function=function)
+        check_read(function)
         return await self._read(partial(function, self._application), stale=stale)
 
     async def _read(

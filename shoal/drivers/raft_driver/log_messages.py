@@ -12,10 +12,12 @@ from raft import (
     Cause,
     ConfigurationChanged,
     ElectionFailed,
+    EntriesCommitted,
     FollowerRegressed,
     LeaderChanged,
     LogRegression,
     MessageRejected,
+    ReadReady,
     Role,
     RoleChanged,
     SnapshotDamaged,
@@ -44,6 +46,8 @@ class ServerLog:
         logger.log(level, "%s: %s", self._name, message, exc_info=error)
 
     def event(self, event: object, now: float) -> None:
+        if type(event) is EntriesCommitted or type(event) is ReadReady:  # frequent
+            return
         key, warning = _recurring(event)
         if warning:
             error = event.error if isinstance(event, SendFailed) else None
