@@ -5,6 +5,7 @@
 | driver.py | the public class: arguments, requests, startup and shutdown |
 | checks.py | refuses arguments that would fail silently |
 | runner.py | passes inputs to the state machine, and performs its outputs |
+| commit_notices.py | lets a commit index travel with the next entries |
 | workers.py | the threads for the storage and for the application |
 | watches.py | follows `kvstore.Watches` across threads |
 | health.py | whether the server still follows its cluster |

@@ -37,6 +37,7 @@ from raft.statemachine import (
 from raft.statemachine.reasons import Failure, shows_removal
 from shoal.drivers.raft_driver.calls import Call
 from shoal.drivers.raft_driver.checks import check_not_coroutine
+from shoal.drivers.raft_driver.commit_notices import CommitNotices
 from shoal.drivers.raft_driver.errors import RequestError, refusal
 from shoal.drivers.raft_driver.load import LoadMonitor
 from shoal.drivers.raft_driver.reads import Read, Reads
@@ -97,7 +98,8 @@ class Runner:
         self._requests: dict[asyncio.Future[Any], int] = {}  # with their numbers
         self._closed: asyncio.Future[BaseException | None] = loop.create_future()
         self._unwritten: list[Persist] = []
-        self._is_writing = self._is_woken = False
+        self._notices = CommitNotices(self._transmit, self._on_notices_due)
+        self._is_writing = self._is_woken = self._is_corked = False
         self._timer: asyncio.TimerHandle | None = None
         self._armed_for = self._discovery_due = self._close_by = inf
         self._announcements: tuple[list[Any], list[Any]] = [], []
@@ -112,6 +114,7 @@ class Runner:
         self._discovery_due = inf if discovery is None else -inf
         own, members = machine.raft.id, machine.raft.configuration
         self.is_removed = own in members.removed and own not in members.members
+        self.mailbox.may_wait = self._may_wait
         self.is_running = True
         self.wake()
 
@@ -164,7 +167,10 @@ class Runner:
             except (RaftError, TypeError, ValueError) as error:
                 future.set_exception(error)
             else:
-                self.wake()
+                if not self._is_corked:  # Further commands in this turn of the loop form a run.
+                    self._is_corked = True
+                    self.machine._cork()  # noqa: SLF001
+                    self.wake()
         return future
 
     def cancel(self, future: asyncio.Future[Any]) -> None:
@@ -226,6 +232,12 @@ class Runner:
         self._timer, self._armed_for = None, inf
         self.wake()
 
+    def _on_notices_due(self) -> None:
+        try:
+            self._notices.release()
+        except Exception as error:  # noqa: BLE001
+            self.fail(error)
+
     def _collect(self) -> None:
         letters = self.mailbox.letters
         try:
@@ -242,13 +254,10 @@ class Runner:
         machine, now = self.machine, self._loop.time()
         if self._discovery_due <= now and self._update_discovery(now):
             return
-        if (due := machine.next_timeout()) is not None and due <= now:
-            machine.handle_timeout(now)
-        if self.reads.unchecked:
-            self.reads.check(now)
+        self._flush_inputs(now)
         while self.is_running and (output := machine.poll()) is not None:
             if type(output) is SendMessage:
-                self._transmit(output)
+                self._notices.send(output, now)
             elif type(output) is RequestCompleted:
                 self._complete(output)
             elif type(output) is Persist:
@@ -262,6 +271,17 @@ class Runner:
             self.disk.run(partial(self._write, batch), self._on_written)
         due = machine.next_timeout()
         self._arm(min(inf if due is None else due, self._next_discovery()))
+
+    def _flush_inputs(self, now: float) -> None:
+        machine = self.machine
+        may_be_due = self._timer is None or self._armed_for <= now
+        if may_be_due and (due := machine.next_timeout()) is not None and due <= now:
+            machine.handle_timeout(now)
+        if self._is_corked:
+            self._is_corked = False
+            machine._uncork(now)  # noqa: SLF001
+        if self.reads.unchecked:
+            self.reads.check(now)
 
     def _arm(self, due: float) -> None:
         """Most inputs postpone the deadline. An early timer is cheaper than a new one each time."""
@@ -353,6 +373,10 @@ class Runner:
             self.after_task()
         return task, result
 
+    def _may_wait(self, callback: object) -> bool:
+        """A task's result that no caller awaits shares the wake-up of the running write."""
+        return self._is_writing and not self._requests and callback == self._on_finished
+
     def _on_finished(self, done: tuple[Task, object]) -> None:
         if self._deferred is not None:
             self._deferred.append(partial(self._on_finished, done))
@@ -419,6 +443,7 @@ class Runner:
         # The state machine is intact, so it can spare the cluster an election timeout.
         with suppress(Exception):
             if self.is_running and self.step_down():
+                self._notices.release()
                 while (output := self.machine.poll()) is not None:
                     if type(output) is SendMessage:
                         self._transmit(output)
@@ -440,6 +465,7 @@ class Runner:
         was_running, self.is_running, self.is_stopped = self.is_running, False, True
         if self._timer is not None:
             self._timer.cancel()
+        self._on_notices_due()
         self.snapshots.stop(partial(self.disk.stop, self._close_storage))
         for call in list(self._calls):
             if not call.done():

@@ -22,6 +22,7 @@ class Mailbox:
 
     Attributes:
         letters: The callbacks with their arguments, which `collect` must remove.
+        may_wait: Returns whether a callback needs no wake-up, because another letter will follow.
     """
 
     def __init__(self, loop: AbstractEventLoop, collect: Callable[[], None]) -> None:
@@ -29,10 +30,11 @@ class Mailbox:
         self._collect = collect
         self._is_signalled = False
         self.letters: deque[tuple[Callback, Any]] = deque()
+        self.may_wait: Callable[[Callback], bool] = lambda _: False
 
     def post(self, callback: Callback, argument: object) -> None:
         self.letters.append((callback, argument))
-        if not self._is_signalled:
+        if not (self._is_signalled or self.may_wait(callback)):
             self._is_signalled = True
             with suppress(RuntimeError):  # the loop has closed
                 self._loop.call_soon_threadsafe(self._signalled)
