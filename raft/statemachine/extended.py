@@ -9,7 +9,8 @@ Before `from_version`, commands, snapshots and digests are those of the base alo
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import closing
 from itertools import chain
 from math import isnan
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
@@ -145,17 +146,17 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
 
     def snapshot_chunks(self, version: int) -> Iterator[bytes]:
         """Yield a `snapshot` in chunks."""
-        base = self._base.chunks(version)
-        if version >= self._extension.from_version:
-            # Both states must be fixed before the first chunk.
-            base = chain([next(base, b"")], base)
-            own = self._extension.chunks(version)
-            taken = [next(own, b"")] if self._extension.is_concurrent else list(own)
-            yield _PREFIX
-            for chunk in chain(taken, own):
-                yield chunk and _frame(chunk)
-            yield _frame(b"")
-        yield from base
+        with closing(self._base.chunks(version)) as base:  # A traceback would keep its view open.
+            first = next(base, b"")  # Both states must be fixed before the first chunk.
+            if version >= self._extension.from_version:
+                own = self._extension.chunks(version)
+                taken = [next(own, b"")] if self._extension.is_concurrent else list(own)
+                yield _PREFIX
+                for chunk in chain(taken, own):
+                    yield chunk and _frame(chunk)
+                yield _frame(b"")
+            yield first
+            yield from base
 
     def restore(self, data: bytes, version: int, now: float = 0.0) -> None:
         """Restore a `snapshot`, or a snapshot of the base alone."""
@@ -219,7 +220,7 @@ class _Part:
             f"`{self.name}.next_deadline` must return seconds or None, not {deadline!r}"
         )
 
-    def chunks(self, version: int) -> Iterator[bytes]:
+    def chunks(self, version: int) -> Generator[bytes, None, None]:
         if self._is_chunked:
             for chunk in self.call("snapshot_chunks", version, 0.0):
                 yield self.checked("snapshot_chunks", chunk)

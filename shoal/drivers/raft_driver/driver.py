@@ -68,11 +68,12 @@ _NOT_STARTED: Final = "the server has not started"
 class RaftDriver(Generic[ApplicationT]):
     """Runs one server of a replicated application on asyncio, over your transport.
 
-    The server runs inside `async with`, and leaving the block calls `stop`. An exception from the
-    application, the storage, `announce` or `on_event` stops the server and cancels the block, which
-    then raises that exception. If the task is also cancelled from outside, the exception is logged
-    and the cancellation propagates. The block raises `TimeoutError` if a call of the application or
-    the storage keeps it from ending for `Settings.request_timeout`.
+    The server runs inside `async with`, and leaving the block calls `stop`. An exception from
+    applying the log, the storage, `announce` or `on_event` stops the server and cancels the block,
+    which then raises that exception. If the task is also cancelled from outside, the exception is
+    logged and the cancellation propagates. The block raises `TimeoutError` if a call of the
+    application or the storage keeps it from ending for `Settings.request_timeout`. A snapshot that
+    the application fails to take is reported as a problem, and tried again later.
 
     The application and the storage each run on a thread of their own. They delay the event loop and
     the heartbeats only while one call holds the GIL, as `pickle.dumps` of a large state does. Call

@@ -152,7 +152,7 @@ class Snapshotter:
         """Yield why the log is not being compacted. A write may take `limit` seconds."""
         if self._problem:
             yield self._problem
-        since = self._attempt and self._attempt.writing_since
+        since = None if self._attempt is None else self._attempt.writing_since
         if since is not None and time.monotonic() - since > limit:
             yield f"a write of the snapshot has not returned for over {limit:g} s"
 

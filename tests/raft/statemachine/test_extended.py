@@ -182,6 +182,19 @@ def test_plain_applications_nest_and_ask_for_nothing():
     assert not server.application.concurrent_snapshots
 
 
+def test_a_failure_of_the_extension_releases_the_view_of_the_base():
+    def chunks(self):
+        with view:
+            yield b""
+
+    view = kv.Store().view()
+    base = with_attributes(kv.Replica, snapshot_chunks=chunks)
+    with pytest.raises(TypeError) as _traceback:
+        Extended(base, with_attributes(Notes, snapshot=str)).snapshot(1)
+    with pytest.raises(ValueError, match="the view is closed"):
+        view.batches()
+
+
 def with_attributes(base, **attributes):
     return type("Mine", (base,), attributes)()
 

@@ -186,6 +186,15 @@ async def test_a_failing_snapshot_is_reported_and_repeated(cluster, caplog):
     assert 6 <= caplog.text.count("in snapshot_chunks") < 40
 
 
+@virtual
+async def test_a_skipped_snapshot_is_no_failure(cluster, caplog):
+    async with alone(kv.Replica(), settings=Settings(snapshot_entries=1)) as server:
+        await asyncio.sleep(5)  # A replica has no state until the cluster's time starts.
+
+        assert server.status().snapshot_index
+    assert "could not" not in caplog.text
+
+
 class Files(Directory):
     delay, is_full = 0, False
 
