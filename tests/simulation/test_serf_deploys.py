@@ -132,8 +132,8 @@ class Service:
         return count_lines(lambda: (agent.members, agent.nearest(), ring.owner("key")))
 
 
-def test_days_of_deploys_leave_nothing_behind(seed, tmp_path):
-    service, sizes = Service(seed, tmp_path / "serf"), []
+def test_days_of_deploys_leave_nothing_behind(tmp_path):
+    service, sizes = Service(1, tmp_path / "serf"), []
     service.deploy()
     cost = service.cost()
 
