@@ -696,7 +696,7 @@ async def test_a_diverged_server_serves_no_read_and_the_leader_reports_it(cluste
         await asyncio.sleep(15)
         server = servers[follower]
 
-        for read in server.read(value, stale=True), server.backup(local=True):
+        for read in server.read(value, stale=True), server.backup():
             assert await failure(read) == (FailureCode.DIVERGED, False)
         assert f"{follower!r} has diverged" in servers[leader].status().problems[0]
 
