@@ -202,6 +202,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the server keeps refusing requests; reduce the load, or find the slow disk, link or command"
 
+      - alert: RaftSlowCommands
+        expr: shoal_raft_apply_delay_seconds > 1 or shoal_raft_command_delay_seconds > 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: commands wait over a second to be applied"
+
       - alert: RaftSlowDisk
         expr: histogram_quantile(0.99, rate(shoal_raft_sync_seconds_bucket[5m])) > 0.1
         for: 5m

@@ -33,6 +33,8 @@ CASES = [
     ("term", "1+1x20", "RaftLeadersChange"),
     ('failures_total{code="timeout"}', "0+1x20", "RaftRequestsTimeOut"),
     ('failures_total{code="busy"}', "0+1x20", "RaftOverloaded"),
+    ("apply_delay_seconds", "3x20", "RaftSlowCommands"),
+    ("command_delay_seconds", "3x20", "RaftSlowCommands"),
     ('sync_seconds_bucket{le="+Inf"}', "99+9x20", "RaftSlowDisk"),
 ]
 
@@ -45,7 +47,8 @@ def healthy():
             return server.metrics()
 
     samples = re.findall(r"(?m)^shoal_raft_(\S+) (\S+)$", asyncio.run(scrape()))
-    return {name: f"{float(value):f}x20" for name, value in samples} | {"voters": "3x20"}
+    fixed = {"voters": "3x20", "apply_delay_seconds": "0.1x20"}
+    return {name: f"{float(value):f}x20" for name, value in samples} | fixed
 
 
 @pytest.mark.parametrize(("changed", "values", "expected"), CASES)
