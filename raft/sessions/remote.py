@@ -4,6 +4,9 @@ The client sends to one server at a time. After any failure it picks the next se
 attempts in flight lost, and sends a single attempt until one succeeds. As in TCP, one timer covers
 the oldest attempt and restarts when that is answered, so a long queue causes no retries.
 
+A window limits the attempts in flight. It shrinks when the leader refuses one. While callers give
+up, it also keeps the round trip short, and commands that have waited long yield to newer ones.
+
 Source: Raft dissertation 6.1 to 6.3.
 """
 
@@ -35,6 +38,10 @@ _REPLACED = Reply(
 _REPLACED_MAX = 64
 #: The delays after consecutive failures, in seconds. A failure and a redirect cost no delay.
 _BACKOFF = (0.0, 0.0, 0.01, 0.02, 0.04, 0.08, 0.16)
+#: Each result changes the window by this many attempts.
+_WINDOW_STEP = 0.5
+#: Many commands may time out together, which must not close the window entirely.
+_WINDOW_AFTER_LOSS = 4
 
 
 class CommandFailed(RaftError):
@@ -115,6 +122,7 @@ class RemoteClient(NoShallowCopy):
     send, and one `CommandFinished` for each command. A server passes the attempt's data to
     `execute`, and responds with `encode_reply`. The transport may lose, delay and reorder attempts
     and replies, but must not retry by itself. Concurrent commands are executed in any order.
+    The client sends fewer at a time to an overloaded leader.
 
     Once it has used a restored cluster, the client refuses the cluster that the backup came from.
 
@@ -123,7 +131,8 @@ class RemoteClient(NoShallowCopy):
             each attempt, so it may be a `dict` of addresses that you keep up to date.
         rng: Chooses the first server, and the jitter of retries.
         request_timeout: Seconds after which a command fails.
-        retry_timeout: Seconds without a reply after which the client tries another server.
+        retry_timeout: Seconds without a reply after which the client tries another server. The
+            client waits longer while results prove to take longer.
     """
 
     def __init__(
@@ -143,7 +152,7 @@ class RemoteClient(NoShallowCopy):
         self._servers = servers
         self._rng = rng
         self._request_timeout = request_timeout
-        self._retry_timeout = retry_timeout
+        self._retry_timeout = self._reply_timeout = retry_timeout
         self._now = -inf
         self._number = 0
         self._outputs: deque[Attempt | CommandFinished] = deque()
@@ -155,6 +164,10 @@ class RemoteClient(NoShallowCopy):
         # Commands without a serial number, and those that have one but wait to be sent again.
         self._queued: OrderedDict[int, _Command] = OrderedDict()
         self._retries: OrderedDict[int, _Command] = OrderedDict()
+        self._late: OrderedDict[int, _Command] = OrderedDict()  # sent once `_queued` is empty
+        self._window = self._round_trip_min = inf
+        # When a caller last gave up, and after how many seconds.
+        self._gave_up_at, self._patience = -inf, 0.0
         # The attempts at `_server` since the last failure; None stands for a `Register`.
         self._in_flight: OrderedDict[int, _Command | None] = OrderedDict()
         self._registration = 0
@@ -171,6 +184,8 @@ class RemoteClient(NoShallowCopy):
         check_type(command, bytes, "command")
         deadline = self._clock(now) + self._request_timeout
         self._number = number = self._number + 1
+        if not self._pending:
+            self._window = inf
         self._pending[number] = self._queued[number] = _Command(number, command, context, deadline)
         self._step()
         return number
@@ -179,7 +194,7 @@ class RemoteClient(NoShallowCopy):
         """Fail a command now, unless it has finished. Without this call, retries continue."""
         self._clock(now)
         if (command := self._pending.get(request)) is not None:
-            self._fail(command, "cancelled", "it was cancelled")
+            self._give_up(command, "cancelled", "it was cancelled")
         self._step()
 
     def receive(self, attempt: Attempt, reply: bytes | Exception, now: float) -> None:
@@ -206,11 +221,17 @@ class RemoteClient(NoShallowCopy):
                 self._on_registered(decoded)
         else:
             is_served = decoded.status in (Status.COMPLETED, Status.EXPIRED, Status.REJECTED)
+            if decoded.status is Status.COMPLETED:
+                self._measure(number, self._now + attempt.timeout - command.deadline)
             if command.number in self._pending and number in command.unresolved:
                 self._on_reply(command, number, decoded)
         if number in self._in_flight:
             if is_served:
                 self._on_served(number)
+            elif (
+                decoded.status is Status.DROPPED and self._listed(decoded.leader) == attempt.server
+            ):
+                self._on_busy(number, decoded)
             else:
                 self._try_another(decoded.reason, decoded.leader)
         self._step()
@@ -240,9 +261,11 @@ class RemoteClient(NoShallowCopy):
             self._try_another("no reply", None)
         while self._pending and (oldest := next(iter(self._pending.values()))).deadline <= now:
             cause = self._last_failure or "no reply"
-            self._fail(oldest, "timeout", f"no result within {self._request_timeout:g} s ({cause})")
+            self._give_up(
+                oldest, "timeout", f"no result within {self._request_timeout:g} s ({cause})"
+            )
         while self._pending and (self._is_confirmed if self._in_flight else self._due <= now):
-            if not self._send_next():
+            if len(self._in_flight) >= self._window or not self._send_next():
                 break
 
     # --- commands
@@ -255,7 +278,7 @@ class RemoteClient(NoShallowCopy):
             _, command = self._retries.popitem(last=False)
             assert command.session is not None
             data = command.session.again(command.serial)
-        elif not self._queued:
+        elif not (self._queued or self._late):
             return False
         elif session is None:
             if None in self._in_flight.values():
@@ -264,7 +287,7 @@ class RemoteClient(NoShallowCopy):
         elif session.is_full:
             return False
         else:
-            _, command = self._queued.popitem(last=False)
+            command = self._dequeue()
             command.session, command.lineage = session, self._lineage
             command.serial, data = session.command(command.payload)
         self._number = number = self._number + 1
@@ -273,10 +296,32 @@ class RemoteClient(NoShallowCopy):
             command.unresolved.add(number)
             timeout = command.deadline - self._now
         if not self._in_flight:
-            self._due = self._now + self._retry_timeout
+            self._due = self._now + self._reply_timeout
         self._in_flight[number] = command
         self._outputs.append(Attempt(server, data, timeout, number, command))
         return True
+
+    @property
+    def _is_impatient(self) -> bool:
+        return self._now < self._gave_up_at + self._patience
+
+    def _dequeue(self) -> _Command:
+        while self._queued:
+            number, command = self._queued.popitem(last=False)
+            if not self._is_impatient or self._age(command) <= self._patience / 4:
+                return command
+            self._late[number] = command
+        return self._late.popitem()[1]
+
+    def _age(self, command: _Command) -> float:
+        return self._now + self._request_timeout - command.deadline
+
+    def _give_up(self, command: _Command, code: _Code, reason: str) -> None:
+        self._gave_up_at, self._patience = self._now, self._age(command)
+        if command.unresolved and self._patience >= self._retry_timeout / 4:
+            window = min(self._window, len(self._pending))
+            self._window = max(0.75 * window, min(window, _WINDOW_AFTER_LOSS))
+        self._fail(command, code, reason)
 
     def _on_registered(self, reply: Reply) -> None:
         self._session, self._registration = ClientSession(reply.session), self._number
@@ -315,6 +360,7 @@ class RemoteClient(NoShallowCopy):
     def _finish(self, command: _Command, outcome: bytes | CommandFailed) -> None:
         del self._pending[command.number]
         self._queued.pop(command.number, None)
+        self._late.pop(command.number, None)
         self._retries.pop(command.number, None)
         if command.session is not None:  # also after a failure, or the window would never move
             command.session.answered(command.serial)
@@ -340,10 +386,39 @@ class RemoteClient(NoShallowCopy):
         self._turn += 2 if servers[(self._turn + 1) % len(servers)] == self._server else 1
         return servers[self._turn % len(servers)]
 
-    def _on_served(self, attempt: int) -> None:
+    def _listed(self, leader: str | None) -> str | None:
+        # Under discovery, an ID is a name, a dot and a suffix.
+        names = () if leader is None else (leader, leader.rpartition(".")[0])
+        return next((name for name in names if name in self._servers), None)
+
+    def _measure(self, attempt: int, round_trip: float) -> None:
+        """Adapt the window and the timer to the round trip of a result."""
+        self._round_trip_min = min(1.01 * self._round_trip_min + 1e-4, round_trip)
+        if self._is_impatient and round_trip > max(self._patience / 4, 1.5 * self._round_trip_min):
+            self._window = max(1, min(self._window, len(self._pending)) - _WINDOW_STEP)
+        else:
+            self._window += _WINDOW_STEP
+        # A result that arrives after its retry shows that the timer is too short.
+        limit = self._reply_timeout if attempt in self._in_flight else self._request_timeout / 2
+        self._reply_timeout = max(self._retry_timeout, min(3 * round_trip, limit))
+
+    def _on_busy(self, attempt: int, reply: Reply) -> None:
+        """The leader has refused one attempt, and will still answer the others."""
+        self._window = max(1, min(self._window, len(self._in_flight)) - 1)
+        if len(self._in_flight) == 1:
+            self._try_another(reply.reason, reply.leader)
+            return
+        self._last_failure = f"{self._server}: {reply.reason}"
+        if (command := self._answered(attempt)) is not None and command.session is not None:
+            self._retries[command.number] = command
+
+    def _answered(self, attempt: int) -> _Command | None:
         if attempt == next(iter(self._in_flight)):
-            self._due = self._now + self._retry_timeout
-        del self._in_flight[attempt]
+            self._due = self._now + self._reply_timeout
+        return self._in_flight.pop(attempt)
+
+    def _on_served(self, attempt: int) -> None:
+        self._answered(attempt)
         if not self._in_flight:
             self._due = self._now
         self._is_confirmed, self._failures, self._last_failure = True, 0, ""
@@ -354,10 +429,8 @@ class RemoteClient(NoShallowCopy):
                 self._retries[command.number] = command
         self._in_flight.clear()
         self._last_failure = f"{self._server}: {reason}"
-        # Under discovery, an ID is a name, a dot and a suffix.
-        names = () if leader is None else (leader, leader.rpartition(".")[0])
-        listed = next((name for name in names if name in self._servers), None)
-        if names and listed is None:
+        listed = self._listed(leader)
+        if leader is not None and listed is None:
             self._last_failure = f"the leader {leader!r} is not among the client's servers"
         self._server = listed or self._rotate()
         self._is_confirmed = False
