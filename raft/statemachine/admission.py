@@ -49,7 +49,7 @@ class Request:
 
     Attributes:
         entry: The entry's payload while the command is in flight; otherwise empty.
-        first_at: When the command was first requested, if it has been refused before.
+        first_at: When the command was first requested, if this is a retry.
         load: The bytes in flight just after the command was sent.
         before: The number of commands that had completed by then.
         position: For `execute`, the entry's term and index.
@@ -86,19 +86,19 @@ class Request:
 class _Latency:
     """The part of a delay that a smaller window would not remove."""
 
-    def __init__(self) -> None:
-        self._base = inf
+    def __init__(self, base: float) -> None:
+        self.base = base
 
     def target(self, delay: float, queue: WaitQueue[Request], is_unloaded: bool) -> float:
         """Record a delay, and return the delay to aim for."""
-        if delay < self._base:
-            self._base = delay
-        elif is_unloaded and delay > 2 * self._base:
-            self._base = delay / 2
+        if delay < self.base:
+            self.base = delay
+        elif is_unloaded and delay > 2 * self.base:
+            self.base = delay / 2
         # A write may wait for the previous sync, and then for its own.
-        if 3 * self._base < queue.target:
+        if 3 * self.base < queue.target:
             return queue.target
-        return min(3 * self._base, 0.7 * queue.timeout)
+        return min(3 * self.base, 0.7 * queue.timeout)
 
 
 class Admission:
@@ -120,7 +120,8 @@ class Admission:
         # of `_completed` at that time.
         self._commits: deque[tuple[int, float, int]] = deque()
         self._commit = (applied, -inf, 0)  # the run that was applied last
-        self._commit_latency, self._apply_latency = _Latency(), _Latency()
+        # The first batch may be large, and so says little about the application's fixed cost.
+        self._commit_latency, self._apply_latency = _Latency(inf), _Latency(timeout / 100)
         self._delay = 0.0
         self._refusals: OrderedDict[int, float] = OrderedDict()  # `first_at` by checksum
 
@@ -130,18 +131,28 @@ class Admission:
 
     def enqueue(self, request: Request, now: float) -> None:
         queue, refusals = self.queue, self._refusals
-        if not queue.is_overloaded:
+        if refusals and not (queue.length or queue.is_overloaded):
             refusals.clear()
+        if refusals:
+            request.first_at = refusals.pop(crc32(request.payload), now)
+            queue.add_retry(request, request.first_at)
+        else:
             queue.add(request)
-            return
-        request.first_at = refusals.pop(crc32(request.payload), now)
-        queue.add_retry(request, request.first_at)
-        for refused in queue.shed(now):
-            refused.sender.refuse(refused, BUSY)
-            refusals[crc32(refused.payload)] = min(refused.first_at, refused.since)
-            if len(refusals) > _REFUSALS_MAX:
-                refusals.popitem(last=False)
-        self._send(1, now)
+        if queue.is_overloaded:
+            for refused in queue.shed(now):
+                refused.sender.refuse(refused, BUSY)
+                self._remember(refused)
+            self._send(1, now)
+
+    def on_cancelled(self, request: Request, now: float) -> None:
+        self.queue.on_loss(request, now)
+        if not request.entry:
+            self._remember(request)
+
+    def _remember(self, request: Request) -> None:
+        self._refusals[crc32(request.payload)] = min(request.first_at, request.since)
+        if len(self._refusals) > _REFUSALS_MAX:
+            self._refusals.popitem(last=False)
 
     def send(self, now: float) -> None:
         """Admit queued commands while the window has room."""
@@ -230,12 +241,18 @@ class Admission:
         to_commit = delay - to_apply + _RESOLUTION
         self._delay = now - last.since
 
-        target = self._apply_latency.target(to_apply, queue, self.count_max <= 2 * _COUNT_MIN)
+        target = self._apply_latency.target(to_apply, queue, in_flight <= _COUNT_MIN)
+        # A longer backlog pays only if each batch has a large fixed cost.
+        target = min(target, max(queue.timeout / 10, 8 * (to_commit + self._apply_latency.base)))
+        affordable = min(0.75 * queue.patience, 0.6 * queue.timeout)
+        unavoidable = 1.1 * min(to_commit, 2 * self._commit_latency.base) + self._apply_latency.base
+        horizon = min(target + to_commit, max(affordable, unavoidable))
         throughput = (self._completed - last.before) / delay
-        # The application's own rate opens the window at once, but overshoots if servers compete.
-        rate = throughput if queue.is_overloaded else (self._completed - before) / to_apply
-        ceiling = max(OUTSTANDING_MAX, _GROWTH * in_flight)
-        self.count_max = min(rate * (target + to_commit) + 1, ceiling)
+        limit = min(throughput * horizon, _GROWTH * in_flight)
+        if limit < OUTSTANDING_MAX and not queue.is_overloaded:
+            # The application's own rate opens the window at once, but may overshoot.
+            limit = min((self._completed - before) / to_apply * horizon, OUTSTANDING_MAX)
+        self.count_max = limit + 1
 
         target = self._commit_latency.target(to_commit, queue, last.load <= 2 * _SIZE_MIN)
         fitting = last.load * min(target / to_commit, _GROWTH)

@@ -7,8 +7,8 @@ The queue is FIFO, so that a burst completes if it can. Two things change that:
   it stays short, and refuses its oldest requests. Shedding pauses now and then, because a fixed
   number of callers that retry looks like a flood until they are allowed to wait.
 
-No caller starves. A request that has outlasted the impatient callers gets its turn, and one that is
-retried for a while keeps the place of its first attempt.
+No caller starves. A request that has outlasted the impatient callers gets its turn, and one that
+has been retried for a while goes first.
 
 Source: Maurer, "Fail at Scale" (controlled delay and adaptive LIFO).
 """
@@ -35,7 +35,7 @@ _SHED_ABOVE: Final = 1.1
 _SHED_FOR: Final = 1.0
 _RESUME_ABOVE: Final = 0.6
 _CALM: Final = 0.2
-_RETRIED_FOR: Final = 0.1
+_RETRIED_FOR: Final = 0.075
 
 
 class Waiter(Protocol):
@@ -52,6 +52,7 @@ class WaitQueue(Generic[_W]):
         timeout: `Settings.request_timeout`.
         length: The number of requests.
         target: Seconds of work that may be admitted at a time.
+        patience: Seconds after which callers give up; infinite if few do.
         is_overloaded: Whether load is being shed, or callers are impatient.
     """
 
@@ -64,7 +65,7 @@ class WaitQueue(Generic[_W]):
         self._late: OrderedDict[_W, None] = OrderedDict()
         self._retried: OrderedDict[_W, None] = OrderedDict()
         self._rate = self._delay = self._losses = self._patience_max = 0.0
-        self._patience = inf
+        self.patience = inf
         self._progress_at = self._impatient_until = self._shed_at = self._added_at = -inf
         self._shed_until: float | None = None  # in the past during a pause
         # When the queue was found too long, and the predicted wait at that time.
@@ -81,10 +82,11 @@ class WaitQueue(Generic[_W]):
         self._added_at = max(self._added_at, request.since)
 
     def add_retry(self, request: _W, first_at: float) -> None:
-        """Add a request whose first attempt, at `first_at`, was refused."""
+        """Add a request whose first attempt, at `first_at`, was not admitted."""
         self.add(request)
         wait = _RETRIED_FOR * self.timeout
-        if request.since - first_at >= wait and len(self._retried) <= self._rate * wait:
+        room = self._rate * min(wait, self.patience / 8)
+        if request.since - first_at >= wait and len(self._retried) <= room:
             self._retried[request] = self._timely.pop(request)
 
     def put_back(self, request: _W) -> None:
@@ -115,7 +117,7 @@ class WaitQueue(Generic[_W]):
         request = self._oldest()
         if 1.25 * self._patience_max < now - request.since < 0.75 * self.timeout - self._delay:
             return request
-        limit = now + self._delay - 0.75 * min(self._patience, self.timeout)
+        limit = now + self._delay - 0.75 * min(self.patience, self.timeout)
         while self._timely:
             if (request := next(iter(self._timely))).since >= limit:
                 return request
@@ -170,10 +172,10 @@ class WaitQueue(Generic[_W]):
         is_impatient = now < self._impatient_until
         if self._losses >= _LOSSES or (is_impatient and request in self._late):
             waited = max(now - request.since, _PATIENCE_MIN * self.timeout)
-            self._patience = min(waited, 1.05 * self._patience) if is_impatient else waited
+            self.patience = min(waited, 1.05 * self.patience) if is_impatient else waited
             longest = self._patience_max if is_impatient else 0.0
             self._patience_max = max(longest, waited) if waited < self.timeout else longest
-            self._impatient_until = now + max(self._patience, _CALM * self.timeout)
+            self._impatient_until = now + max(self.patience, _CALM * self.timeout)
             self._retarget(now)
 
     def on_progress(self, count: int, rate: float, delay: float, now: float) -> None:
@@ -199,7 +201,7 @@ class WaitQueue(Generic[_W]):
         if is_calm or now - self._shed_at > 2 * _SHED_FOR * self.timeout:
             self._shed_until = None
         if now >= self._impatient_until:
-            self._patience = inf
+            self.patience = inf
         share = _TARGET if self._shed_until is None else _TARGET_SHEDDING
-        self.target = min(share * self.timeout, self._patience / 4)
-        self.is_overloaded = self._shed_until is not None or self._patience != inf
+        self.target = min(share * self.timeout, self.patience / 4)
+        self.is_overloaded = self._shed_until is not None or self.patience != inf

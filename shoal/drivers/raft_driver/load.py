@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
+from attrs import define
+
 from raft import ProgressState
 from raft.sessions.requests import OUTSTANDING_MAX
 from raft.statemachine import FailureCode
@@ -16,8 +18,24 @@ from shoal.drivers.raft_driver.reads import Read
 if TYPE_CHECKING:
     from shoal.drivers.raft_driver.runner import Runner
 
-#: A follower is reported once it needs this many snapshots without catching up in between.
-_SNAPSHOTS_MAX: Final = 3
+#: A follower is reported from this round on, if it has been behind for two request timeouts.
+_ROUNDS_MAX: Final = 3
+
+
+@define
+class _CatchUp:
+    """A follower's rounds of replication, as in the Raft dissertation, 4.2.1.
+
+    A round ends at `goal`, the commit index of its start. One that fits between two samples shows
+    that the follower has caught up.
+    """
+
+    since: float
+    goal: int
+    rounds: int = 1
+    snapshots: int = 0
+    is_slow: bool = False
+    has_snapshot: bool = False
 
 
 class LoadMonitor:
@@ -32,11 +50,10 @@ class LoadMonitor:
         self._runner = runner
         self.lag_problem = ""
         self.progress_at = self._refused_at = -inf
-        self._applied = self._refusals = self._timeouts = self._last_index = 0
+        self._applied = self._refusals = self._timeouts = 0
         self._is_slow = self._reads_time_out = False
         self._probe: Read | None = None
-        # For each follower that has not caught up, its match index before each snapshot.
-        self._snapshots: dict[str, set[int]] = {}
+        self._followers: dict[str, _CatchUp] = {}
 
     def update(self) -> str:
         """Take a sample. Return a warning if requests were refused or slow, and otherwise ""."""
@@ -47,7 +64,7 @@ class LoadMonitor:
             self._applied, self.progress_at = runner.applier.index, now
         self._is_slow = machine.apply_delay() > (timeout / 2 if self._is_slow else timeout)
         self._check_reads()
-        self._check_followers()
+        self._check_followers(now)
         self.lag_problem = self._find_lag_problem()
         refusals = runner.failures[FailureCode.BUSY]
         delay = max(machine.command_delay(), machine.apply_delay())
@@ -63,9 +80,10 @@ class LoadMonitor:
         is_refusing = time.monotonic() - self._refused_at < timeout
         if (is_refusing or self._is_slow) and not self.lag_problem:
             yield "this server is overloaded"
-        for peer, matches in self._snapshots.items():
-            if len(matches) >= _SNAPSHOTS_MAX:
-                yield f"{peer!r} keeps needing snapshots: check its link, disk and application"
+        for peer, state in self._followers.items():
+            if state.rounds >= _ROUNDS_MAX and time.monotonic() - state.since > 2 * timeout:
+                what = "keeps needing snapshots" if state.snapshots > 1 else "does not catch up"
+                yield f"{peer!r} {what}: check its link, disk and application"
 
     def _find_lag_problem(self) -> str:
         machine = self._runner.machine
@@ -94,12 +112,17 @@ class LoadMonitor:
         self._probe = None
         self._reads_time_out = getattr(probe.exception(), "code", None) is FailureCode.TIMEOUT
 
-    def _check_followers(self) -> None:
+    def _check_followers(self, now: float) -> None:
         status = self._runner.machine.raft.status()
-        behind = [peer for peer in status.peers if peer.match < self._last_index]
-        self._snapshots = {peer.id: self._snapshots.get(peer.id, set()) for peer in behind}
-        self._last_index = status.commit_index
-        for peer in behind:
-            matches = self._snapshots[peer.id]
-            if peer.state is ProgressState.SNAPSHOT and len(matches) < _SNAPSHOTS_MAX:
-                matches.add(peer.match)
+        before, self._followers = self._followers, {}
+        for peer in status.peers:
+            state = before.get(peer.id)
+            if state is None or (peer.match >= state.goal and not state.is_slow):
+                state = _CatchUp(now, status.commit_index)
+            elif peer.match >= state.goal:
+                snapshots = state.snapshots + state.has_snapshot
+                state = _CatchUp(state.since, status.commit_index, state.rounds + 1, snapshots)
+            else:
+                state.is_slow = True
+            state.has_snapshot |= peer.state is ProgressState.SNAPSHOT
+            self._followers[peer.id] = state

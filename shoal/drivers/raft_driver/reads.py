@@ -137,6 +137,8 @@ class Reads:
 
     def _run(self, reads: list[Read], admitted_at: float) -> tuple[list[object], float, float]:
         """On the application's thread, run reads until they have used up the budget."""
+        if self._admitted > 4 * self._window.size:  # Reads have proved to be much slower.
+            return [], 0.0, admitted_at
         results, is_halted = [], self._applier.halted is not None
         start = now = time.monotonic()
         end = start + 2 * self._window.budget
@@ -161,6 +163,7 @@ class Reads:
             read.finish(result)
         for read in reversed(reads[count:]):
             self._queue.put_back(read)
-        if self._admitted or self._queue.length or self._window.size < count * 2:
+        if count and (self._admitted or self._queue.length or self._window.size < count * 2):
             self._window.on_completed(count, seconds, now - admitted_at, now)
+        if self._queue.length:
             self._admit(now)

@@ -1,4 +1,4 @@
-"""Three servers under load in virtual time. Each has one link, one disk and one application thread."""
+"""Three servers under load in virtual time, each with one link, one disk and one worker."""
 
 from __future__ import annotations
 
@@ -91,6 +91,7 @@ class Server(Process):
             application = self.applier.application
             before, result = application.total, self.applier.run(output)
             seconds = cluster.apply * (application.total - before)
+            seconds += cluster.checkpoint * (application.total > before)
             seconds += cluster.query * (type(output) is Query)
             self.worker_free = max(now, self.worker_free) + seconds
             cluster.at(self.worker_free, self.call, "finished", output, result)
@@ -117,12 +118,12 @@ class Client(Process):
 
 
 class Cluster:
-    """`apply`, `query` and `sync` are in seconds, and `bits` is each link's rate."""
+    """`apply`, `query`, `checkpoint` and `sync` are in seconds, and `bits` is each link's rate."""
 
-    def __init__(self, *, apply=0.0, query=0.0, sync=0.001, bits=1e9):
+    def __init__(self, *, apply=0.0, query=0.0, checkpoint=0.0, sync=0.001, bits=1e9):
         self.apply, self.query, self.sync, self.bits = apply, query, 0.001, bits
         self.now = self.stalled_until = 0.0
-        self.attempts = 0
+        self.attempts, self.checkpoint = 0, checkpoint
         self.events, self.numbers, self.woken = [], count(), {}
         self.servers = {}
         self.servers.update((name, Server(self, name)) for name in NAMES)
@@ -180,7 +181,9 @@ class Callers:
             self.start(lambda: cluster.at(cluster.now + pause, self.loop, until, pause))
 
     def start(self, then=tuple):
-        self._try(next(self.targets), next(self.cluster.numbers), self.cluster.now, self.tries, then)
+        self._try(
+            next(self.targets), next(self.cluster.numbers), self.cluster.now, self.tries, then
+        )
 
     def _try(self, target, number, start, tries, then):
         cluster, outcomes = self.cluster, []

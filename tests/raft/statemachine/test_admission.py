@@ -1,0 +1,140 @@
+"""Requests that wait for admission: cancellation, limits and changes of the leader."""
+
+import pytest
+from attrs import evolve
+
+from raft import Drop, ProposalDropped
+from raft.statemachine import FailureCode, RequestCompleted, admission
+from tests.raft.statemachine.loads import Callers, Cluster
+
+pytestmark = pytest.mark.slow
+
+
+def start(server, method, data=b"-1"):
+    outcomes = []
+    return server.call(method, data, context=outcomes.append), outcomes
+
+
+def failure(outcomes):
+    (outcome,) = outcomes
+    return outcome.code, outcome.indeterminate
+
+
+def busy(method="submit", count=400):
+    """Return a cluster, and its leader, at which requests are queued."""
+    cluster = Cluster(apply=0.01, query=0.01)
+    Callers(cluster.all[:1], method).offer(count, 1, every=1)
+    cluster.run(0.1)
+    return cluster, cluster.all[0]
+
+
+@pytest.mark.parametrize("method", ["submit", "execute", "query"])
+@pytest.mark.parametrize("wait", [0, 0.1])
+def test_a_queued_request_is_cancelled(method, wait):
+    cluster, leader = busy("query" if method == "query" else "submit")
+    request, outcomes = start(leader, method)
+    cluster.run(wait)
+
+    leader.call("cancel", request)
+    leader.call("cancel", request)
+    cluster.run(11)
+
+    assert failure(outcomes) == (FailureCode.CANCELLED, False)
+    assert -1 not in leader.applier.application.applied
+
+
+@pytest.mark.parametrize("method", ["submit", "execute"])
+def test_a_command_in_the_log_ends_as_usual(method):
+    cluster, leader = busy(count=1)
+    request, outcomes = start(leader, method)
+
+    leader.call("cancel", request)
+    cluster.run(1)
+
+    assert list(map(type, outcomes)) == [RequestCompleted]
+
+
+def test_a_command_that_waits_for_a_leader_is_cancelled():
+    cluster, server = busy(count=1)
+    cluster.stalled_until = cluster.now + 20
+    server.call("step_down")
+    cluster.run(5)
+    assert server.machine.raft.leader is None
+    request, outcomes = start(server, "submit")
+
+    server.call("cancel", request)
+    cluster.run(20)
+
+    assert failure(outcomes)[0] is FailureCode.CANCELLED
+    assert -1 not in server.applier.application.applied
+
+
+def test_a_deposed_leader_fails_its_queued_proposals():
+    cluster, leader = busy()
+    _, outcomes = start(leader, "execute")
+
+    leader.call("step_down")
+    cluster.run(0.1)
+
+    assert failure(outcomes) == (FailureCode.LEADERSHIP_LOST, False)
+
+
+def test_queued_proposals_obey_the_limits_of_the_log():
+    cluster, leader = busy(count=256)
+    config = leader.machine.raft.config
+    leader.call("reload", evolve(config, uncommitted_entries_max=2, uncommitted_size_max=1))
+    start(leader, "execute")
+    _, outcomes = start(leader, "execute")
+
+    for data, reason in (bytes(config.payload_size_max), Drop.TOO_LARGE), (b"", Drop.TOO_MANY):
+        with pytest.raises(ProposalDropped) as caught:
+            start(leader, "execute", data)
+        assert caught.value.reason is reason
+    cluster.run(5)
+    assert failure(outcomes) == (FailureCode.BUSY, False)
+
+
+@pytest.mark.parametrize("method", ["submit", "query"])
+def test_the_excess_of_a_burst_is_refused(method):
+    cluster = Cluster(apply=0.01, query=0.01)
+    callers = Callers(cluster.all[:1], method)
+
+    callers.offer(1400, 1, every=1)
+    cluster.run(11)
+
+    assert callers.codes["ok"] > 850
+    assert callers.codes["busy"] > 250
+
+
+def test_the_retry_of_a_cancelled_command_does_not_start_at_the_back():
+    cluster, leader = busy(count=900)
+    cluster.run(3)
+    request, _ = start(leader, "submit")
+    cluster.run(1)
+    leader.call("cancel", request)
+
+    _, outcomes = start(leader, "submit")
+    cluster.run(2.5)
+
+    assert list(map(type, outcomes)) == [RequestCompleted]
+
+
+def test_the_record_of_refusals_is_bounded(monkeypatch):
+    monkeypatch.setattr(admission, "_REFUSALS_MAX", 3)
+    _, leader = busy()
+
+    for number in range(5):
+        leader.call("cancel", start(leader, "submit", b"%d" % number)[0])
+
+    assert len(leader.machine._admission._refusals) == 3
+
+
+def test_the_delays_are_measured():
+    cluster = Cluster(checkpoint=2)
+    leader = cluster.all[0]
+    start(leader, "submit")
+
+    for expected in (1.5, 0), (0, 2):
+        cluster.run(1.5)
+        delays = leader.machine.apply_delay(), leader.machine.command_delay()
+        assert delays == pytest.approx(expected, abs=0.15)

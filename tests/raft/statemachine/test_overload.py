@@ -1,0 +1,150 @@
+"""An overloaded service keeps its goodput, starves nobody, and recovers."""
+
+import pytest
+
+from tests.raft.statemachine.loads import Callers, Cluster
+
+pytestmark = pytest.mark.slow
+CAPACITY = 40
+IMPATIENT = {"patience": 2, "tries": 3}
+
+
+def new_cluster(**options):
+    return Cluster(**{"apply": 1 / CAPACITY, "query": 1 / CAPACITY} | options)
+
+
+def targets(cluster, where):
+    servers = cluster.all
+    choices = {"leader": servers[:1], "follower": servers[1:2], "all": servers}
+    return choices.get(where) or cluster.clients(4)
+
+
+@pytest.mark.parametrize(
+    ("factor", "where", "limits", "options"),
+    [
+        (2, "leader", {}, {}),
+        (10, "follower", {}, {}),
+        (2, "all", {"sync": 0.6}, {}),
+        (2, "all", {}, IMPATIENT),
+        (4, "all", {"apply": 0, "bits": 6.4e6}, {"size": 10_000}),
+        (3, "leader", {}, {"method": "query"}),
+        (2, "follower", {}, {"method": "query", **IMPATIENT}),
+        (3, "remote", {}, {}),
+        (2, "remote", {}, {"patience": 2}),
+    ],
+    ids=str,
+)
+def test_goodput_and_recovery(factor, where, limits, options):
+    cluster = new_cluster(**limits)
+    callers = Callers(targets(cluster, where), **options)
+
+    callers.offer(factor * CAPACITY, 40)
+    cluster.run(40)
+    assert callers.goodput() >= 0.8 * CAPACITY
+
+    callers.offer(CAPACITY / 2, 17)
+    cluster.run(27)
+    assert callers.recovery(cluster.now - 27, 1 + 4 * cluster.sync) < 15
+
+
+@pytest.mark.parametrize("sync", [0.001, 0.6])
+def test_retries_after_a_disk_stall_subside(sync):
+    cluster = new_cluster(sync=sync)
+    callers = Callers(cluster.all, **IMPATIENT)
+    callers.offer(CAPACITY / 2, 35)
+    cluster.run(3)
+
+    cluster.stalled_until = cluster.now + 10
+    cluster.run(40)
+
+    assert callers.recovery(cluster.stalled_until, 1 + 4 * sync) < 15
+
+
+@pytest.mark.parametrize(
+    ("count", "where", "limits", "options"),
+    [
+        (390, "leader", {}, {}),
+        (390, "remote", {}, {}),
+        (390, "leader", {}, {"method": "query"}),
+        (1400, "follower", {"apply": 0, "sync": 0.6}, {}),
+        (55, "leader", {"apply": 0, "bits": 1e6}, {"size": 10_000}),
+    ],
+    ids=str,
+)
+def test_a_burst_that_fits_into_the_timeout_completes(count, where, limits, options):
+    cluster = new_cluster(**limits)
+    callers = Callers(targets(cluster, where), **options)
+
+    callers.offer(count, 1, every=1)
+    cluster.run(11)
+
+    assert callers.codes == {"ok": count}
+
+
+def test_a_gradual_burst_completes_even_after_an_overload():
+    cluster = new_cluster()
+    Callers(cluster.all[:1]).offer(4 * CAPACITY, 20)
+    cluster.run(32)
+    callers = Callers(cluster.all[:1])
+
+    callers.offer(2 * CAPACITY, 9)
+    cluster.run(20)
+
+    assert set(callers.codes) == {"ok"}
+
+
+def test_callers_that_can_all_wait_are_not_refused_after_a_flood():
+    cluster = new_cluster()
+    flood, callers = Callers(cluster.all[:1]), Callers(cluster.all[:1])
+    flood.offer(4 * CAPACITY, 15)
+    for _ in range(3 * CAPACITY):
+        callers.loop(cluster.now + 40, pause=0.1)
+
+    cluster.run(50)
+
+    assert callers.codes["busy"]
+    assert callers.recovery(cluster.now - 35, latency=10) < 15
+
+
+@pytest.mark.parametrize("where", ["all", "remote"])
+def test_a_refused_command_is_never_applied_while_leaders_change(where):
+    cluster = new_cluster()
+    callers = Callers(targets(cluster, where))
+    callers.offer(4 * CAPACITY, 40)
+    for _ in range(5):
+        cluster.run(7)
+        cluster.all[0].call("step_down")
+        cluster.run(1)
+    assert callers.goodput() >= 0.7 * CAPACITY
+    cluster.run(20)
+
+    applied = cluster.all[0].applier.application.applied
+    assert len(callers.calls) == 160 * CAPACITY
+    assert callers.without_effect
+    assert callers.without_effect.isdisjoint(applied)
+    assert set(applied.values()) == {1}
+
+
+@pytest.mark.parametrize(("flooded", "other"), [("query", "submit"), ("submit", "query")])
+def test_reads_and_writes_do_not_starve_each_other(flooded, other):
+    cluster = new_cluster()
+    callers = Callers(cluster.all[:1], other)
+    Callers(cluster.all[:1], flooded).offer(4 * CAPACITY, 30)
+    callers.offer(CAPACITY / 4, 30)
+
+    cluster.run(40)
+
+    assert set(callers.codes) == {"ok"}
+
+
+@pytest.mark.parametrize(("factor", "options"), [(10, {}), (1.5, {"patience": 2})])
+def test_a_caller_that_retries_is_served_beside_a_flood(factor, options):
+    cluster = Cluster(apply=0.01)
+    Callers(cluster.all[:1], **options).offer(100 * factor, 35)
+    holder = Callers(cluster.all[:1], tries=1000)
+    holder.loop(cluster.now + 30, pause=1)
+
+    cluster.run(45)
+
+    assert max(end - start for start, end, _ in holder.calls) < 8
+    assert max(end - start for start, end, _ in holder.calls[3:]) < 4

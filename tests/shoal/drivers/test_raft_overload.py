@@ -1,0 +1,187 @@
+"""`RaftDriver` under overload, in virtual time."""
+
+import asyncio
+import time
+from collections import Counter
+
+import pytest
+
+import raft
+from raft.sessions import Register, encode_request
+from raft.statemachine import FailureCode, Settings
+from shoal.drivers import RequestError
+from tests.shoal.drivers.test_raft_driver import NAMES, Servers, Total, failure, value, virtual
+
+pytestmark = pytest.mark.slow
+
+
+class Slow(Total):
+    """Completes ten commands or queries a second."""
+
+    delay = 0.1
+    queries = 0
+
+    def query(self, query):
+        time.sleep(self.delay)
+        self.queries += 1
+
+
+async def outcome(request):
+    try:
+        await request
+    except RequestError as error:
+        return error.code
+    return "ok"
+
+
+async def offer(request, rate, seconds):
+    """Start requests at a fixed rate, and return their tasks."""
+    tasks = []
+    for _ in range(2 * seconds):
+        tasks += [asyncio.create_task(outcome(request())) for _ in range(rate // 2)]
+        await asyncio.sleep(0.5)
+    return tasks
+
+
+async def count(tasks):
+    return Counter(await asyncio.gather(*tasks))
+
+
+@virtual
+async def test_overload_is_reported_and_every_server_stays_ready(cluster, caplog):
+    async with Servers(Slow) as servers:
+        server = servers[(await servers.form())[0]]
+        tasks = await offer(lambda: server.submit(b"1"), 40, 25)
+
+        status = server.status()
+        assert all(servers[name].status().is_ready for name in NAMES)
+        assert status.problems == ("this server is overloaded",)
+        assert min(status.refusals, status.apply_delay, status.command_delay) > 0
+        assert f"shoal_raft_command_delay_seconds {status.command_delay}" in server.metrics()
+        assert "requests refused since the start" in caplog.text
+        assert (await count(tasks))["ok"] > 200
+        await asyncio.sleep(12)
+        assert (server.status().problems, server.status().command_delay) == ((), 0)
+
+
+@virtual
+async def test_the_leader_stays_ready_during_one_long_batch(cluster):
+    async with Servers(Slow) as servers:
+        server = servers[(await servers.form())[0]]
+        await count(await offer(lambda: server.submit(b"1"), 400, 1))
+        await asyncio.sleep(3)
+
+        assert server.status().apply_delay > 10
+        assert server.status().is_ready
+        await asyncio.sleep(15)
+
+
+@pytest.mark.parametrize("position", [0, 1], ids=["leader", "follower"])
+@virtual
+async def test_a_server_whose_application_lags_is_not_ready(cluster, position):
+    async with Servers() as servers:
+        names = await servers.form()
+        slow = names[position]
+        servers.applications[slow].delay = 0.1
+        await count(await offer(lambda: servers[names[2]].submit(b"1"), 80, 15))
+
+        assert servers[slow].why_not_ready() == "the application is too far behind the log"
+        assert servers[names[2]].status().is_ready
+        servers.applications[slow].delay = 0
+        await asyncio.wait_for(servers[slow].ready(), 3)
+
+
+@virtual
+async def test_a_follower_whose_disk_lags_is_not_ready(cluster):
+    async with Servers() as servers:
+        leader, slow, _ = await servers.form()
+        servers.disks[slow].delay = 3
+        load = asyncio.create_task(offer(lambda: servers[leader].submit(b"1"), 2, 8))
+        await asyncio.sleep(1)
+        assert await failure(servers[slow].read(value)) == (FailureCode.TIMEOUT, False)
+        await load
+
+        assert servers[slow].why_not_ready() == "this server is too far behind the leader"
+        servers.disks[slow].delay = 0
+        await asyncio.wait_for(servers[slow].ready(), 6)
+
+
+@pytest.mark.parametrize(
+    ("kept", "problem"), [(1, "keeps needing snapshots"), (1 << 20, "does not catch up")]
+)
+@virtual
+async def test_the_leader_reports_a_follower_that_stays_behind(cluster, kept, problem):
+    config = raft.Config(trailing_entries=1, trailing_size_max=kept)
+    options = {"settings": Settings(snapshot_entries=5), "config": config}
+    async with Servers(**options) as servers:
+        leader, slow, _ = await servers.form()
+        servers.disks[slow].delay = 3
+        await count(await offer(lambda: servers[leader].submit(b"0".ljust(200)), 10, 40))
+
+        assert f"{slow!r} {problem}" in servers[leader].status().problems[0]
+        servers.disks[slow].delay = 0
+        await asyncio.sleep(8)
+        assert servers[leader].status().problems == ()
+
+
+@virtual
+async def test_cancelled_requests_are_dropped(cluster):
+    async with Servers(Slow) as servers:
+        leader, _, _ = await servers.form()
+        server, application = servers[leader], servers.applications[leader]
+        await server.submit(b"0")
+        requests = [server.query(b"") for _ in range(300)]
+        requests += [server.submit(b"1") for _ in range(300)]
+        requests.append(server.execute(encode_request(Register())))
+        tasks = list(map(asyncio.create_task, requests))
+        await asyncio.sleep(0.5)
+
+        for task in tasks:
+            task.cancel()
+
+        assert int(await server.submit(b"0")) < 50
+        assert application.queries < 10
+        assert "shoal_raft_pending_requests 0" in server.metrics()
+
+
+@pytest.mark.parametrize("stale", [False, True])
+@virtual
+async def test_a_flood_of_reads_is_refused_and_writes_pass(cluster, stale):
+    async with Servers(Slow) as servers:
+        server = servers[(await servers.form())[1]]
+
+        reads, writes = await asyncio.gather(
+            offer(lambda: server.read(lambda slow: slow.query(b""), stale=stale), 40, 20),
+            offer(lambda: asyncio.wait_for(server.submit(b"1"), 2), 2, 20),
+        )
+
+        assert await count(writes) == {"ok": 40}
+        assert set(outcomes := await count(reads)) == {"ok", FailureCode.BUSY}
+        assert outcomes["ok"] > 140
+
+
+@virtual
+async def test_reads_share_only_a_quorum_check_that_starts_after_them(cluster):
+    async with Servers() as servers:
+        server = servers[(await servers.form())[0]]
+        servers.events.clear()
+
+        first = asyncio.gather(*(server.read(value) for _ in range(50)))
+        await asyncio.sleep(0.0005)
+        await asyncio.gather(first, server.read(value))
+
+        assert sum(type(event) is raft.ReadReady for event in servers.events) == 2
+
+
+@pytest.mark.parametrize(
+    "options", [{"settings": Settings(requests_max=1)}, {"config": raft.Config(reads_max=1)}]
+)
+@virtual
+async def test_the_limits_on_pending_reads_hold(cluster, options):
+    async with Servers(**options) as servers:
+        server = servers[(await servers.form())[0]]
+        first = asyncio.create_task(server.read(value))
+        await asyncio.sleep(0.0005)
+
+        assert await failure(server.read(value)) == (FailureCode.BUSY, False)
+        assert await first == 0
