@@ -1,10 +1,12 @@
-"""The status, the metrics and the log show disputed digests and held versions."""
+"""The status, the metrics and the log show what an operator must correct."""
 
 import asyncio
 
 import pytest
 
+from raft import Config, SnapshotDamaged
 from raft.statemachine import Settings
+from shoal.drivers.raft_driver.log_messages import ServerLog
 from tests.shoal.drivers.test_raft_driver import NAMES, Servers, Total, Versioned, virtual
 
 pytestmark = pytest.mark.slow
@@ -52,3 +54,24 @@ async def test_a_hold_is_a_problem_once_every_server_is_upgraded(cluster, caplog
     assert problem.startswith("version 2 is held back")
     assert f"a: {problem}" in caplog.messages
     assert (status.version, status.versions_held, status.problems) == (2, False, ())
+
+
+@virtual
+async def test_the_leader_reports_a_follower_that_rejects_its_snapshot(cluster):
+    config = Config(trailing_entries=0, snapshot_size_max=1)
+    async with Servers(config=config, settings=Settings(snapshot_entries=5)) as servers:
+        leader, follower, _ = await servers.form()
+        servers.cut = {follower}
+        await asyncio.sleep(3)
+        for _ in range(20):
+            await servers[leader].submit(b"1")
+        servers.cut = set()
+        await asyncio.sleep(10)
+
+        assert f"{follower!r} cannot catch up" in "".join(servers[leader].status().problems)
+
+
+def test_a_damaged_snapshot_is_logged(caplog):
+    ServerLog("a").event(SnapshotDamaged(7), 0.0)
+
+    assert caplog.messages == ["a: the snapshot at index 7 is damaged: check the disk"]

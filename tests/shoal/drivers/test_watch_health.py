@@ -57,6 +57,7 @@ async def test_a_watch_raises_on_a_removed_server(cluster, is_told):
         servers.cut = set()
 
         assert await asyncio.wait_for(watcher, 60) == (FailureCode.REMOVED, False)
+        assert await failure(servers[follower].read(id)) == (FailureCode.REMOVED, False)
         await servers.stop(follower)
         again = failure(follow(await servers.start(follower), []))
         assert await asyncio.wait_for(again, 60) == (FailureCode.REMOVED, False)
