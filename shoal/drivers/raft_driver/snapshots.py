@@ -11,21 +11,35 @@ import queue
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
-from raft.statemachine import FailureCode, TakeSnapshot
+from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine, TakeSnapshot
 from raft.statemachine.chunks import OpenSnapshot, SnapshotCancelled
 from shoal.drivers.raft_driver.workers import Callback, Worker
 
 if TYPE_CHECKING:
     from raft.wal.streaming import SnapshotFiles
-    from shoal.drivers.raft_driver.runner import Runner
 
 #: A step lasts this long, or a quarter of its wait, so that a backlog cannot starve the snapshot.
 _STEP_SECONDS: Final = 0.005
 _STEP_BYTES_MAX: Final = 16 << 20
 #: The delay after a failure doubles within this range, but is at least ten times the failed work.
 _RETRY_MIN, _RETRY_MAX = 1.0, 60.0
+
+
+class _Runner(Protocol):
+    machine: ReplicatedStateMachine
+    applier: Applier[Any]
+    worker: Worker
+    is_running: bool
+    is_removed: bool
+    failure: BaseException | None
+
+    def request(
+        self, future: asyncio.Future[Any], method: Callable[..., int], argument: object
+    ) -> object: ...
+
+    def wake(self) -> None: ...
 
 
 class SnapshotFailed:
@@ -44,7 +58,7 @@ class _Attempt:
         cost: The seconds that the steps have taken.
     """
 
-    def __init__(self, runner: Runner, task: TakeSnapshot) -> None:
+    def __init__(self, runner: _Runner, task: TakeSnapshot) -> None:
         self._applier, self._worker, self.task = runner.applier, runner.worker, task
         self._snapshot: OpenSnapshot | None = None
         # A step's chunks, which end with None after the last one.
@@ -133,7 +147,7 @@ class Snapshotter:
 
     def __init__(
         self,
-        runner: Runner,
+        runner: _Runner,
         writer: Worker,
         on_finished: Callback,
         on_event: Callable[[object], None],
