@@ -118,3 +118,13 @@ def test_a_run_does_not_overtake_a_remote_request(before):
     assert sorted(each.request for each in servers.settle()) == numbers
     index = leader.raft.last_index - 5
     assert leader.raft.entries(index, index).payloads[0].endswith(encode_request(Register()))
+
+
+def test_a_cancelled_command_leaves_a_run_that_waits_for_the_link():
+    servers = Three()
+    follower = servers["b"]
+    servers.submit("b", 20, 10_000)
+    follower.cancel(follower.submit(b"cancelled", 0.0), 0.0)
+
+    assert follower.poll().code == "cancelled"
+    servers.check_completes(20)
