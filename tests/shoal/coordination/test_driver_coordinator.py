@@ -81,6 +81,17 @@ async def test_an_acquisition_recovers_from_an_unknown_outcome(rig, one, two):
         assert await two.lock("job").acquire(timeout=0)
 
 
+@on_followers(settings=Settings(request_timeout=3))
+async def test_a_claim_whose_outcome_is_unknown_strands_no_job(rig, one):
+    queue = one.queue("jobs", ttl=600, retry=shoal.RetryPolicy(max_attempts=1))
+    await queue.put_many([b"first", b"second"])
+    async with queue.take():  # keeps the session alive
+        rig.deaf.add(one.name)
+        asyncio.get_running_loop().call_later(4, rig.heal)
+        async with queue.take(timeout=20) as job:
+            assert (job.value, job.attempt) == (b"second", 1)
+
+
 @on_followers(settings=Settings(requests_max=2))
 async def test_busy_requests_are_retried_until_the_timeout(rig, one):
     counts = await asyncio.gather(*(one.increment("n") for _ in range(20)))
