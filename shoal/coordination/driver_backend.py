@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from random import SystemRandom
 from typing import Any, Final, TypeVar
 
@@ -18,7 +18,7 @@ from kvstore.commands import ClaimFirst, Command, Count, Get, Keys, Operation, R
 from kvstore.errors import TooManyWatches
 from kvstore.keys import HIDDEN
 from kvstore.replica import Replica
-from kvstore.results import AnswerTooLarge, CountOk, GetOk, KeysOk, RangeOk, Result
+from kvstore.results import AnswerTooLarge, CountOk, GetOk, KeysOk, RangeOk, RenewOk, Result
 from kvstore.watches.values import UNRESTRICTED, WatchSpec, check_whole
 from kvstore.watches.wait import selected_by
 from raft.statemachine import Extended, FailureCode
@@ -41,6 +41,12 @@ _T = TypeVar("_T")
 
 #: The seconds between two attempts of a request double from the first value to the second.
 _PAUSE_MIN, _PAUSE_MAX = 0.01, 1.0
+
+#: The fraction of the request timeout for which a renewal waits for admission.
+_PATIENCE: Final = 0.08
+
+#: Writes that are retried at a time. More would take the room that a server has for retries.
+_RETRIES_MAX: Final = 4
 
 _STOPPED: Final = "the coordinator has stopped"
 _NOT_SERVING: Final = (
@@ -67,6 +73,7 @@ class DriverBackend(KvstoreBackend):
         self.small_value_max = min(self.small_value_max, payload_max // 2)
         self._loop: asyncio.AbstractEventLoop | None = None
         self._stopped = Latch()
+        self._write_retries = asyncio.Semaphore(_RETRIES_MAX)
 
     # --- start and end
 
@@ -145,36 +152,61 @@ class DriverBackend(KvstoreBackend):
 
     async def write_as(self, actor: str | None, command: Command) -> Result:
         data = encode_command(command, actor=actor)
-        # Renewals are few, and backing off would cost their locks.
-        pause_max = _PAUSE_MIN if type(command) is SessionRenew else _PAUSE_MAX
-        result = decode_result(await self._retry(lambda: self._server.submit(data), pause_max))
+        response = await self._retry(lambda: self._server.submit(data), slots=self._write_retries)
+        result = decode_result(response)
         if isinstance(result, AnswerTooLarge):
             raise ResponseTooLarge(
                 "the command was applied, but its response is too large: read the keys separately"
             )
         return result
 
+    async def renew_session(self, session: str) -> bool:
+        """Retry without backing off: renewals are few, and a late one costs its locks."""
+        data = encode_command(SessionRenew((session,)), actor=self._actor)
+        response = await self._retry(lambda: self._submit_impatiently(data), pause_max=_PAUSE_MIN)
+        return not expect(decode_result(response), RenewOk).missing
+
+    async def _submit_impatiently(self, command: bytes) -> bytes:
+        """Withdraw a command that waits behind others, because a server admits its retry first.
+
+        Unlike a cancelled `submit`, a command that was sent still returns its result.
+        """
+        runner, future = self._server._open(), asyncio.Future[bytes]()  # noqa: SLF001
+        runner.request(future, runner.machine.submit, command)
+        try:
+            await asyncio.wait([future], timeout=_PATIENCE * self._timeout)
+            if runner.pending > 1:
+                runner.cancel(future)
+            return await future
+        except asyncio.CancelledError:
+            future.cancel()
+            runner.cancel(future)
+            raise
+
     async def _retry(
-        self, request: Callable[[], Awaitable[_T]], pause_max: float = _PAUSE_MAX
+        self,
+        request: Callable[[], Awaitable[_T]],
+        *,
+        pause_max: float = _PAUSE_MAX,
+        slots: asyncio.Semaphore | None = None,
     ) -> _T:
         """Repeat a request that had no effect, until the request timeout."""
-        now = self._check_running().time
-        deadline, pause = now() + self._timeout, _PAUSE_MIN
-        while True:
-            try:
-                return await request()
-            except RequestError as error:
-                if error.indeterminate:
-                    raise OutcomeUnknown(str(error)) from error
-                if error.code in _NOT_SERVING:
-                    raise NotRunning(error.reason) from error
-                if error.code is FailureCode.TOO_LARGE:
-                    raise StoreRefused(error.reason) from error
-                if now() + pause >= deadline:
-                    raise NoAnswer(error.reason, sent=True) from error
-            await asyncio.sleep(SystemRandom().uniform(pause / 2, pause))
-            pause = min(2 * pause, pause_max)
-            self._check_running()
+        deadline, pause = self._check_running().time() + self._timeout, _PAUSE_MIN
+        async with AsyncExitStack() as stack:
+            while True:
+                try:
+                    return await request()
+                except RequestError as error:
+                    _check_transient(error)
+                    try:
+                        async with asyncio.timeout_at(deadline):
+                            await asyncio.sleep(SystemRandom().uniform(pause / 2, pause))
+                            if slots is not None:
+                                await stack.enter_async_context(slots)
+                    except TimeoutError:
+                        raise NoAnswer(error.reason, sent=True) from error
+                slots, pause = None, min(2 * pause, pause_max)
+                self._check_running()
 
     # --- watches
 
@@ -224,6 +256,16 @@ class DriverBackend(KvstoreBackend):
             return found
         await self.wait_for_change(Range(start=start, end=end), max(index, found.revision), timeout)
         return await self.read(command)
+
+
+def _check_transient(error: RequestError) -> None:
+    """Raise the recipes' exception for a request that must not be repeated."""
+    if error.indeterminate:
+        raise OutcomeUnknown(str(error)) from error
+    if error.code in _NOT_SERVING:
+        raise NotRunning(error.reason) from error
+    if error.code is FailureCode.TOO_LARGE:
+        raise StoreRefused(error.reason) from error
 
 
 def _replica_of(application: object) -> Replica:

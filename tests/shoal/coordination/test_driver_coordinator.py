@@ -100,8 +100,28 @@ async def test_busy_requests_are_retried_until_the_timeout(rig, one):
     busy, start = RequestError("too much work", FailureCode.BUSY), time.monotonic()
     with mock.patch.object(rig.servers[one.name], "submit", side_effect=busy) as submit:
         assert await errors(one.put("k", b"")) == [shoal.NoAnswer]
-    assert 9 <= time.monotonic() - start <= 10
+    assert time.monotonic() - start == pytest.approx(10, abs=0.1)
     assert submit.call_count < 30
+
+
+class SlowReplica(kv.Replica):
+    def apply(self, index, command, now):
+        time.sleep(0.05 * (b"flood" in command))
+        return super().apply(index, command, now)
+
+
+@pytest.mark.parametrize("load", [2, 10])
+def test_a_holder_keeps_its_lock_beside_a_flood(load):
+    @on_followers(make=SlowReplica)
+    async def test(one):
+        holder, puts = await started(hold(one)), []
+        for number in range(400 * load):  # for 20 s
+            puts.append(asyncio.create_task(errors(one.put("flood", b"%d" % number))))
+            await asyncio.sleep(0.05 / load)
+        assert holder.cancel(), holder.exception()
+        assert (await asyncio.gather(*puts)).count([kv.Entry]) > 320
+
+    test()
 
 
 @on_followers()
