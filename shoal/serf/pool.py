@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from memberlist import Node
-from serfevents import DecodeError, decode_tags
+from serfevents import decode_tags
 
 
 def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
@@ -31,10 +31,7 @@ def refusal(tags: Mapping[str, str], others: Iterable[Node]) -> str | None:
     if tags.get("role") != "node" or "dc" not in tags:
         return None
     for other in others:
-        try:
-            theirs = decode_tags(other.meta) if other.meta else {}
-        except DecodeError:  # not a Consul agent
-            continue
+        theirs = decode_tags(other.meta)
         centre = theirs.get("dc")
         if theirs.get("role") == "consul" and centre != tags["dc"]:
             server = f"{other.name} is a Consul server in the datacenter {centre!r}"
