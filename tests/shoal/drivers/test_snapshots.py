@@ -97,8 +97,8 @@ async def test_snapshots_under_load_equal_a_replay_of_the_log(cluster):
         def snapshot_chunks(self):
             start = self.store.revision
             for chunk in super().snapshot_chunks():
-                yield chunk
                 time.sleep(0.02)
+                yield chunk
             overlaps.append(self.store.revision - start)
 
     class Recorder(Disk):
@@ -110,8 +110,8 @@ async def test_snapshots_under_load_equal_a_replay_of_the_log(cluster):
         for number in range(first, 240, 4):
             key = f"d{number % 3}/{number * 7 % 50}"
             command = kv.Put(key, bytes(9000), ttl=500) if number % 5 else kv.Delete(key)
-            await server.submit(kv.encode_command(command))
-            await server.submit(for_extension(b"1"))
+            commands = kv.encode_command(command), for_extension(b"1")
+            await asyncio.gather(*map(server.submit, commands))
             await asyncio.sleep(0.01)
 
     overlaps, written = [], []
