@@ -87,11 +87,7 @@ def survives(servers, is_over):
         and servers.commit(servers.leader, b"last %d" % each)
         for each in range(2)
     ), "no progress"
-    [leader] = (
-        each
-        for each in servers.servers.values()
-        if servers.acknowledged[-1] in each.application.commands
-    )
+    leader = servers[servers.leader]
     members = [
         each
         for each in servers.servers.values()
