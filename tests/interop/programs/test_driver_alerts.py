@@ -10,7 +10,7 @@ import pytest
 
 import shoal.metrics
 from tests.interop.programs.running import find
-from tests.shoal.drivers.test_raft_driver import alone
+from tests.support.raft_drivers import alone
 
 pytestmark = pytest.mark.interop
 RULES = Path(shoal.metrics.__file__).with_name("alerts.yml")

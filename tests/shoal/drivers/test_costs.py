@@ -10,7 +10,7 @@ from raft.codec import decode
 from raft.messages import Heartbeat, TimeoutNow
 from shoal.drivers.raft_driver.commit_notices import CommitNotices
 from shoal.drivers.raft_driver.workers import Mailbox
-from tests.shoal.drivers.test_raft_driver import Servers, virtual
+from tests.support.raft_drivers import Servers, virtual
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,7 @@ import pytest
 import kvstore as kv
 import shoal.drivers
 from raft.statemachine import MemoryStorage
-from tests.shoal.drivers.test_raft_driver import alone, put, virtual
+from tests.support.raft_drivers import alone, put, virtual
 
 pytestmark = pytest.mark.slow
 

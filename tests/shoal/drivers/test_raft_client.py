@@ -7,7 +7,7 @@ import pytest
 
 from raft.sessions import CommandFailed
 from shoal.drivers import RaftClient
-from tests.shoal.drivers.test_raft_driver import NAMES, Servers, alone, idle, value, virtual
+from tests.support.raft_drivers import NAMES, Servers, alone, idle, value, virtual
 
 pytestmark = pytest.mark.slow
 

@@ -10,7 +10,7 @@ import raft
 from raft.sessions import Register, encode_request
 from raft.statemachine import FailureCode, Settings
 from shoal.drivers import RequestError
-from tests.shoal.drivers.test_raft_driver import NAMES, Servers, Total, failure, value, virtual
+from tests.support.raft_drivers import NAMES, Servers, Total, failure, value, virtual
 
 pytestmark = pytest.mark.slow
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 import pytest
 
 from raft.statemachine import Settings
-from tests.shoal.drivers.test_raft_driver import NAMES, Servers, Total, virtual
+from tests.support.raft_drivers import NAMES, Servers, Total, virtual
 
 pytestmark = pytest.mark.slow
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 import raft
-from tests.shoal.drivers.test_raft_driver import Servers, virtual
+from tests.support.raft_drivers import Servers, virtual
 
 pytestmark = pytest.mark.slow
 READS = {

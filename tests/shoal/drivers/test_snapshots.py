@@ -13,7 +13,7 @@ from raft.statemachine import Applier, Extended, Settings, for_extension
 from raft.wal import StreamingStorage
 from shoal.disk import Directory, LogDirectory
 from shoal.drivers import RequestError
-from tests.shoal.drivers.test_raft_driver import NAMES, Disk, Servers, Total, alone, value, virtual
+from tests.support.raft_drivers import NAMES, Disk, Servers, Total, alone, value, virtual
 
 pytestmark = pytest.mark.slow
 OFTEN = Settings(snapshot_entries=20)

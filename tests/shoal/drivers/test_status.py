@@ -7,7 +7,7 @@ import pytest
 from raft import Config, SnapshotDamaged
 from raft.statemachine import Settings
 from shoal.drivers.raft_driver.log_messages import ServerLog
-from tests.shoal.drivers.test_raft_driver import NAMES, Servers, Total, Versioned, virtual
+from tests.support.raft_drivers import NAMES, Servers, Total, Versioned, virtual
 
 pytestmark = pytest.mark.slow
 

@@ -9,7 +9,8 @@ import pytest
 import kvstore as kv
 from raft.statemachine import FailureCode
 from shoal.drivers import RequestError
-from tests.shoal.drivers.test_raft_driver import (
+from tests.shoal.drivers.test_watch_health import follow
+from tests.support.raft_drivers import (
     Disk,
     Servers,
     Total,
@@ -19,7 +20,6 @@ from tests.shoal.drivers.test_raft_driver import (
     put,
     virtual,
 )
-from tests.shoal.drivers.test_watch_health import follow
 
 pytestmark = pytest.mark.slow
 

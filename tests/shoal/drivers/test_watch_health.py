@@ -9,7 +9,7 @@ import pytest
 import kvstore as kv
 import raft
 from raft.statemachine import FailureCode
-from tests.shoal.drivers.test_raft_driver import Servers, alone, failure, put, virtual
+from tests.support.raft_drivers import Servers, alone, failure, put, virtual
 
 pytestmark = pytest.mark.slow
 
