@@ -6,20 +6,27 @@ import asyncio
 import time
 from collections.abc import Iterator
 from math import inf
-from typing import TYPE_CHECKING, Any, Final
+from typing import Any, Final, Protocol
 
 from attrs import define
 
 from raft import ProgressState
 from raft.sessions.requests import OUTSTANDING_MAX
-from raft.statemachine import FailureCode
+from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine
 from shoal.drivers.raft_driver.reads import Read
-
-if TYPE_CHECKING:
-    from shoal.drivers.raft_driver.runner import Runner
 
 #: A follower is reported from this round on, if it has been behind for two request timeouts.
 _ROUNDS_MAX: Final = 3
+
+
+class _Runner(Protocol):
+    machine: ReplicatedStateMachine
+    applier: Applier[Any]
+    failures: dict[str, int]
+
+    @property
+    def pending(self) -> int: ...
+    def read(self, read: Read) -> Read: ...
 
 
 @define
@@ -46,7 +53,7 @@ class LoadMonitor:
         progress_at: When the application was last seen to have applied an entry.
     """
 
-    def __init__(self, runner: Runner) -> None:
+    def __init__(self, runner: _Runner) -> None:
         self._runner = runner
         self.lag_problem = ""
         self.progress_at = self._refused_at = -inf
