@@ -9,7 +9,7 @@ from attrs import evolve
 import kvstore as kv
 from raft import Configuration
 from raft.sessions import CommandFailed, RemoteClient, encode_reply
-from raft.sessions.lineage import read_lineage
+from raft.sessions.lineage import is_among, read_lineage
 from raft.statemachine import advance_backup
 from raft.statemachine.backups import read_backup, write_backup
 from tests.raft.discovery.interrupted import Servers
@@ -108,6 +108,7 @@ def test_the_last_release_understands_replies_and_backups():
 @pytest.mark.parametrize("value", [1, (1,), (("a", -1),), (("a", True),), (("a" * 65, 1),)])
 def test_a_malformed_lineage_is_unknown(value):
     assert read_lineage(value) == ()
+    assert not is_among(read_lineage(value), [("a", 0)])
 
 
 def two_clusters():
