@@ -7,9 +7,9 @@ sampling. The module does not process join or leave intents, messages or events.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import cache, lru_cache
 from random import Random
 from typing import Any, Final
-from weakref import WeakValueDictionary
 
 from serfevents.members import ALIVE, FAILED, LEAVING, LEFT, Member, Status
 from serfevents.records import Address
@@ -30,21 +30,16 @@ LEAVE: Final = 1
 JOIN: Final = 2
 JOIN_AND_LEAVE: Final = JOIN | LEAVE
 
-_members: Final[WeakValueDictionary[tuple[object, ...], Member]] = WeakValueDictionary()
 
-
-def make_member(
+def _make_member(
     name: str, address: Address, meta: bytes, status: Status, versions: bytes
 ) -> Member:
-    """Return a `Member` with the given fields; `meta` holds the encoded tags.
+    return Member(name, address, decode_tags(meta), status, versions)
 
-    The state machines of one process, as in a simulator, share equal records while they use them.
-    """
-    key = name, address, meta, status, versions
-    member = _members.get(key)
-    if member is None:
-        member = _members[key] = Member(name, address, decode_tags(meta), status, versions)
-    return member
+
+@cache
+def _cached_members(size: int) -> Callable[[str, Address, bytes, Status, bytes], Member]:
+    return lru_cache(maxsize=size)(_make_member)
 
 
 class Entry:
@@ -135,9 +130,19 @@ class Roster:
         """The number of members that are alive or leaving."""
         return len(self._entries) - len(self.failed) - len(self.left)
 
+    def _member(
+        self, name: str, address: Address, meta: bytes, status: Status, versions: bytes
+    ) -> Member:
+        """Return a record that the state machines of one process, as in a simulator, share.
+
+        The cache is sized for the cluster. A larger one would only fill with superseded records.
+        """
+        size = max(256, 2 << self.active_count.bit_length())
+        return _cached_members(size)(name, address, meta, status, versions)
+
     def add(self, name: str, address: Address, meta: bytes, versions: bytes) -> Entry:
         """Add a member that is not in the table yet, with the status alive; return its entry."""
-        member = make_member(name, address, meta, ALIVE, versions)
+        member = self._member(name, address, meta, ALIVE, versions)
         entry = Entry(member, meta, len(self._order))
         self._entries[name] = entry
         if self._active is not None:
@@ -155,7 +160,7 @@ class Roster:
             self._forget_address(member)
             self._index_address(member.name, address)
         entry.meta = meta
-        entry.member = make_member(member.name, address, meta, member.status, versions)
+        entry.member = self._member(member.name, address, meta, member.status, versions)
         return True
 
     def set_status(self, entry: Entry, status: Status) -> None:
@@ -168,7 +173,9 @@ class Roster:
             self.failed[member.name] = None
         elif status is LEFT:
             self.left[member.name] = None
-        entry.member = make_member(member.name, member.address, entry.meta, status, member.versions)
+        entry.member = self._member(
+            member.name, member.address, entry.meta, status, member.versions
+        )
         if self._active is not None:
             if not is_active(entry):
                 self._active.pop(member.name, None)

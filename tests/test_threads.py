@@ -16,7 +16,7 @@ from tests.support.workload import shared_state
 pytestmark = pytest.mark.slow
 
 #: Shared caches of pure functions. Nothing iterates over them, and a lost update costs only time.
-CACHES = {"Form", "Memo", "serfevents.roster._members: WeakValueDictionary"}
+CACHES = {"Form", "Memo"}
 
 
 def run(task, **variables):

@@ -25,7 +25,8 @@ def test_a_superseded_record_is_freed():
     a = machine(tags={"load": "superseded"})
     record = weakref.ref(a.own)
 
-    a.set_tags({"load": "current"}, 1.0)
+    for load in range(256):
+        a.set_tags({"load": str(load)}, 1.0)
 
     assert record() is None
 

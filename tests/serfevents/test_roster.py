@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from serfevents import Status
-from serfevents.roster import Entry, Roster, is_active, make_member
+from serfevents.roster import Entry, Roster, is_active
 from tests.serfevents.vocabulary import ALIVE, FAILED, LEAVING, LEFT, VERSIONS, address, meta
 
 
@@ -91,7 +91,7 @@ def test_random_selection_finds_the_only_matching_member(seed: int) -> None:
 
 
 def test_equal_records_are_one_object() -> None:
-    made = [make_member("a", address("a"), meta(), ALIVE, VERSIONS) for _ in range(2)]
+    made = [Roster().add("a", address("a"), meta(), VERSIONS).member for _ in range(2)]
 
     assert made[0] is made[1]
 
