@@ -86,7 +86,10 @@ class WaitQueue(Generic[_W]):
         self.add(request)
         wait = _RETRIED_FOR * self.timeout
         room = self._rate * min(wait, self.patience / 8)
-        if request.since - first_at >= wait and len(self._retried) <= room:
+        age = request.since - first_at
+        if age < 0.9 * self._patience_max:
+            room += self._rate * wait  # Callers that retry only after giving up get none of this.
+        if age >= wait and len(self._retried) <= room:
             self._retried[request] = self._timely.pop(request)
 
     def put_back(self, request: _W) -> None:

@@ -137,6 +137,19 @@ def test_reads_and_writes_do_not_starve_each_other(flooded, other):
     assert set(callers.codes) == {"ok"}
 
 
+def test_an_early_retry_is_served_beside_callers_that_retry_after_giving_up():
+    cluster = Cluster(apply=0.02)
+    Callers(cluster.all[:1], patience=2, tries=3).offer(100, 25, every=0.001)
+    cluster.run(8)
+    holder = Callers(cluster.all[:1], patience=1.2, tries=1000)
+    holder.loop(cluster.now + 15, pause=0.5)
+
+    cluster.run(18)
+
+    assert len(holder.calls) >= 5
+    assert max(end - start for start, end, _ in holder.calls) < 2.6
+
+
 @pytest.mark.parametrize(("factor", "options"), [(10, {}), (1.5, {"patience": 2})])
 def test_a_caller_that_retries_is_served_beside_a_flood(factor, options):
     cluster = Cluster(apply=0.01)
