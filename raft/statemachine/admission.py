@@ -148,6 +148,8 @@ class Admission:
         self.queue.on_loss(request, now)
         if not request.entry:
             self._remember(request)
+        elif self.queue.patience != inf:  # During a stall, no result would close the window.
+            self.count_max = min(self.count_max, self.count)
 
     def _remember(self, request: Request) -> None:
         self._refusals[crc32(request.payload)] = min(request.first_at, request.since)

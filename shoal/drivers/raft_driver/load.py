@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from math import inf
 from typing import Any, Final, Protocol
 
-from attrs import define
+from attrs import define, evolve
 
 from raft import ProgressState
 from raft.sessions.requests import OUTSTANDING_MAX
@@ -42,7 +42,7 @@ class _CatchUp:
     rounds: int = 1
     snapshots: int = 0
     is_slow: bool = False
-    has_snapshot: bool = False
+    snapshot_from: int = -1  # the match index during the last snapshot
 
 
 class LoadMonitor:
@@ -89,7 +89,7 @@ class LoadMonitor:
             yield "this server is overloaded"
         for peer, state in self._followers.items():
             if state.rounds >= _ROUNDS_MAX and time.monotonic() - state.since > 2 * timeout:
-                what = "keeps needing snapshots" if state.snapshots > 1 else "does not catch up"
+                what = "keeps needing snapshots" if state.snapshots > 2 else "does not catch up"
                 yield f"{peer!r} {what}: check its link, disk and application"
 
     def _find_lag_problem(self) -> str:
@@ -127,9 +127,11 @@ class LoadMonitor:
             if state is None or (peer.match >= state.goal and not state.is_slow):
                 state = _CatchUp(now, status.commit_index)
             elif peer.match >= state.goal:
-                snapshots = state.snapshots + state.has_snapshot
-                state = _CatchUp(state.since, status.commit_index, state.rounds + 1, snapshots)
+                state = evolve(
+                    state, goal=status.commit_index, rounds=state.rounds + 1, is_slow=False
+                )
             else:
                 state.is_slow = True
-            state.has_snapshot |= peer.state is ProgressState.SNAPSHOT
+            if peer.state is ProgressState.SNAPSHOT and peer.match != state.snapshot_from:
+                state.snapshots, state.snapshot_from = state.snapshots + 1, peer.match
             self._followers[peer.id] = state

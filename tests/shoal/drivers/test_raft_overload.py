@@ -116,7 +116,7 @@ async def test_the_leader_reports_a_follower_that_stays_behind(cluster, kept, pr
     async with Servers(**options) as servers:
         leader, slow, _ = await servers.form()
         servers.disks[slow].delay = 3
-        await count(await offer(lambda: servers[leader].submit(b"0".ljust(200)), 10, 40))
+        await count(await offer(lambda: servers[leader].submit(b"0".ljust(4000)), 10, 40))
 
         assert f"{slow!r} {problem}" in servers[leader].status().problems[0]
         servers.disks[slow].delay = 0
@@ -185,3 +185,18 @@ async def test_the_limits_on_pending_reads_hold(cluster, options):
 
         assert await failure(server.read(value)) == (FailureCode.BUSY, False)
         assert await first == 0
+
+
+@virtual
+async def test_a_read_fails_if_an_earlier_entry_halts_the_server(cluster):
+    async with Servers(Slow) as servers:
+        server = servers[(await servers.form())[0]]
+        blocker = asyncio.create_task(server.read(lambda _: time.sleep(1), stale=True))
+        await asyncio.sleep(0.1)
+        server._runner.machine.raft.propose(b"\xff", time.monotonic())  # from a later release
+        await asyncio.sleep(0.3)
+        calls = []
+
+        assert await failure(server.read(calls.append)) == (FailureCode.HALTED, False)
+        assert calls == []
+        await blocker
