@@ -41,7 +41,8 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
     front = web.Application(middlewares=[report_failures])
     front.add_routes([*store_routes(server), *lock_routes(store)])
     front.add_routes(operator_routes(server, gossip.leave))
-    site = web.AppRunner(front, access_log=None, shutdown_timeout=1)
+    # Without the cancellation, an overloaded server would work for clients that have left.
+    site = web.AppRunner(front, access_log=None, shutdown_timeout=1, handler_cancellation=True)
     async with AsyncExitStack() as stack:  # The server stops first, while its peers can hear it.
         await stack.enter_async_context(transport)
         await gossip.start(server, (host, port), options.seeds, (secrets / "gossip").read_bytes())

@@ -105,7 +105,8 @@ async def offer(folder: Path, fault: Phase, urls: Sequence[str], rng: Random) ->
         began = time.monotonic() - origin
         for url in servers:
             with suppress(aiohttp.ClientError, OSError):
-                async with asyncio.timeout(PATIENCE), http.post(f"{url}/keys/{KEY}") as response:
+                post = http.post(f"{url}/keys/{KEY}", data=str(began))
+                async with asyncio.timeout(PATIENCE), post as response:
                     await response.read()
                     if response.status == 200:
                         return began, time.monotonic() - origin
