@@ -79,7 +79,8 @@ class RaftClient:
         if self._is_closed:
             raise CommandFailed("the client is closed", "cancelled", indeterminate=False)
         request = self._client.submit(command, loop.time())
-        self._pending[request] = future = loop.create_future()
+        future: asyncio.Future[CommandFinished] = loop.create_future()
+        self._pending[request] = future
         self._pump()
         try:
             outcome = (await future).outcome

@@ -165,3 +165,14 @@ def alone(application=None, storage=None, **options):
 
 def put(key):
     return kv.encode_command(kv.Put(key, b""))
+
+
+async def run(server, body=idle):
+    async with server:
+        await body()
+
+
+async def follow(server, kinds, **options):
+    async with server.watch(kv.WatchSpec(key="k", **options)) as batches:
+        async for batch in batches:
+            kinds.append(batch.kind)

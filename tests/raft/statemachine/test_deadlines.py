@@ -4,7 +4,7 @@ import pytest
 
 from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed, Settings
 from raft.testing import Cluster
-from tests.raft.statemachine.test_calls import Old
+from tests.raft.statemachine.support import Ledger
 
 
 class Reminder:
@@ -13,7 +13,7 @@ class Reminder:
     def __init__(self, birth):
         options = {"rng": birth.rng, "now": birth.now, "stored": birth.stored}
         settings = Settings(request_timeout=0.2)
-        self.server = InlineStateMachine(Old(), birth.name, settings=settings, **options)
+        self.server = InlineStateMachine(Ledger(), birth.name, settings=settings, **options)
         self.due = None
 
     def __getattr__(self, name):

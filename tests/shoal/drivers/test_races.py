@@ -9,9 +9,7 @@ import pytest
 import kvstore as kv
 from raft.discovery import DiscoveryProblem
 from raft.statemachine import FailureCode
-from tests.shoal.drivers.test_stopping import run
-from tests.shoal.drivers.test_watch_health import follow
-from tests.support.raft_drivers import Disk, Servers, alone, failure, put, virtual
+from tests.support.raft_drivers import Disk, Servers, alone, failure, follow, put, run, virtual
 
 pytestmark = pytest.mark.slow
 STOPPED = (FailureCode.STOPPED, False)

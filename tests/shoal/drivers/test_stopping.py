@@ -9,15 +9,15 @@ import pytest
 import kvstore as kv
 from raft.statemachine import FailureCode
 from shoal.drivers import RequestError
-from tests.shoal.drivers.test_watch_health import follow
 from tests.support.raft_drivers import (
     Disk,
     Servers,
     Total,
     alone,
     failure,
-    idle,
+    follow,
     put,
+    run,
     virtual,
 )
 
@@ -32,11 +32,6 @@ class SlowDisk(Disk):
     def close(self):
         time.sleep(1)
         super().close()
-
-
-async def run(server, body=idle):
-    async with server:
-        await body()
 
 
 @virtual

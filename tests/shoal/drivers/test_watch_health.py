@@ -9,15 +9,9 @@ import pytest
 import kvstore as kv
 import raft
 from raft.statemachine import FailureCode
-from tests.support.raft_drivers import Servers, alone, failure, put, virtual
+from tests.support.raft_drivers import Servers, alone, failure, follow, put, virtual
 
 pytestmark = pytest.mark.slow
-
-
-async def follow(server, kinds, **options):
-    async with server.watch(kv.WatchSpec(key="k", **options)) as batches:
-        async for batch in batches:
-            kinds.append(batch.kind)
 
 
 @pytest.mark.parametrize("role", ["leader", "follower", "learner"])
