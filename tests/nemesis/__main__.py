@@ -8,7 +8,7 @@ import time
 from random import Random
 
 from tests.nemesis.cluster import KINDS
-from tests.nemesis.faults import FAULTS, PLANTED
+from tests.nemesis.faults import FAULTS, PLANTED, SERVICE_FAULTS
 from tests.nemesis.hosts import missing
 from tests.nemesis.judge import judge
 from tests.nemesis.load import PHASES
@@ -20,13 +20,14 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.nemesis", description=__doc__)
     add = parser.add_argument
     add("--kind", choices=KINDS, default="node", help="of cluster (default: %(default)s)")
-    names = f"{', '.join(FAULTS)}; for the service, {', '.join(PHASES)}"
+    of_service = [*SERVICE_FAULTS, *PHASES]
+    names = f"{', '.join(FAULTS)}; for the service, {', '.join(of_service)}"
     add("--faults", help=f"or {', '.join(PLANTED)} (default: {names})")
     add("--minutes", type=float, default=10.0, help="how long (default: %(default)s)")
     add("--lasting", type=float, default=LASTING, help="seconds of a fault (default: %(default)s)")
     add("--seed", type=int, default=1, help="of the first round (default: %(default)s)")
     options = parser.parse_args()
-    known = [*FAULTS, *(PHASES if options.kind == "service" else ())]
+    known = [*FAULTS, *(of_service if options.kind == "service" else ())]
     faults = options.faults.split(",") if options.faults else known
     if unknown := set(faults) - set(known) - PLANTED.keys():
         parser.error(f"unknown: {', '.join(sorted(unknown))}; there are {', '.join(known)}")

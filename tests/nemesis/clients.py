@@ -7,10 +7,12 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from itertools import count
+from pathlib import Path
 from random import Random
 from typing import Any
 
 from tests.nemesis.history import REGISTERS, Notes
+from tests.nemesis.reads import lagging
 from tests.nemesis.stores import Nothing, Store, Unsure, WatchLost
 
 #: Each client adds keys of its own here.
@@ -26,6 +28,9 @@ PAUSE = 0.15
 
 #: The number of writes that a client starts together.
 BURST = 5
+
+#: The number of clients that write a register and read it back while a server lags.
+READERS = 2
 
 
 class Clients:
@@ -46,11 +51,13 @@ class Clients:
         self._rng = rng
         self._values = count(1)
 
-    async def run(self) -> None:
+    async def run(self, folder: Path) -> None:
         """Run all workloads until the store stops."""
         async with asyncio.TaskGroup() as group:
             for work in (self._use_registers, self._add, self._burst, self._lock, self._watch):
                 group.create_task(work())
+            for _ in range(READERS):
+                group.create_task(self._read_during_lag(folder))
             if fence := getattr(self._store, "fence", None):
                 group.create_task(self._fence(fence))
 
@@ -95,6 +102,15 @@ class Clients:
                         old, revision = seen
                         await self._write("compare", key, value, revision, old=old)
             await self._pause()
+
+    async def _read_during_lag(self, folder: Path) -> None:
+        while True:
+            while lagging(folder):
+                key = self._rng.choice(REGISTERS)
+                await self._write("write", key, f"{self._name}-{next(self._values)}")
+                await self._read(key)
+                await asyncio.sleep(self._rng.uniform(0, 2 * PAUSE))
+            await asyncio.sleep(0.5)
 
     async def _add(self) -> None:
         for number in count(1):

@@ -12,6 +12,7 @@ from typing import TypeAlias
 
 from tests.nemesis.cluster import Cluster
 from tests.nemesis.disk import FULL, NO_SYNCS, SLOW, SLOW_SYNC
+from tests.nemesis.reads import DELAY, JOINS, LAGS
 
 Fault: TypeAlias = Callable[[Cluster, Random], AbstractContextManager[str]]
 """Returns what was done."""
@@ -159,6 +160,24 @@ def no_fsync(cluster: Cluster, rng: Random) -> Iterator[str]:
         yield f"no syncs, then a {done}"
 
 
+@contextmanager
+def lag(cluster: Cluster, rng: Random) -> Iterator[str]:
+    """A follower of the service receives its messages late, while its clients' reads overlap."""
+    follower = rng.choice([name for name in cluster.servers if name != cluster.leader()])
+    (mark := cluster.folder / f"{follower}{LAGS}").touch()
+    yield f"{follower} receives its messages {DELAY} s late"
+    mark.unlink()
+
+
+@contextmanager
+def joined_read(cluster: Cluster, rng: Random) -> Iterator[str]:
+    """Plant a mistake in the service: a read joins a quorum check that began before it."""
+    (mark := cluster.folder / JOINS).touch()
+    with lag(cluster, rng) as done:
+        yield f"reads join earlier checks, and {done}"
+    mark.unlink()
+
+
 FAULTS: dict[str, Fault] = {
     fault.__name__: fault
     for fault in (
@@ -178,5 +197,7 @@ FAULTS: dict[str, Fault] = {
         rolling,
     )
 }
+#: Faults that only the service supports.
+SERVICE_FAULTS: dict[str, Fault] = {"lag": lag}
 #: Faults that no correct store survives, which show that the checks can fail.
-PLANTED: dict[str, Fault] = {"no_fsync": no_fsync}
+PLANTED: dict[str, Fault] = {"no_fsync": no_fsync, "joined_read": joined_read}

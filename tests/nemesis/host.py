@@ -15,7 +15,7 @@ from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
 from random import Random
 
-from tests.nemesis import disk, load
+from tests.nemesis import disk, load, reads
 from tests.nemesis.history import Notes
 from tests.nemesis.stores import Store
 
@@ -42,6 +42,7 @@ def main() -> None:
         sys.exit(run(command))
     if options.kind == "example":
         load.limit_capacity(options.folder)
+        reads.install(options.folder, options.name)
         sys.argv[1:] = command
         runpy.run_module("examples.service.server", run_name="__main__")
         return
@@ -56,7 +57,7 @@ async def live(options: argparse.Namespace) -> None:
     notes = Notes(options.folder / f"{life}.notes", life)
     async with OPENED[options.kind](options) as store:
         clients = Clients(store, life, notes, Random(f"{options.seed} {options.name}"))
-        task = asyncio.create_task(clients.run())
+        task = asyncio.create_task(clients.run(options.folder))
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
         try:
             await task

@@ -17,7 +17,7 @@ from attrs import frozen
 
 from tests.nemesis.clients import ADDED
 from tests.nemesis.cluster import KINDS, Cluster
-from tests.nemesis.faults import FAULTS, PLANTED
+from tests.nemesis.faults import FAULTS, PLANTED, SERVICE_FAULTS
 from tests.nemesis.history import History, read_notes
 from tests.nemesis.judge import gather
 from tests.nemesis.load import PHASES, Outcome
@@ -90,7 +90,7 @@ def suffer(cluster: Cluster, name: str, rng: Random, lasting: float) -> Row:
     if load := offer_load(cluster, name, rng) if name in PHASES else None:
         done = str(load)
     else:
-        with (FAULTS | PLANTED)[name](cluster, rng) as done:
+        with (FAULTS | SERVICE_FAULTS | PLANTED)[name](cluster, rng) as done:
             time.sleep(lasting)
     end = time.monotonic()
     first = wait_for_write(cluster, end)

@@ -22,6 +22,7 @@ import kvstore as kv
 from examples.service.client import Client
 from raft.sessions import CommandFailed
 from tests.nemesis.history import Change
+from tests.nemesis.reads import lagging
 from tests.nemesis.stores import Held, Nothing, Unsure, WatchLost
 
 TIMEOUT = aiohttp.ClientTimeout(total=3)
@@ -46,6 +47,7 @@ class ServiceStore:
         urls = dict(each.split("=") for each in servers.split(","))
         self._client = Client(folder / "secrets", urls)
         self._http, self.aclose = self._client.http, self._client.aclose
+        self._folder, self._by_name = folder, urls
         self._urls = cycle(urls.values())
         self._url = next(self._urls)
 
@@ -57,6 +59,8 @@ class ServiceStore:
 
     async def _front(self, method: str, key: str, body: bytes = b"") -> tuple[str, int] | None:
         url, failure = self._url, Unsure
+        if method == "GET":  # Stale reads are most likely at a server that lags.
+            url = self._by_name.get(lagging(self._folder), url)
         with suppress(aiohttp.ClientError, OSError):
             call = self._http.request(method, f"{url}/keys/{key}", data=body, timeout=TIMEOUT)
             async with call as response:

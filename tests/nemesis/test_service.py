@@ -14,7 +14,7 @@ from tests.nemesis.run import Row, run, too_slow
 def test_the_service_stays_linearizable_and_soon_takes_writes_again() -> None:
     if reason := missing():
         pytest.skip(reason)
-    faults = ["halves", "power", "full", "pause", "disk", "rolling"]
+    faults = ["lag", "halves", "power", "full", "pause", "disk", "rolling"]
     rows, history = run(faults, 1, kind="service", lasting=4, tag="shoal-service")
 
     assert judge(history) == []
@@ -41,6 +41,16 @@ def test_a_token_that_does_not_increase_is_found(tokens: tuple[int, ...], count:
     ]
 
     assert len(judge(gather(notes, ()))) == count
+
+
+@pytest.mark.interop
+def test_a_read_that_joins_an_earlier_check_is_found() -> None:
+    if reason := missing():
+        pytest.skip(reason)
+    _, history = run(["joined_read"], 1, kind="service", lasting=8, tag="shoal-joined")
+
+    (violation,) = judge(history)
+    assert violation.startswith("registers: The history is not linearizable")
 
 
 def test_a_long_pause_in_writes_is_found() -> None:
