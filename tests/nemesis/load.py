@@ -22,7 +22,7 @@ from tests.nemesis.disk import STALLED
 
 KEY = "open-loop-load"
 #: Calls per second that a server can apply. Few, because each timeout costs a TLS handshake.
-CAPACITY = 10
+CAPACITY = 20
 #: The servers sleep only while this file exists, so that a later restart replays the log quickly.
 LOADED = "loaded"
 #: A caller waits this many seconds for each of this many attempts.
