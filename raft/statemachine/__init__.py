@@ -60,8 +60,8 @@ from typing import TYPE_CHECKING
 
 from raft.outputs import DigestMismatch, Halted, VersionActivated
 from raft.statemachine.control import Control
-from raft.statemachine.initial import advance_backup
 from raft.statemachine.draining import LoadableStorage
+from raft.statemachine.initial import advance_backup
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,

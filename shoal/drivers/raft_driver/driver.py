@@ -325,6 +325,7 @@ class RaftDriver(Generic[ApplicationT]):
                 good_at = now
             self._log.problems(unreported_problems(runner))
             runner.reads.expire()
+            runner.history.update()
             if self._caught_up_at != runner.restores and (probe is None or probe.done()):
                 probe = self._probe(runner)
             await asyncio.sleep(config.heartbeat_interval if reason else config.election_timeout)

@@ -39,6 +39,7 @@ from shoal.drivers.raft_driver.calls import Call
 from shoal.drivers.raft_driver.checks import check_not_coroutine
 from shoal.drivers.raft_driver.commit_notices import CommitNotices
 from shoal.drivers.raft_driver.errors import RequestError, refusal
+from shoal.drivers.raft_driver.history import HistoryMonitor
 from shoal.drivers.raft_driver.load import LoadMonitor
 from shoal.drivers.raft_driver.reads import Read, Reads
 from shoal.drivers.raft_driver.snapshots import Snapshotter
@@ -69,6 +70,7 @@ class Runner:
     machine: ReplicatedStateMachine
     applier: Applier[Any]
     reads: Reads
+    history: HistoryMonitor
     discovery: Discovery | None = None
 
     def __init__(
@@ -111,6 +113,7 @@ class Runner:
     ) -> None:
         self.machine, self.applier, self.discovery = machine, applier, discovery
         self.reads = Reads(machine, applier, self.worker, self._fail_read)
+        self.history = HistoryMonitor(applier.application, self.worker)
         self._discovery_due = inf if discovery is None else -inf
         own, members = machine.raft.id, machine.raft.configuration
         self.is_removed = own in members.removed and own not in members.members

@@ -111,6 +111,7 @@ def unreported_problems(runner: Runner) -> Iterator[str]:
     yield from own_problems(runner)
     yield from _cluster_problems(runner)
     yield from runner.load.problems()
+    yield from runner.history.problems()
     machine, name = runner.machine, runner.applier.name
     raft, control = machine.raft, machine.control
     limit = _PROBLEM_AFTER * raft.config.election_timeout

@@ -4,10 +4,11 @@ import asyncio
 
 import pytest
 
+import kvstore as kv
 from raft import Config, SnapshotDamaged
-from raft.statemachine import Settings
+from raft.statemachine import Extended, Settings
 from shoal.drivers.raft_driver.log_messages import ServerLog
-from tests.support.raft_drivers import NAMES, Servers, Total, Versioned, virtual
+from tests.support.raft_drivers import NAMES, Servers, Total, Versioned, alone, virtual
 
 pytestmark = pytest.mark.slow
 
@@ -75,3 +76,20 @@ def test_a_damaged_snapshot_is_logged(caplog):
     ServerLog("a").event(SnapshotDamaged(7), 0.0)
 
     assert caplog.messages == ["a: the snapshot at index 7 is damaged: check the disk"]
+
+
+@virtual
+async def test_a_large_history_is_a_problem_until_it_has_a_limit(cluster, monkeypatch):
+    monkeypatch.setattr("shoal.drivers.raft_driver.history._SIZE_MAX", 10_000)
+    steps = [
+        (kv.Put("a", b"small"), 0),
+        (kv.Put("a", bytes(20_000)), 1),
+        (kv.Configure(kv.Config(feature_level=4, history_bytes=1 << 20)), 0),
+    ]
+    for application in kv.Replica(), Extended(kv.Replica(), Digested()):
+        async with alone(application) as server:
+            for command, problems in steps:
+                await server.submit(kv.encode_command(command))
+                await asyncio.sleep(3)
+
+                assert str(server.status().problems).count("`history_bytes`") == problems
