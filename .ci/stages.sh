@@ -69,6 +69,12 @@ stage_packages_coverage() {
     -n 2 -m 'not simulation and not real_time' "${packages[@]}"
 }
 
+stage_glue_coverage() {
+  covered glue 100 "$(paste -sd, .ci/glue.txt)" -n 2 -m 'not interop and not simulation' \
+    tests/shoal/{drivers,metrics,net,storage} tests/shoal/test_{errors,platforms,platform_calls}.py \
+    tests/shoal/engine/test_fork.py tests/shoal/serf/test_{agent,routing,glue,errors,pool,delivery}.py
+}
+
 stage_runtime_coverage() {
   debian "${all_peers[@]}"
   need_consul
