@@ -516,15 +516,17 @@ class RaftDriver(Generic[ApplicationT]):
         Discovery adds a server again while its announcement is among the live ones.
 
         Args:
-            name: The member's name or ID.
+            name: The member's name or ID. Repeating a removal that this driver has seen succeeds.
 
         Raises:
-            ValueError: No member has this name, or two have it.
+            ValueError: The name is unknown, or two members have it.
         """
         runner = self._open()
         await self.read(id)  # This server's configuration may be out of date.
-        members = runner.machine.raft.configuration.members
+        configuration = runner.machine.raft.configuration
+        members, former = configuration.members, (*configuration.removed, *runner.former_members)
         found = [each for each in members if name in (each, runner.name_of(each))]
+        found = found or [each for each in former if name in (each, runner.name_of(each))][-1:]
         if len(found) != 1:
             raise ValueError(f"{name!r} must name exactly one of the members {list(members)}")
         await runner.request(self._loop.create_future(), runner.machine.remove_server, found[0])

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -22,6 +23,7 @@ from raft import (
 )
 from raft.codec import encode
 from raft.discovery import Announce, Discovery, DiscoveryProblem, server_name
+from raft.membership.changes import MEMBERS_MAX
 from raft.statemachine import (
     Applier,
     Apply,
@@ -64,6 +66,8 @@ class Runner:
         restores: The number of snapshots that the application was asked to restore.
         after_task: Called on the application thread after each task that changes the state.
         is_removed: Whether this server was a member, and no longer is.
+        former_members: The IDs whose removal this run has seen. Under discovery, the configuration
+            does not record them.
         failure: The exception that stopped the server.
     """
 
@@ -90,6 +94,7 @@ class Runner:
         writer = Worker(f"shoal-{name}-snapshot", self.mailbox, self._on_worker_error)
         self.snapshots = Snapshotter(self, writer, self._on_finished, on_event)
         self.is_running = self.is_stopped = self.is_removed = False
+        self.former_members: deque[str] = deque(maxlen=MEMBERS_MAX)
         self.restores = 0
         self.failures = dict.fromkeys(map(str, _COMMON_CODES), 0)
         self.syncs = Distribution()
@@ -352,6 +357,9 @@ class Runner:
     def _track_removal(self, event: object) -> None:
         own, members = self.machine.raft.id, self.machine.raft.configuration
         if type(event) is ConfigurationChanged:
+            self.former_members += sorted(
+                {*event.previous.members} - {*event.configuration.members}
+            )
             was_member = self.is_removed or own in event.previous.members
             self.is_removed = was_member and own not in event.configuration.members
         elif type(event) is ElectionFailed and shows_removal(event, members):
