@@ -57,6 +57,30 @@ def test_a_salvaged_log_starts_a_cluster_with_discovery(tmp_path, every, is_stre
 
 
 @pytest.mark.slow
+def test_the_log_replaces_a_damaged_snapshot_file(tmp_path):
+    manual = {}
+    exec(re.search(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)[1], manual)
+    log, snapshots = tmp_path / "log", tmp_path / "snapshots"
+
+    async def main():
+        async with server(tmp_path, is_streaming=True) as driver:
+            await driver.ready()
+            await driver.submit(kv.encode_command(kv.Put("key", b"v")))
+        (file,) = snapshots.glob("*.chunks")
+        file.write_bytes(bytes(file.stat().st_size))
+        with pytest.raises(WalDamaged, match=r"\.chunks"):
+            await manual["salvage_backup"](kv.Replica(), log, snapshots)
+        for reference in log.glob("*.snapshot"):
+            reference.unlink()
+        backup = await manual["salvage_backup"](kv.Replica(), log, snapshots)
+        async with server(tmp_path / "new", is_streaming=True, backup=lambda: backup) as driver:
+            await driver.ready()
+            assert await driver.read(lambda replica: replica.store.get("key"))
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
+@pytest.mark.slow
 def test_the_first_stale_read_after_a_restart_sees_the_stored_state(tmp_path):
     async def main():
         async with server(tmp_path, is_streaming=False) as driver:
