@@ -123,14 +123,14 @@ class Admission:
         # The first batch may be large, and so says little about the application's fixed cost.
         self._commit_latency, self._apply_latency = _Latency(inf), _Latency(timeout / 100)
         self._delay = 0.0
-        self._refusals: OrderedDict[int, float] = OrderedDict()  # `first_at` by checksum
+        self.refusals: OrderedDict[int, float] = OrderedDict()  # `first_at` by checksum
 
     def is_open(self) -> bool:
         """Return whether a new command may bypass the queue."""
         return self.count < self.count_max and self.size < self.size_max and not self.queue.length
 
     def enqueue(self, request: Request, now: float) -> None:
-        queue, refusals = self.queue, self._refusals
+        queue, refusals = self.queue, self.refusals
         if refusals and not (queue.length or queue.is_overloaded):
             refusals.clear()
         if refusals:
@@ -152,9 +152,9 @@ class Admission:
             self.count_max = min(self.count_max, self.count)
 
     def _remember(self, request: Request) -> None:
-        self._refusals[crc32(request.payload)] = min(request.first_at, request.since)
-        if len(self._refusals) > _REFUSALS_MAX:
-            self._refusals.popitem(last=False)
+        self.refusals[crc32(request.payload)] = min(request.first_at, request.since)
+        if len(self.refusals) > _REFUSALS_MAX:
+            self.refusals.popitem(last=False)
 
     def send(self, now: float) -> None:
         """Admit queued commands while the window has room."""
@@ -243,7 +243,8 @@ class Admission:
         to_commit = delay - to_apply + _RESOLUTION
         self._delay = now - last.since
 
-        target = self._apply_latency.target(to_apply, queue, in_flight <= _COUNT_MIN)
+        is_alone = in_flight <= _COUNT_MIN and not (self._commits or queue.is_overloaded)
+        target = self._apply_latency.target(to_apply, queue, is_alone)
         # A longer backlog pays only if each batch has a large fixed cost.
         target = min(target, max(queue.timeout / 10, 8 * (to_commit + self._apply_latency.base)))
         affordable = min(0.75 * queue.patience, 0.6 * queue.timeout)

@@ -78,7 +78,10 @@ class Commands:
         command = self.pending[number] = Request(self, number, payload, context, now, timeout)
         admission = self._admission
         if self.is_corked and not admission.queue.is_overloaded:
-            admission.queue.add(command)
+            if admission.refusals:  # The command may be a retry.
+                admission.enqueue(command, now)
+            else:
+                admission.queue.add(command)
         elif (  # `is_open`, without the call
             admission.queue.length
             or admission.count >= admission.count_max

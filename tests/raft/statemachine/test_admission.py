@@ -106,14 +106,18 @@ def test_the_excess_of_a_burst_is_refused(method):
     assert callers.codes["busy"] > 250
 
 
-def test_the_retry_of_a_cancelled_command_does_not_start_at_the_back():
+@pytest.mark.parametrize("in_run", [False, True])
+def test_the_retry_of_a_cancelled_command_does_not_start_at_the_back(in_run):
     cluster, leader = busy(count=900)
     cluster.run(3)
     request, _ = start(leader, "submit")
     cluster.run(1)
     leader.call("cancel", request)
 
+    if in_run:
+        leader.machine._cork()
     _, outcomes = start(leader, "submit")
+    leader.call("_uncork")
     cluster.run(2.5)
 
     assert list(map(type, outcomes)) == [RequestCompleted]
@@ -126,7 +130,7 @@ def test_the_record_of_refusals_is_bounded(monkeypatch):
     for number in range(5):
         leader.call("cancel", start(leader, "submit", b"%d" % number)[0])
 
-    assert len(leader.machine._admission._refusals) == 3
+    assert len(leader.machine._admission.refusals) == 3
 
 
 def test_the_delays_are_measured():
@@ -138,3 +142,13 @@ def test_the_delays_are_measured():
         cluster.run(1.5)
         delays = leader.machine.apply_delay(), leader.machine.command_delay()
         assert delays == pytest.approx(expected, abs=0.15)
+
+
+def test_a_command_waits_while_its_session_is_full():
+    cluster = Cluster()
+    callers = Callers(cluster.all[:1])
+
+    callers.offer(300, 2, every=1)
+    cluster.run(3)
+
+    assert callers.codes == {"ok": 600}
