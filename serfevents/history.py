@@ -50,13 +50,14 @@ class History:
         self._is_new = True  # until the first exchange with a cluster
         self._is_first_join = False
 
-    def join_begun(self) -> None:
+    def join_begun(self, *, retry: bool) -> None:
         now, is_first = self._core.now, self._joined_at == -inf
         self._is_first_join = self._is_new or (is_first and now < self._since + _STARTUP)
-        if len(self._roster) > 1 or not self._is_new:
+        is_alone = self._is_new and len(self._roster) <= 1
+        if is_first or not (retry or is_alone):  # A retry counts from the first attempt.
             self._joined_at = now
-        elif is_first:  # A retry counts from the first attempt.
-            self._joined_at = self._since = now
+            if is_alone:
+                self._since = now
         self._record_members()
 
     def join_ended(self) -> None:

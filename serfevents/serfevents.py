@@ -535,7 +535,9 @@ class SerfEvents:
         if self._core.broadcast_finished(number) and is_running:
             self._departure.broadcast_finished(number)
 
-    def join_begun(self, now: float, *, ignore_old: bool | None = None) -> None:
+    def join_begun(
+        self, now: float, *, ignore_old: bool | None = None, retry: bool = False
+    ) -> None:
         """Report that memberlist's `join` was called.
 
         Args:
@@ -543,6 +545,8 @@ class SerfEvents:
             ignore_old: Whether to skip the earlier user events of a cluster that is new to this
                 member. A join within its own cluster skips nothing. The option applies until the
                 next `join_begun`. Omitting it means False, and issues a `DeprecationWarning`.
+            retry: Whether this join repeats the previous one. The events since the first attempt
+                are then not old.
         """
         if ignore_old is None:
             warn(
@@ -552,7 +556,7 @@ class SerfEvents:
                 stacklevel=2,
             )
         if self._enter(now):
-            self._history.join_begun()
+            self._history.join_begun(retry=retry)
             self._events.set_replay(replay=not ignore_old)
             self._joins += 1
 

@@ -162,6 +162,7 @@ class SerfAgent(Routing):
             events = events.changed(snapshot=True)
         self._name = name
         self._hears = hears
+        self._tried_seeds: list[Address | str] = []  # of the last join that was not a retry
         self.events = SerfEvents(
             name,
             address,
@@ -367,7 +368,10 @@ class SerfAgent(Routing):
         with combined_errors():
             number = self.membership.join(seeds, self._now, remember=remember)
         self._joins[number] = None
-        self.events.join_begun(self._now, ignore_old=not replay)
+        retry = any(seed in self._tried_seeds for seed in seeds)
+        if not retry:
+            self._tried_seeds = list(seeds)
+        self.events.join_begun(self._now, ignore_old=not replay, retry=retry)
         self._route()
         return number
 

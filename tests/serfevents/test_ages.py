@@ -185,3 +185,14 @@ def test_the_sender_learns_once_that_its_event_was_too_old(members, fired, is_lo
 
     reports = [(it.reason, "'hello'" in it.detail) for it in only(drain(a), PayloadRejected)]
     assert reports == [("own-event-too-old", True)] * is_lost
+
+
+@pytest.mark.parametrize(("retry", "expected"), [(True, [2]), (False, [])])
+def test_a_retry_counts_from_the_first_attempt_although_that_found_a_peer(retry, expected):
+    a = machine()
+    exchange(a, "b", {}, 5.0, join=True)
+
+    a.join_begun(30.0, ignore_old=True, retry=retry)
+    exchange(a, "yz", {1: 2.0, 2: 10.0}, 30.0)
+
+    assert received(a) == expected

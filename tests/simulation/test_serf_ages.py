@@ -82,3 +82,21 @@ def test_workers_that_exchange_events_before_they_find_the_cluster_skip_its_hist
 
     assert [received(cluster, name) for name in workers] == [1] * 3
     assert received(cluster, "n2") == 11
+
+
+@pytest.mark.parametrize(("first_seeds", "expected"), [(("w1", "n1"), 3), (("w1",), 0)])
+def test_a_join_counts_from_the_first_attempt_at_its_seed(seed, first_seeds, expected):
+    cluster = start(seed, 2)
+    fire(cluster, "n1", 2)
+    cluster.run(10.0)
+    cluster.partition([cluster.add("w0"), cluster.add("w1")])
+    cluster.join("w0", *first_seeds)
+    cluster.run(1.0)
+    fire(cluster, "n1", 3)
+    cluster.run(15.0)
+
+    cluster.heal()
+    cluster.join("w0", "n1")
+    cluster.run(5.0)
+
+    assert received(cluster, "w0") == expected
