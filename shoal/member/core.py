@@ -118,6 +118,7 @@ class MemberCore(Running):
         check_limits(limits)
         self._limits = limits_config(self._gossip, limits, remembers=directory is not None)
         self._log = MemberLogger(name, LOGGER)
+        self._initial_event_time = ""
         self._discovery = Discovery(self, seeds, advertised, self._log)
         # The reason why calls fail; None while the member runs.
         self._ended: NotRunning | None = NotRunning(
@@ -279,6 +280,7 @@ class MemberCore(Running):
             if self._is_start_aborted:
                 raise NotRunning("the member was closed while it was starting")  # noqa: TRY301
             self._ended = None
+            self._initial_event_time = self._event_time()
             self._resume_state()
             self._handle_outputs()
             await self._discovery.start(self._keyring)
@@ -286,6 +288,9 @@ class MemberCore(Running):
         except BaseException:
             await self.close()
             raise
+
+    def _event_time(self) -> str:
+        return self.machine.events.statistics()["event_time"]
 
     def _resume_state(self) -> None:
         """Publish the state that this object had when it last stopped."""
@@ -444,7 +449,8 @@ class MemberCore(Running):
     async def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
         """Broadcast a user event to all members, including this member.
 
-        If the gossip broadcast queue is full, wait until the queue has room for the event.
+        Wait for room in the gossip queue. A new member also waits for slow seeds to supply the
+        cluster's Lamport time, for up to three seconds after `start`.
 
         Args:
             name: The event's name.
@@ -458,6 +464,8 @@ class MemberCore(Running):
             Refused: The event is too large, or the member is leaving and has finished announcing
                 the leave.
         """
+        if self._discovery.has_pending_seeds and self._event_time() == self._initial_event_time:
+            await self._discovery.wait_for_seeds()  # The cluster could reject this Lamport time.
         waits = False
         while True:
             try:

@@ -36,6 +36,8 @@ SEARCH_PAUSE, SEARCH_PAUSE_MAX, SEARCH_INTERVAL = 1.0, 4.0, 30.0
 
 #: Seconds for which a new member waits for its other seeds once one has responded.
 SEED_TIMEOUT = 0.5
+#: Further seconds for which its first event waits for them: enough for TCP to resend a SYN twice.
+FIRST_EVENT_TIMEOUT = 3.0
 
 #: The interval in seconds between two checks of whether the host's IP address has changed.
 HOST_INTERVAL = 10.0
@@ -84,7 +86,7 @@ class Discovery:
         self.failure = ""
         self.on_resolved: Callable[[Iterable[Address]], object] = bool
         self._resolved: dict[tuple[Address, ...], list[Address]] = {}
-        self._searched = asyncio.Event()  # set when every seed has been tried once
+        self._searched = asyncio.Event()  # set when every seed has been tried, or is overdue
         self._member = member
         self._log = log
         self._tasks: list[asyncio.Task[None]] = []
@@ -114,9 +116,19 @@ class Discovery:
             self._tasks.append(asyncio.create_task(self._search()))
             await self._first_search.wait()
             # The first peer may be new too, and know neither the cluster nor its Lamport times.
-            with suppress(TimeoutError):
+            try:
                 async with asyncio.timeout(SEED_TIMEOUT):
                     await self._searched.wait()
+            except TimeoutError:
+                asyncio.get_running_loop().call_later(FIRST_EVENT_TIMEOUT, self._searched.set)
+
+    @property
+    def has_pending_seeds(self) -> bool:
+        return bool(self.seeds) and not self._searched.is_set()
+
+    async def wait_for_seeds(self) -> None:
+        """Wait for the pending seeds, until `FIRST_EVENT_TIMEOUT` after `start` has returned."""
+        await self._searched.wait()
 
     async def resolve_seeds(self) -> list[Address]:
         """Resolve `seeds` again, and return their addresses."""

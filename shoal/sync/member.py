@@ -197,7 +197,8 @@ class MemberMethods(BlockingWrapper[_Original]):
     def fire(self, name: str, payload: bytes = b"", *, coalesce: bool = False) -> None:
         """Broadcast a user event to all members, including this member.
 
-        If the gossip broadcast queue is full, wait until the queue has room for the event.
+        Wait for room in the gossip queue. A new member also waits for slow seeds to supply the
+        cluster's Lamport time, for up to three seconds after `start`.
 
         Args:
             name: The event's name.

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.real_time, pytest.mark.slow]
 
 
 @asynccontextmanager
-async def starting():
+async def starting(*, peer_has_fired=False):
     """Yield a worker that has met a new peer; the old seed responds only after `release()`."""
     held, events = asyncio.Queue(), asyncio.Queue()
 
@@ -38,6 +38,8 @@ async def starting():
     old.received = lambda *data: held.put_nowait(data)
     new = MemberCore("new", bind="127.0.0.1:0")
     await new.start()
+    if peer_has_fired:
+        await new.fire("earlier")
     worker = MemberCore("worker", bind="127.0.0.1:0", join=[old.address, new.address])
     try:
         async with asyncio.timeout(30):
@@ -50,11 +52,14 @@ async def starting():
             await each.close()
 
 
-def test_start_waits_for_a_slower_seed(monkeypatch):
-    monkeypatch.setattr(discovery, "SEED_TIMEOUT", 60.0)
+@pytest.mark.parametrize(("start", "fire"), [(60.0, 0.0), (0.0, 60.0)])
+def test_the_first_event_waits_for_a_slower_seed(monkeypatch, start, fire):
+    monkeypatch.setattr(discovery, "SEED_TIMEOUT", start)
+    monkeypatch.setattr(discovery, "FIRST_EVENT_TIMEOUT", fire)
 
     async def main():
         async with starting() as (fired, release, events):
+            await asyncio.wait([fired], timeout=0.1)
             await release()
             await fired
             while not isinstance(event := await events.get(), UserEventReceived):
@@ -66,6 +71,7 @@ def test_start_waits_for_a_slower_seed(monkeypatch):
 
 def test_an_event_that_is_lost_to_a_very_slow_seed_is_logged(monkeypatch, caplog):
     monkeypatch.setattr(discovery, "SEED_TIMEOUT", 0.0)
+    monkeypatch.setattr(discovery, "FIRST_EVENT_TIMEOUT", 0.0)
 
     async def main():
         async with starting() as (fired, release, _):
@@ -76,3 +82,14 @@ def test_an_event_that_is_lost_to_a_very_slow_seed_is_logged(monkeypatch, caplog
 
     asyncio.run(main())
     assert "'hello'" in caplog.text
+
+
+def test_a_member_that_has_learned_a_lamport_time_fires_at_once(monkeypatch):
+    monkeypatch.setattr(discovery, "SEED_TIMEOUT", 0.0)
+    monkeypatch.delattr(discovery.Discovery, "wait_for_seeds")
+
+    async def main():
+        async with starting(peer_has_fired=True) as (fired, _, _):
+            await fired
+
+    asyncio.run(main())
