@@ -50,7 +50,7 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
         base: An `Application`.
         extension: Another one, whose snapshot fits in memory. It may read the base's state.
         from_version: The version that adds the extension. A new cluster may use 1, but one that
-            runs the base alone needs a new version.
+            runs the base alone needs a new version. Never change it afterwards.
 
     Raises:
         TypeError: An application lacks a required method or has checkpoints, or only one of them
@@ -159,13 +159,20 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
             yield from base
 
     def restore(self, data: bytes, version: int, now: float = 0.0) -> None:
-        """Restore a `snapshot`, or a snapshot of the base alone."""
+        """Restore a `snapshot`, or raise `ValueError` if it contradicts `from_version`."""
         self.restore_chunks([data], version, now)
 
     def restore_chunks(self, chunks: Iterable[bytes], version: int, now: float = 0.0) -> None:
         """Like `restore`, for a snapshot in chunks."""
         reader = _Reader(chunks)
-        if (start := reader.read(len(_PREFIX))) != _PREFIX:
+        start, first = reader.read(len(_PREFIX)), self._extension.from_version
+        if (start == _PREFIX) != (version >= first):
+            verb, bound = ("has", "at most") if start == _PREFIX else ("lacks", "above")
+            raise ValueError(
+                f"the snapshot of version {version} {verb} the state of {self._extension.name}:"
+                f" `from_version` must be {bound} {version}, not {first}"
+            )
+        if start != _PREFIX:
             self._base.restore(chain([start], reader.rest()), version, now)
             return
         own = []

@@ -148,6 +148,21 @@ def test_an_existing_store_gains_an_extension():
     assert server.store(kv.Increment("n")).entry.value == b"11"
 
 
+@pytest.mark.parametrize(
+    ("make", "from_version", "remedy"),
+    [(kv.Replica, 1, "above 1"), (lambda: Extended(kv.Replica(), Notes()), 2, "at most 1")],
+    ids=["forgotten", "changed"],
+)
+def test_a_wrong_from_version_is_refused(make, from_version, remedy):
+    server = Server(make())
+    for _ in range(10):
+        server.store(kv.Increment("n"))
+    with pytest.raises(ValueError, match=f"`from_version` must be {remedy}"):
+        Server(Extended(kv.Replica(), Notes(), from_version=from_version), server.storage)
+
+    assert Server(make(), server.storage).store(kv.Increment("n")).entry.value == b"11"
+
+
 def test_an_extension_has_no_time_before_it_asks_for_it():
     both = Extended(kv.Replica(), with_attributes(Alarm, time_from_version=2))
     both.apply(1, for_extension(b"3"), 1, 100.0)
