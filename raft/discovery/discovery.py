@@ -34,6 +34,8 @@ _CHECKS_PER_ELECTION_TIMEOUT: Final = 5
 _TRANSFER_AFTER: Final = 5
 #: Election timeouts between such transfers, which a higher `priority` can undo.
 _TRANSFER_PAUSE: Final = 60
+#: Election timeouts by which a restarted server's announcement may precede its first response.
+_RECONNECT_WITHIN: Final = 2
 
 
 @frozen
@@ -99,6 +101,7 @@ class Discovery(NoShallowCopy):
         self._watchdog = Watchdog(server)
         self._due = self._transfer_at = server.now
         self._announcements: dict[str | bytes, Liveness] = {}
+        self._warn_at: dict[str, float] = {}
         self._reported: list[Announce | DiscoveryProblem] = []
 
     @property
@@ -148,13 +151,16 @@ class Discovery(NoShallowCopy):
         peers = self._restore.relevant(peers)
         self._bootstrap(peers, now)
         if raft.cluster_id:
-            for id_ in self._unresponsive(peers):
+            due = now + _RECONNECT_WITHIN * raft.config.election_timeout
+            self._warn_at = {id_: self._warn_at.get(id_, due) for id_ in self._unresponsive(peers)}
+            for id_, warn_at in self._warn_at.items():
                 if id_ in raft.configuration.voters:  # A removed learner would be added again.
                     peers[id_] = peers[id_]._replace(liveness=Liveness.FAILED)
-                problems.append(
-                    f"{id_!r} is listed as alive, but does not respond: check the transport, or"
-                    " delete its announcement"
-                )
+                if now >= warn_at:
+                    problems.append(
+                        f"{id_!r} is listed as alive, but does not respond: check the transport, or"
+                        " delete its announcement"
+                    )
             self._autopilot.campaign_early(raft.cluster_id, peers, now)
             self._autopilot.reconcile(raft.cluster_id, peers, now)
             self._transfer_if_left(peers, now)

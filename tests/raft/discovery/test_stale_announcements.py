@@ -26,10 +26,22 @@ def test_a_dead_voter_that_is_still_listed_is_replaced(replacements):
         hosts.run(15)
         raft = hosts.servers[new].raft
         assert set(raft.configuration.voters) == {each.raft.id for each in hosts.servers.values()}
-    assert any("does not respond" in reason for reason in hosts.problems[hosts.leader])
     index = raft.configuration_index
     hosts.run(15)
     assert raft.configuration_index == index
+
+
+def test_a_silent_voter_is_reported_but_a_restarted_one_is_not():
+    hosts = Hosts("abc").settle()
+    follower = min(set("abc") - {hosts.leader})
+    hosts.crash(follower)
+    hosts.run(10)
+    hosts.start(follower)
+    hosts.run(5)
+    assert hosts.problems[hosts.leader] == []
+    destroy(hosts, follower)
+    hosts.run(8)
+    assert any("does not respond" in reason for reason in hosts.problems[hosts.leader])
 
 
 def test_quiescent_voters_are_not_dead(monkeypatch):
