@@ -119,6 +119,7 @@ class Backend(ABC):
         resolves_writes: Whether `write` itself retries a write whose outcome is unknown. If true,
             `write` raises `OutcomeUnknown` only when it can no longer retry, for example because
             the request timeout has expired.
+        overlaps_renewals: Whether a session's renewal may start while an earlier one is pending.
         session_ttl_max: The longest TTL of a session, in seconds.
         small_value_max: The size in bytes up to which a value leaves room for other operations in
             the same request.
@@ -133,6 +134,7 @@ class Backend(ABC):
     has_increment = False
     has_deletion_logs = False
     resolves_writes = True
+    overlaps_renewals = False
     session_ttl_max = inf
     small_value_max = 512 << 10
 

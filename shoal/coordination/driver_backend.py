@@ -64,6 +64,9 @@ class DriverBackend(KvstoreBackend):
     # A driver can also lose an outcome before the timeout, for example with its Raft session.
     resolves_writes = False
 
+    # Under overload, each renewal waits behind a few seconds of the log.
+    overlaps_renewals = True
+
     def __init__(self, server: RaftDriver[Any], actor: str | None) -> None:
         super().__init__(server.name)
         self._server, self._actor = server, actor

@@ -82,6 +82,7 @@ class _Backend(Protocol):
     """The part of `Backend` that sessions use."""
 
     session_ttl_max: float
+    overlaps_renewals: bool
 
     async def read(self, command: Operation) -> Result: ...
     async def write(self, command: Command) -> Result: ...
@@ -122,6 +123,7 @@ class Lease:
         self._releases = releases
         self._loop = asyncio.get_running_loop()
         self._expiry = self._boot_expiry = -inf
+        self._renewals: dict[asyncio.Task[bool], float] = {}  # each with its start time
         self._users = 0
         self._waiters = 0  # the number of users that are still waiting for a hold
         self._is_retired = False
@@ -173,8 +175,24 @@ class Lease:
             self.lose("the session has expired or was closed, or the store was restored")
             return False
         if self._users == self._waiters or self.is_alive:  # an expired hold must stay expired
-            self._expiry, self._boot_expiry = sent[0] + self.ttl, sent[1] + self.ttl
+            self._expiry = max(self._expiry, sent[0] + self.ttl)
+            self._boot_expiry = max(self._boot_expiry, sent[1] + self.ttl)
         return True
+
+    async def _renew_overlapping(self) -> bool:
+        """Start a renewal in each interval, until one has finished. The others continue.
+
+        One at a time, renewals lose the session as soon as two together take longer than the TTL.
+        """
+        renewals, interval = self._renewals, self.ttl / RENEWALS
+        pause = max(renewals.values(), default=-inf) + interval - self._loop.time()
+        while True:
+            if renewals:
+                await asyncio.wait(renewals, timeout=pause, return_when=asyncio.FIRST_COMPLETED)
+            if done := next((each for each in renewals if each.done()), None):
+                del renewals[done]
+                return done.result()
+            renewals[self._loop.create_task(self.renew())], pause = self._loop.time(), interval
 
     def lose(self, reason: str = "") -> None:
         """Mark the session as lost, and notify the locks and registrations that use it."""
@@ -280,6 +298,7 @@ class Lease:
         return self.ttl - interval + early
 
     async def _keep_alive(self) -> None:
+        renew = self._renew_overlapping if self._store.overlaps_renewals else self.renew
         try:
             while not self.lost.is_set:
                 remaining, all_wait = self.remaining, 0 < self._users == self._waiters
@@ -298,7 +317,7 @@ class Lease:
                         await asyncio.sleep(seconds)
                 elif not self._users:
                     return
-                elif not await self._run_until(self.renew(), remaining, grace):
+                elif not await self._run_until(renew(), remaining, grace):
                     left = self.remaining + (grace if self._users == self._waiters else 0.0)
                     await asyncio.sleep(min(RETRY_PAUSE, max(left, 0.0)))
             self.lose()
@@ -306,6 +325,8 @@ class Lease:
             self.lose(str(error) or repr(error))
         finally:
             del self._active[self]
+            while self._renewals:
+                self._renewals.popitem()[0].cancel()
 
     async def release(
         self, key: str, cleanup: Txn, *, is_in_doubt: bool, preferred: Sequence[Txn] = ()

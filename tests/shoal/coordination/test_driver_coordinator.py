@@ -125,6 +125,22 @@ def test_a_holder_keeps_its_lock_beside_a_flood(load):
 
 
 @on_followers()
+async def test_renewals_may_take_more_than_half_of_the_ttl(one):
+    async def renew_slowly(session):
+        await asyncio.sleep(delay)
+        return await renew(session)
+
+    renew, delay = one._backend.renew_session, 3.5
+    with mock.patch.object(one._backend, "renew_session", renew_slowly):
+        holder = await started(hold(one))
+        await asyncio.sleep(30)
+        assert not holder.done()
+        delay = 6
+        await asyncio.sleep(5)
+        assert isinstance(holder.exception(), shoal.LockLost)
+
+
+@on_followers()
 async def test_a_stalled_loop_loses_its_lock(one, two):
     async def stall(seconds):
         async with one.lock("job") as held:
