@@ -15,16 +15,19 @@ from contextlib import suppress
 from hmac import compare_digest
 from typing import Any
 
+import attrs
 import uvicorn
 import websockets
-from fastapi import FastAPI, Request, Response, WebSocket
+from fastapi import Depends, FastAPI, HTTPException, Request, Response, WebSocket
 from fastapi.responses import StreamingResponse
 
 import kvstore as kv
+import shoal
 from shoal.disk import LogDirectory
 from shoal.drivers import RaftDriver, RequestError
 from shoal.metrics import CONTENT_TYPE
 
+CLIENT_TIMEOUT = 5  # seconds after which the HTTP clients give up
 DIAL: dict[str, Any] = {"compression": None, "proxy": None, "close_timeout": 0.1}
 DIAL |= {"open_timeout": 2, "ping_interval": 1, "ping_timeout": 3}  # to notice a dead host
 
@@ -81,13 +84,32 @@ class Peers:
         self.heard.pop(socket, None)
 
 
-def make_app(server: RaftDriver[kv.Replica]) -> FastAPI:
+class Drain:
+    """Lets the requests that depend on `admit` finish before the driver stops."""
+
+    def __init__(self) -> None:
+        self.requests: set[asyncio.Task[Any]] = set()
+        self.is_closed = False
+
+    async def admit(self) -> None:
+        if self.is_closed or not (task := asyncio.current_task()):
+            raise HTTPException(503, "the server is stopping")
+        self.requests.add(task)
+        task.add_done_callback(self.requests.discard)
+
+
+def make_app(server: RaftDriver[kv.Replica], store: shoal.Coordinator, drain: Drain) -> FastAPI:
     """Return the HTTP API. Its endpoints are `async`, so they run on the driver's thread."""
     app = FastAPI()
 
     @app.exception_handler(RequestError)
     async def failed(_: Request, error: RequestError) -> Response:
         return Response(str(error), 504 if error.indeterminate else 503)  # Retry only a 503.
+
+    @app.exception_handler(shoal.ShoalError)
+    @app.exception_handler(TimeoutError)
+    async def interrupted(_: Request, error: Exception) -> Response:
+        return Response(repr(error), 504)  # The request may have taken effect.
 
     @app.get("/ready")
     async def ready() -> Response:
@@ -99,8 +121,16 @@ def make_app(server: RaftDriver[kv.Replica]) -> FastAPI:
 
     @app.post("/visits")
     async def visit() -> int:
-        result: Any = kv.decode_result(await server.submit(kv.encode_command(kv.Increment("n"))))
+        async with asyncio.timeout(CLIENT_TIMEOUT):
+            response = await server.submit(kv.encode_command(kv.Increment("n")))
+        result: Any = kv.decode_result(response)
         return int(result.entry.value)
+
+    @app.post("/reports", dependencies=[Depends(drain.admit)])
+    async def report() -> int:
+        async with asyncio.timeout(CLIENT_TIMEOUT), store.lock("report") as hold:
+            await asyncio.sleep(1)  # the work
+            return hold.fencing
 
     @app.get("/visits")
     async def follow() -> Response:
@@ -117,6 +147,23 @@ async def counts(server: RaftDriver[kv.Replica]) -> AsyncIterator[bytes]:
                 yield b"\n".join(each.entry.value for each in batch.events if each.entry) + b"\n"
 
 
+async def run_background(server: RaftDriver[kv.Replica], store: shoal.Coordinator) -> None:
+    """Set the store's limits, and then stand for election."""
+    while True:
+        try:
+            await server.ready()
+            config = await server.read(lambda replica: replica.store.config)
+            config = attrs.evolve(config, history_bytes=16 << 20, soft_quotas=True)
+            for command in kv.Configure(config), kv.SetQuota("", max_bytes=256 << 20):
+                if not (result := await store.execute(command)):
+                    raise RuntimeError(result)
+            async with store.election("scheduler").lead(server.name.encode()):
+                await asyncio.Event().wait()  # the leader's work
+        except shoal.ShoalError as error:
+            logging.getLogger(__name__).warning("restarting the background task: %s", error)
+            await asyncio.sleep(5)
+
+
 async def main(name: str, directory: str, *servers: str) -> None:
     """Serve until a signal arrives, or the server fails."""
     addresses = dict(each.split("=") for each in servers)
@@ -128,17 +175,22 @@ async def main(name: str, directory: str, *servers: str) -> None:
     server = peers.server = RaftDriver(
         kv.Replica(), name, log, send=peers.send, announce=peers.announce, expect=expect
     )
-    app = make_app(server)
+    store, drain = shoal.DriverCoordinator(server), Drain()
+    app = make_app(server, store, drain)
     app.add_api_websocket_route("/raft", peers.accept)
     config = uvicorn.Config(app, host, int(port), ws_ping_interval=1, ws_ping_timeout=3)
 
     class WebServer(uvicorn.Server):
         async def shutdown(self, sockets: Any = None) -> None:
+            drain.is_closed = True
+            background.cancel()
+            await asyncio.wait([background, *drain.requests], timeout=15)
             await server.stop()  # while the sockets are open
             await super().shutdown(sockets)
 
-    async with asyncio.TaskGroup() as tasks, server:
+    async with asyncio.TaskGroup() as tasks, server, store:
         transport = tasks.create_task(peers.run())
+        background = tasks.create_task(run_background(server, store))
         await WebServer(config).serve()
         transport.cancel()
 

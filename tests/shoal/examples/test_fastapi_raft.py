@@ -4,6 +4,7 @@ import os
 import shutil
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from contextlib import ExitStack, suppress
 from textwrap import indent
 
@@ -71,8 +72,23 @@ def test_a_leader_with_an_open_stream_hands_over_and_a_lost_disk_is_replaced(tmp
         assert servers.http.post(servers.url(leader)).json() == 3
 
 
+def test_a_clean_stop_lets_the_holders_finish(tmp_path, capfd):
+    with Servers(tmp_path, "a") as servers, ThreadPoolExecutor() as pool:
+        servers.start("a")
+        reports = [pool.submit(servers.http.post, servers.url("a", "reports")) for _ in range(2)]
+        next(as_completed(reports))
+        servers.processes["a"].terminate()
+        servers.processes["a"].wait(30)
+
+    assert [each.result().status_code for each in reports] == [200, 200]
+    assert "gave up the leadership" in capfd.readouterr().err
+
+
 def test_a_failure_of_the_application_ends_the_process_with_an_error(tmp_path):
-    bug = "kv.Replica.apply = lambda self, index, command, now: 1 / 0\nif __name__"
+    bug = """
+apply, visit = kv.Replica.apply, kv.encode_command(kv.Increment("n"))
+kv.Replica.apply = lambda self, i, data, now: 1 / 0 if data == visit else apply(self, i, data, now)
+if __name__"""
     (broken := tmp_path / "broken.py").write_text(PROGRAM.read_text().replace("if __name__", bug))
     with Servers(tmp_path, "a") as servers:
         servers.start("a", program=broken)
