@@ -32,8 +32,12 @@ class Admission:
         if self._raft.cluster_id:
             return
         self._promised = {state.cluster, *(promise.cluster for promise in state.promises)}
+        stages = {Stage.MEMBER, Stage.REGRESSED}
+        # A restore has no leader while it reads the backup. A founder ignores such clusters,
+        # because it must be able to abandon its own if that is not chosen.
+        stages |= set() if state.cluster else {Stage.BOOTSTRAPPING}
         for peer in peers.values():
-            if peer.is_alive and peer.stage in (Stage.MEMBER, Stage.REGRESSED):
+            if peer.is_alive and peer.stage in stages:
                 self._clusters.setdefault(peer.cluster, []).append(peer.name)
 
     def may_join(self, cluster: str) -> bool:

@@ -12,6 +12,7 @@ from raft.sessions import CommandFailed, RemoteClient, encode_reply
 from raft.sessions.lineage import is_among, read_lineage
 from raft.statemachine import advance_backup
 from raft.statemachine.backups import read_backup, write_backup
+from tests.raft.discovery.hosts import Hosts
 from tests.raft.discovery.interrupted import Servers
 from tests.support.released_packages import released
 
@@ -146,6 +147,19 @@ def test_an_empty_server_waits_while_the_restored_cluster_is_down():
     assert "restart this server to join anyway" in servers.discoveries["c"].problems[0]
 
     assert servers.start("c").commit("c", b"new")
+
+
+def test_an_empty_server_counts_a_cluster_that_has_no_leader_yet():
+    old, new = Hosts("a", expect=1).settle(), Hosts("xyz")
+    new.run_until(lambda: "founding" in new.registry.get("x", ""))
+    old.start("c", expect=0)
+    old.views["c"]["x"] = new.registry["x"]
+    old.run(5)
+    assert not old.servers["c"].raft.cluster_id
+    assert "['a'] and ['x'] belong to different" in old.discoveries["c"].problems[0]
+
+    del old.views["c"]["x"]
+    old.settle()
 
 
 def test_advanced_backups_repeat_no_session_or_fencing_token():
