@@ -68,8 +68,8 @@ class WaitQueue(Generic[_W]):
         self.patience = inf
         self._progress_at = self._impatient_until = self._shed_at = self._added_at = -inf
         self._shed_until: float | None = None  # in the past during a pause
-        # When the queue was found too long, and the predicted wait at that time.
-        self._suspicion: tuple[float, float] | None = None
+        # When the queue was found too long, and the predicted wait and `_added_at` at that time.
+        self._suspicion: tuple[float, float, float] | None = None
 
     def __contains__(self, request: _W) -> bool:
         return request in self._timely or request in self._late or request in self._retried
@@ -189,13 +189,13 @@ class WaitQueue(Generic[_W]):
         if (wait := self.length / rate + delay) <= _SHED_ABOVE * self.timeout:
             self._suspicion = None
         elif self._suspicion is None:
-            self._suspicion = now, wait
+            self._suspicion = now, wait, self._added_at
         elif now - max(delay, _WAIT_SHEDDING * self.timeout) >= self._suspicion[0]:
             # These requests were admitted later, so the cause is not a single stall.
-            if wait >= self._suspicion[1]:
+            if wait >= self._suspicion[1] and self._added_at > self._suspicion[2]:
                 self._shed_until, self._shed_at = now + _SHED_FOR * self.timeout, now
                 self.is_overloaded = True
-            self._suspicion = now, wait
+            self._suspicion = now, wait, self._added_at
         if self.is_overloaded:
             self._retarget(now)
 

@@ -1,5 +1,6 @@
 """The order of a `WaitQueue`."""
 
+import pytest
 from attrs import frozen
 
 from raft.statemachine.waiting import WaitQueue
@@ -33,3 +34,17 @@ def test_late_requests_yield_while_callers_give_up():
         queue.on_loss(Request(0.0), 2.0)
 
     assert [queue.pop(2.0).since for _ in range(4)] == [1.0, 1.5, 0.2, 0.1]
+
+
+@pytest.mark.parametrize("is_growing", [False, True])
+def test_only_a_growing_queue_sheds_load(is_growing):
+    queue = WaitQueue(10.0)
+    for number in range(100):
+        queue.add(Request(number / 1000))
+    queue.on_progress(1, 5.0, 0.2, 1.0)
+
+    if is_growing:
+        queue.add(Request(1.5))
+    queue.on_progress(1, 4.0, 0.2, 2.0)
+
+    assert queue.is_overloaded == is_growing
