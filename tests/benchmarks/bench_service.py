@@ -11,8 +11,8 @@ Each round starts a new cluster of each system in turn, and measures each job af
 cell has the medians of the rounds: requests per second, and the 99th percentile of their latency.
 
 Shoal has default settings, the transport of `examples/service` and a `LogDirectory`, which it syncs
-before it answers. PySyncObj has timers that are tuned for speed, and a journal file that it does
-not sync. It has no linearizable reads.
+before it answers. PySyncObj has a journal file that it does not sync, and no linearizable reads. It
+runs with short timers, for throughput, and without batches, for latency. Quote the higher rate.
 """
 
 import argparse
@@ -35,7 +35,11 @@ from statistics import median
 ROOT = Path(__file__).resolve().parents[2]
 COMMAND = bytes(256)
 WARM_UP = 0.3
-SYSTEMS = ("counter", "kvstore", "PySyncObj")
+PYSYNCOBJ = {
+    "PySyncObj": {"autoTickPeriod": 0.001, "appendEntriesPeriod": 0.002},
+    "PySyncObj-unbatched": {"appendEntriesUseBatch": False},
+}
+SYSTEMS = ("counter", "kvstore", *PYSYNCOBJ)
 
 
 class Total:
@@ -102,7 +106,7 @@ async def shoal_server(system, own, places, directory, loads):
         await asyncio.sleep(60)
 
 
-def pysyncobj_server(own, places, directory, loads):
+def pysyncobj_server(system, own, places, directory, loads):
     from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated  # noqa: PLC0415
 
     class Replicated(SyncObj):
@@ -131,7 +135,7 @@ def pysyncobj_server(own, places, directory, loads):
         return summary(latencies, start)
 
     files = {"journalFile": f"{directory}.log", "fullDumpFile": f"{directory}.dump"}
-    config = SyncObjConf(**files, autoTickPeriod=0.001, appendEntriesPeriod=0.002)
+    config = SyncObjConf(**files, **PYSYNCOBJ[system])
     total, results = Replicated(own, [place for place in places if place != own], config), []
     while not total._isLeader():
         time.sleep(0.1)
@@ -143,8 +147,8 @@ def pysyncobj_server(own, places, directory, loads):
 
 
 def serve(system, *arguments):
-    if system == "PySyncObj":
-        pysyncobj_server(*arguments)
+    if system in PYSYNCOBJ:
+        pysyncobj_server(system, *arguments)
     else:
         asyncio.run(shoal_server(system, *arguments))
 
