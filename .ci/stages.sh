@@ -60,8 +60,11 @@ covered() {
   once install_newest
   mkdir "$work/coverage-$1"
   export COVERAGE_FILE="$work/coverage-$1/data"
-  "$work/venv/bin/python" -m pytest -q --dist worksteal --cov --cov-report= "${briefly[@]}" "${@:4}"
+  local code=0
+  "$work/venv/bin/python" -m pytest -q --dist worksteal --cov --cov-report= "${briefly[@]}" "${@:4}" ||
+    code=$?
   "$work/venv/bin/python" -m coverage report --fail-under="$2" --precision=2 --include="$3"
+  return $code
 }
 
 stage_packages_coverage() {
