@@ -156,7 +156,7 @@ SHADOWED = {
 #: The runtime's classes that programs construct, apart from records and exceptions. Shoal creates
 #: the instances of all others, so the reference omits their constructors.
 CONSTRUCTED = (
-    "DriverCoordinator",
+    *("DriverCoordinator", "RaftClient"),
     *("Node", "Member", "SerfAgent", "RaftDriver", "Driver", "Directory", "LogDirectory"),
     *("Distribution", "Recorder", "SerfSnapshot"),
 )
