@@ -267,6 +267,11 @@ class State:
         """Return the record that a key had at `revision`, or None if the key was absent."""
         return self.tree.past(key, revision)
 
+    def past_between(self, low: str, high: str | None, revision: int) -> list[Record]:
+        """Return the records that the keys in [`low`, `high`) had at `revision`, in key order."""
+        keys = self.past_keys(low, high, revision).between(low, high)
+        return list(filter(None, (self.past(key, revision) for key in keys)))
+
     def past_keys(self, low: str, high: str | None, revision: int) -> OrderedKeys | PastKeys:
         """Return a set that has the keys of `revision` within [`low`, `high`)."""
         return self.tree.past_keys(low, high, revision)
