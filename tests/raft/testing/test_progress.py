@@ -6,7 +6,7 @@ import pytest
 
 import kvstore as kv
 from raft import Config, Message, Raft
-from raft.messages import AppendEntries
+from raft.messages import AppendEntries, Propose
 from raft.testing import Birth, Cluster, InvariantBroken
 from raft.testing.progress import check_agreement, check_rest
 
@@ -70,9 +70,15 @@ def test_a_group_with_pending_work_need_not_sleep(work) -> None:
     made.elect("n1")
     if work == "timer":
         made.call("n1", "submit", kv.encode_command(kv.Put("a", b"", ttl=8_000)))
-    else:  # The second request supersedes the first, which waits for its timeout.
-        made.call("n1", "add_server", "n2", address="a")
-        made.call("n1", "add_server", "n2", address="b")
+    else:  # The leader never receives the command, which waits for its timeout.
+        route = made.route
+
+        def lose_proposals(name, output):
+            if not isinstance(getattr(output, "message", None), Propose):
+                route(name, output)
+
+        made.route = lose_proposals
+        made.call("n2", "submit", kv.encode_command(kv.Noop()))
     made.run(1.0)
 
     check_rest(made, 5.0)
