@@ -186,8 +186,10 @@ def test_help_is_not_an_error(start: Any) -> None:
 
 def test_a_hangup_reads_the_options_again(start: Any, tmp_path: Path) -> None:
     file = tmp_path / "config.json"
+    joined = tmp_path / "joined"
     file.write_text(json.dumps({"tags": {"a": "1"}, "log_level": "err"}))
-    agent = start(f"-config-file={file}")
+    agent = start(f"-config-file={file}", f"-event-handler=member-join=touch '{joined}'")
+    wait_until(joined.exists)  # An earlier update would be coalesced with the join.
     listener = Listener(agent.rpc, "member-update")
 
     file.write_text(json.dumps({"tags": {"a": "2"}, "log_level": "info"}))
