@@ -28,7 +28,7 @@ def test_the_chart_shows_the_rates_of_the_table():
 
 def test_the_readme_quotes_the_rates_of_a_service():
     readme = (chart.PAGE.parents[2] / "README.md").read_text(encoding="utf-8")
-    table = chart.PAGE.read_text(encoding="utf-8").partition("`bench_service`")[2].split("\n\n")[1]
+    table = chart.PAGE.read_text(encoding="utf-8").partition("## Raft")[2].split("\n\n")[2]
     rows = re.findall(r"^\| write \| (?:1|512) (.*)", table, re.MULTILINE)
     one, many = (re.findall(r"\| ([\d,]+)", row) for row in rows)
 
