@@ -108,6 +108,7 @@ class Admission:
         count: The number of commands in flight.
         size: Their size in bytes.
         committed: The last index that was passed to `on_committed`.
+        due: When `resume` must be called; infinite unless admission is paused.
     """
 
     def __init__(self, timeout: float, applied: int) -> None:
@@ -123,6 +124,7 @@ class Admission:
         # The first batch may be large, and so says little about the application's fixed cost.
         self._commit_latency, self._apply_latency = _Latency(inf), _Latency(timeout / 100)
         self._delay = 0.0
+        self.due, self._resumed_at = inf, -inf
         self.refusals: OrderedDict[int, float] = OrderedDict()  # `first_at` by checksum
 
     def is_open(self) -> bool:
@@ -165,13 +167,23 @@ class Admission:
 
     def _send(self, limit: int, now: float) -> None:
         queue = self.queue
-        for _ in range(min(limit, queue.length)):
+        for _ in range(min(limit, queue.length) if self.due == inf else 0):
             if self.count >= self.count_max or self.size >= self.size_max:
                 return
             request = queue.peek(now)
             if not request.sender.try_send(request, now):
                 return
             queue.remove(request)
+
+    def pause_for(self, lag: float, now: float) -> None:
+        """Under overload, leave up to half of the time to a server that is `lag` seconds behind."""
+        backlog, turn = self.apply_delay(now), self.queue.timeout / 20
+        is_allowed = self.due == inf and now - self._resumed_at >= turn / 2
+        if is_allowed and self.queue.is_overloaded and lag > backlog + turn:
+            self.due = now + min(backlog, turn) + 1.5 * turn
+
+    def resume(self, now: float) -> None:
+        self.due, self._resumed_at = inf, now
 
     def on_sent(self, request: Request, entry: bytes, now: float) -> None:
         request.entry, request.sent_at, request.before = entry, now, self._completed
@@ -233,8 +245,11 @@ class Admission:
         elif self._commit[0] < index:
             self._commit = commits[0]
 
-    def on_completed(self, count: int, last: Request, now: float) -> None:
-        """Resize the window, after `on_applied` and the release of `count` commands."""
+    def on_completed(self, count: int, last: Request, unapplied: int, now: float) -> None:
+        """Resize the window, after `on_applied` and the release of `count` commands.
+
+        `unapplied` is the number of entries that remain in the log, from all servers.
+        """
         queue, in_flight = self.queue, self.count + count
         _, committed_at, before = self._commit
         self._completed += count
@@ -245,16 +260,20 @@ class Admission:
 
         is_alone = in_flight <= _COUNT_MIN and not (self._commits or queue.is_overloaded)
         target = self._apply_latency.target(to_apply, queue, is_alone)
-        # A longer backlog pays only if each batch has a large fixed cost.
-        target = min(target, max(queue.timeout / 10, 8 * (to_commit + self._apply_latency.base)))
+        # A longer backlog delays renewals. It pays only if each batch has a large fixed cost, or
+        # if the application is idle while the next batch commits.
+        fixed = self._apply_latency.base + (to_commit / 8 if unapplied else to_commit)
+        target = min(target, max(queue.timeout / 10, 8 * fixed))
         affordable = min(0.75 * queue.patience, 0.6 * queue.timeout)
         unavoidable = 1.1 * min(to_commit, 2 * self._commit_latency.base) + self._apply_latency.base
         horizon = min(target + to_commit, max(affordable, unavoidable))
         throughput = (self._completed - last.before) / delay
         limit = min(throughput * horizon, _GROWTH * in_flight)
         if limit < OUTSTANDING_MAX and not queue.is_overloaded:
-            # The application's own rate opens the window at once, but may overshoot.
-            limit = min((self._completed - before) / to_apply * horizon, OUTSTANDING_MAX)
+            # The application's own rate opens the window at once, but all servers share it.
+            rate = (self._completed - before) / to_apply
+            share = in_flight / max(in_flight, unapplied + count)
+            limit = max(limit, min(rate * share * horizon, OUTSTANDING_MAX))
         self.count_max = limit + 1
 
         target = self._commit_latency.target(to_commit, queue, last.load <= 2 * _SIZE_MIN)

@@ -26,7 +26,7 @@ from raft.entries import Entries, LogId
 from raft.errors import Drop, NotLeader, ProposalDropped
 from raft.membership.changes import AddVoter, Change, SingleChange
 from raft.membership.configuration import Configuration
-from raft.messages import AppendEntries, Message, Propose
+from raft.messages import AppendEntries, Message, Propose, ProposeResponse
 from raft.outputs import (
     ConfigurationChanged,
     ElectionFailed,
@@ -49,6 +49,7 @@ from raft.statemachine.control import HOLD, UNDECLARED, Control, control_entry
 from raft.statemachine.draining import LoadableStorage, drain, load
 from raft.statemachine.inbox import Inbox
 from raft.statemachine.initial import InitialState, first_configuration, first_state
+from raft.statemachine.lag_notices import LagNotices
 from raft.statemachine.membership import Goal, Membership, Mode
 from raft.statemachine.monitor import Monitor
 from raft.statemachine.origin import Origin
@@ -223,7 +224,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         )
         self._admission = admission = Admission(settings.request_timeout, tasks.applied)
         self._proposals = Proposals(raft, admission, self._origin, emit)
-        self._queries = Queries(raft, emit, settings.request_timeout)
+        self._lag_notices = LagNotices(raft, admission)
+        self._queries = Queries(raft, emit, settings.request_timeout, self._lag_notices)
         self._commands = Commands(self._outbox, admission, nonces, emit)
         self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
         self._monitor = Monitor(raft, emit, settings.digest_interval)
@@ -351,7 +353,7 @@ class ReplicatedStateMachine(NoShallowCopy):
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
         due = self._raft_server.next_timeout()
-        own = min(self._monitor.due, self._timekeeper.due, self._proposals.due)
+        own = min(self._monitor.due, self._timekeeper.due, self._proposals.due, self._admission.due)
         if self._commands.pending or self._membership.due != inf:
             own = min(own, self._outbox.due, self._commands.due, self._membership.due)
         return due if own == inf or (due is not None and due <= own) else own
@@ -373,6 +375,8 @@ class ReplicatedStateMachine(NoShallowCopy):
             commands.handle_timeout(self.raft, now)
             membership.handle_timeout(now)
             outbox.handle_timeout(now)
+        if self._admission.due <= now:
+            self._admission.resume(now)
         if self._admission.queue.length:
             self._admission.send(now)
 
@@ -408,6 +412,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         ):
             return  # The sender retransmits, as after a lost message.
         self._raft_server.receive(message, now)
+        if type(message) is ProposeResponse and not message.request:
+            self._lag_notices.receive(message, now)
         if self._raft_core.applied > self._admission.committed:
             self._admission.on_committed(self._raft_core.applied, self.now)
         if self._raft_core.has_changed:
@@ -937,9 +943,9 @@ class ReplicatedStateMachine(NoShallowCopy):
         """Handle one output of `Raft`, for example by queuing a query or failing a request."""
         match event:
             case ReadReady(read):
-                self._queries.on_read(read, self._exclusion or self._monitor.problem)
+                self._queries.on_read(read, self._exclusion or self._monitor.problem, self.now)
             case ReadFailed():
-                self._queries.on_read_failed(event)
+                self._queries.on_read_failed(event, self.now)
             case SnapshotInstalled(snapshot) if snapshot.index > self._log_tasks.dispatched:
                 self._log_tasks.restore(snapshot)
             case ProposalsLost(ids) | ProposalsExpired(ids):
@@ -1004,13 +1010,16 @@ class ReplicatedStateMachine(NoShallowCopy):
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
         admission = self._admission
         admission.on_applied(entries.first_index + len(entries.payloads) - 1)
+        if self._lag_notices.read_time:
+            self._lag_notices.send_if_behind(now)
         in_flight, last = admission.count, None
         if self._proposals.pending:
             last = self._proposals.on_applied(entries, results)
         if self._commands.pending:
             last = self._commands.on_applied(entries, results) or last
         if last is not None and self._queues_proposals:
-            admission.on_completed(in_flight - admission.count, last, now)
+            unapplied = self._raft_core.log.last_index - self._log_tasks.applied
+            admission.on_completed(in_flight - admission.count, last, unapplied, now)
         if admission.queue.length:
             self._commands.send(now)
         if max(entries.payloads) >= MEMBERSHIP:  # The first byte is the entry's kind.

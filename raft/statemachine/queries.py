@@ -14,6 +14,7 @@ from raft.errors import ReadRefused
 from raft.outputs import ReadFailed
 from raft.raft import Raft
 from raft.statemachine.admission import BUSY, CANCELLED, ReadWindow
+from raft.statemachine.lag_notices import LagNotices
 from raft.statemachine.outputs import FailureCode, Output, Query, RequestCompleted
 from raft.statemachine.reasons import Failure, explain_timeout
 from raft.statemachine.tasks import out_of_order
@@ -35,8 +36,11 @@ class Queries:
         worked_at: When the application last finished a task.
     """
 
-    def __init__(self, raft: Raft, emit: Callable[[Output], None], timeout: float) -> None:
+    def __init__(
+        self, raft: Raft, emit: Callable[[Output], None], timeout: float, notices: LagNotices
+    ) -> None:
         self._raft = raft
+        self._notices = notices
         self._emit = emit
         self._unconfirmed: dict[int, _Pending] = {}  # by Raft's read number
         self._queue: WaitQueue[_Pending] = WaitQueue(timeout)
@@ -63,27 +67,28 @@ class Queries:
                 self._queue.remove(pending)
             self._refuse([pending], CANCELLED)
 
-    def on_read(self, read: int, failure: Failure | None) -> None:
+    def on_read(self, read: int, failure: Failure | None, now: float) -> None:
         """Emit or queue the task of a query whose read has ended, or fail the query."""
         if (pending := self._unconfirmed.pop(read, None)) is None:
             return  # `cancel` or `fail_waiting` has ended it.
         if failure:
             self._refuse([pending], failure)
         elif len(self._running) < self._window.size:
-            self._start(pending.task)
+            self._start(pending, now)
         else:
             self._queue.add(pending)
 
-    def _start(self, task: Query) -> None:
+    def _start(self, pending: _Pending, now: float) -> None:
+        task, pending.admitted_at = pending.task, now
         self._running[task.request] = self._waiting.pop(task.request)
         self._emit(task)
 
-    def on_read_failed(self, event: ReadFailed) -> None:
+    def on_read_failed(self, event: ReadFailed, now: float) -> None:
         reason: str = event.reason.value
         if event.leader not in (None, self._raft.id):
             reason += ", or this server has not caught up with the leader"
         # No advice: a service may pass this reason to its clients, who do not use Raft's API.
-        self.on_read(event.read, explain_timeout(self._raft, reason))
+        self.on_read(event.read, explain_timeout(self._raft, reason), now)
 
     def finished(self, query: Query, result: object, failure: Failure | None, now: float) -> None:
         if (pending := self._running.pop(query.request, None)) is None:
@@ -95,8 +100,9 @@ class Queries:
             self._fail(query, Failure(FailureCode.QUERY_RAISED, reason))
         else:
             self._emit(RequestCompleted(query.request, result, query.context))
+        seconds = now - max(self.worked_at, pending.admitted_at)
+        self._notices.read_time += seconds
         if self._running or self._queue.length:
-            seconds = now - max(self.worked_at, pending.admitted_at)
             self._window.on_completed(1, seconds, now - pending.admitted_at, now)
             self._admit(now)
 
@@ -104,9 +110,7 @@ class Queries:
         queue = self._queue
         self._refuse(queue.expire(now), BUSY)
         while queue.length and len(self._running) < self._window.size:
-            pending = queue.pop(now)
-            pending.admitted_at = now
-            self._start(pending.task)
+            self._start(queue.pop(now), now)
 
     def fail_waiting(self, failure: Failure) -> None:
         self._unconfirmed.clear()

@@ -3,9 +3,10 @@
 The queue is FIFO, so that a burst completes if it can. Two things change that:
 
 * While many callers give up, requests that would probably finish too late yield to the others.
-* Once the queue is too long to drain within the request timeout, and keeps growing, it sheds load:
-  it stays short, and refuses its oldest requests. Shedding pauses now and then, because a fixed
-  number of callers that retry looks like a flood until they are allowed to wait.
+* A queue sheds load once it is too long to drain within the request timeout and keeps growing, or
+  once it has grown for about that long. It then stays short, and refuses its oldest requests.
+  Shedding pauses now and then, because a fixed number of callers that retry looks like a flood
+  until they are allowed to wait.
 
 No caller starves. A request that has outlasted the impatient callers gets its turn, and one that
 has been retried for a while goes first.
@@ -24,6 +25,8 @@ from typing import Final, Generic, Protocol, TypeVar
 _LOSSES: Final = 8
 #: Requests that one arrival may displace. A trickle therefore does not empty the queue.
 _SHED_MAX: Final = 8
+#: A queue that has grown in this many periods holds neither a burst nor a fixed number of callers.
+_GROWING_PERIODS: Final = 7
 
 # Durations, as fractions of the request timeout.
 _TARGET: Final = 0.4
@@ -34,6 +37,7 @@ _WAIT_MIN: Final = 0.002  # Callers that retry at once must not spin.
 _SHED_ABOVE: Final = 1.1
 _SHED_FOR: Final = 1.0
 _RESUME_ABOVE: Final = 0.6
+_PERIOD: Final = 0.1
 _CALM: Final = 0.2
 _RETRIED_FOR: Final = 0.075
 
@@ -43,6 +47,36 @@ class Waiter(Protocol):
 
 
 _W = TypeVar("_W", bound=Waiter)
+
+
+class _Growth:
+    """How a queue has grown since it was last empty.
+
+    Callers that leave without cancelling, and retry, show only in this growth.
+    """
+
+    def __init__(self, now: float) -> None:
+        self._since = self._period_start = now
+        self._arrivals = self._peak = 0
+        self._periods, self._has_grown = 0.0, False
+
+    def extend(self, since: float, timeout: float) -> None:
+        """Include the time from `since`, in which the requests still fitted into the window."""
+        if since < self._since:
+            self._periods += (self._since - since) / (_PERIOD * timeout)
+            self._since = since
+
+    def is_sustained(self, length: int, rate: float, timeout: float, now: float) -> bool:
+        """Record an arrival, and return whether the queue should shed load."""
+        self._arrivals += 1
+        if length > self._peak:
+            self._peak, self._has_grown = length, True
+        if (elapsed := now - self._period_start) < _PERIOD * timeout:
+            return False
+        is_busy = self._arrivals > rate * elapsed / 2 and length > rate * _PERIOD * timeout
+        self._periods = self._periods + 1 if self._has_grown else max(0.0, self._periods - 0.25)
+        self._period_start, self._arrivals, self._has_grown = now, 0, False
+        return is_busy and self._periods >= _GROWING_PERIODS and now - self._since > timeout
 
 
 class WaitQueue(Generic[_W]):
@@ -70,16 +104,27 @@ class WaitQueue(Generic[_W]):
         self._shed_until: float | None = None  # in the past during a pause
         # When the queue was found too long, and the predicted wait and `_added_at` at that time.
         self._suspicion: tuple[float, float, float] | None = None
+        self._growth: _Growth | None = None
+        self._empty_at = -inf
 
     def __contains__(self, request: _W) -> bool:
         return request in self._timely or request in self._late or request in self._retried
 
     def add(self, request: _W) -> None:
-        if self.is_overloaded and not self.length:
-            self._retarget(request.since)  # An old overload must not affect this burst.
+        now = request.since
+        if not self.length:
+            self._growth, self._empty_at = None, now
+            if self.is_overloaded:
+                self._retarget(now)  # An old overload must not affect this burst.
+        elif self.patience < 0.9 * self.timeout:
+            self._growth = None  # Callers cancel, and late requests already yield.
+        elif now - self._empty_at > _WAIT_SHEDDING * self.timeout:
+            growth = self._growth = self._growth or _Growth(now)
+            if growth.is_sustained(self.length, self._rate, self.timeout, now):
+                self._start_shedding(now)
         self._timely[request] = None
         self.length += 1
-        self._added_at = max(self._added_at, request.since)
+        self._added_at = max(self._added_at, now)
 
     def add_retry(self, request: _W, first_at: float) -> None:
         """Add a request whose first attempt, at `first_at`, was not admitted."""
@@ -186,6 +231,8 @@ class WaitQueue(Generic[_W]):
         if self._losses:
             self._losses = max(0.0, self._losses - count / _LOSSES)
         self._progress_at, self._rate, self._delay = now, rate, delay
+        if self._growth is not None:
+            self._growth.extend(now - delay, self.timeout)
         if (wait := self.length / rate + delay) <= _SHED_ABOVE * self.timeout:
             self._suspicion = None
         elif self._suspicion is None:
@@ -193,11 +240,15 @@ class WaitQueue(Generic[_W]):
         elif now - max(delay, _WAIT_SHEDDING * self.timeout) >= self._suspicion[0]:
             # These requests were admitted later, so the cause is not a single stall.
             if wait >= self._suspicion[1] and self._added_at > self._suspicion[2]:
-                self._shed_until, self._shed_at = now + _SHED_FOR * self.timeout, now
-                self.is_overloaded = True
+                self._start_shedding(now)
             self._suspicion = now, wait, self._added_at
         if self.is_overloaded:
             self._retarget(now)
+
+    def _start_shedding(self, now: float) -> None:
+        self._shed_until, self._shed_at = now + _SHED_FOR * self.timeout, now
+        self._growth = None
+        self._retarget(now)
 
     def _retarget(self, now: float) -> None:
         is_calm = not self.length and now - self._added_at > _CALM * self.timeout

@@ -156,6 +156,7 @@ class Reads:
         reads, now, count = self._jobs.popleft(), self._time(), len(results)
         self._admitted -= len(reads)
         self.pending -= count
+        self._machine._lag_notices.read_time += seconds  # noqa: SLF001
         if problem := self._machine.problem:
             code = FailureCode.DIVERGED if self._applier.halted is None else FailureCode.HALTED
             self._reject_all((read for read in reads if not read.is_stale), Failure(code, problem))

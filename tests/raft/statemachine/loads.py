@@ -157,14 +157,17 @@ class Cluster:
 
 
 class Callers:
-    """Each call makes up to `tries` requests, 0.1 s apart, and cancels each after `patience`.
+    """Each call makes up to `tries` requests, 0.1 s apart, and leaves each after `patience`.
+
+    Unless `cancels` is true, the server does not learn that a caller has left.
 
     Attributes:
         calls: The start, the end and the success of each finished call.
         without_effect: The commands that were reported to have had no effect in some attempt.
     """
 
-    def __init__(self, targets, method="submit", *, size=200, patience=None, tries=1):
+    def __init__(self, targets, method="submit", *, size=200, patience=None, tries=1, cancels=True):
+        self.cancels = cancels
         self.cluster, self.targets = targets[0].cluster, cycle(targets)
         self.method, self.size, self.patience, self.tries = method, size, patience, tries
         self.calls, self.codes, self.without_effect = [], Counter(), set()
@@ -196,7 +199,7 @@ class Callers:
                 return
             is_success = isinstance(outcome, (bytes, RequestCompleted))
             self.codes["ok" if is_success else str(getattr(outcome, "code", outcome))] += 1
-            if outcome == "gave up":
+            if outcome == "gave up" and self.cancels:
                 target.call("cancel", request)
             if is_success or tries == 1:
                 self.calls.append((start, cluster.now, is_success))

@@ -26,6 +26,7 @@ def targets(cluster, where):
         (10, "follower", {}, {}),
         (2, "all", {"sync": 0.6}, {}),
         (2, "all", {}, IMPATIENT),
+        (2, "all", {}, {"cancels": False, **IMPATIENT}),
         (4, "all", {"apply": 0, "bits": 6.4e6}, {"size": 10_000}),
         (3, "leader", {}, {"method": "query"}),
         (2, "follower", {}, {"method": "query", **IMPATIENT}),
@@ -61,11 +62,41 @@ def test_retries_after_a_disk_stall_subside(sync):
 
 
 @pytest.mark.parametrize(
+    ("load", "where", "stall"), [(0.3, "leader", 10), (0.75, "all", 10), (0.4, "leader", 5)]
+)
+def test_retries_subside_although_no_caller_cancels(load, where, stall):
+    cluster = new_cluster(sync=0.02)
+    callers = Callers(targets(cluster, where), cancels=False, **IMPATIENT)
+    callers.offer(load * CAPACITY, 35)
+    cluster.run(3)
+
+    cluster.stalled_until = cluster.now + stall
+    cluster.run(40)
+
+    assert callers.recovery(cluster.stalled_until) < 15
+
+
+@pytest.mark.parametrize("pause", [0, 1])
+def test_a_fixed_number_of_callers_is_not_refused_after_a_stall(pause):
+    cluster = new_cluster()
+    callers = Callers(cluster.all[:1])
+    for number in range(4 * CAPACITY):
+        cluster.at(cluster.now + number / 100, callers.loop, cluster.now + 50, pause)
+    cluster.run(15)
+
+    cluster.stalled_until = cluster.now + 4
+    cluster.run(45)
+
+    assert set(callers.codes) == {"ok"}
+
+
+@pytest.mark.parametrize(
     ("count", "where", "limits", "options"),
     [
         (390, "leader", {}, {}),
         (390, "remote", {}, {}),
         (390, "leader", {}, {"method": "query"}),
+        (350, "leader", {"sync": 0.3}, {}),
         (1400, "follower", {"apply": 0, "sync": 0.6}, {}),
         (55, "leader", {"apply": 0, "bits": 1e6}, {"size": 10_000}),
     ],
@@ -88,6 +119,7 @@ def test_a_gradual_burst_completes_even_after_an_overload():
     callers = Callers(cluster.all[:1])
 
     callers.offer(2 * CAPACITY, 9)
+    callers.offer(1, 19)
     cluster.run(20)
 
     assert set(callers.codes) == {"ok"}
@@ -135,6 +167,56 @@ def test_reads_and_writes_do_not_starve_each_other(flooded, other):
     cluster.run(40)
 
     assert set(callers.codes) == {"ok"}
+
+
+@pytest.mark.parametrize(("writer", "reader"), [(0, 1), (1, 0), (1, 2)])
+@pytest.mark.parametrize("load", [0.3, 2])
+def test_writes_leave_time_for_reads_at_another_server(writer, reader, load):
+    cluster = new_cluster()
+    writes, reads = Callers([cluster.all[writer]]), Callers([cluster.all[reader]], "query")
+    writes.offer(3 * CAPACITY, 45)
+    reads.offer(load * CAPACITY, 45)
+
+    cluster.run(45)
+
+    assert reads.goodput() > 0.25 * CAPACITY
+    assert writes.goodput() > 0.45 * CAPACITY
+    assert cluster.all[reader].machine.apply_delay() < 3
+
+
+def test_a_burst_does_not_pause_for_reads_at_another_server():
+    cluster = new_cluster()
+    writes = Callers(cluster.all[:1])
+    writes.offer(2 * CAPACITY, 4.5)
+    Callers(cluster.all[1:2], "query").offer(CAPACITY, 9)
+
+    cluster.run(9.2)
+
+    assert writes.codes == {"ok": 9 * CAPACITY}
+
+
+def test_a_stalled_application_does_not_slow_the_other_servers():
+    cluster = new_cluster()
+    writes = Callers(cluster.all[:1])
+    writes.offer(3 * CAPACITY, 30)
+    Callers(cluster.all[1:2], "query").offer(0.5, 30)
+    cluster.run(10)
+
+    cluster.all[1].worker_free += 6
+    cluster.run(20)
+
+    assert writes.goodput() > 0.9 * CAPACITY
+
+
+def test_slow_syncs_do_not_lengthen_the_backlog_that_renewals_wait_behind():
+    cluster, delays = new_cluster(sync=0.2), []
+    Callers(cluster.all).offer(2 * CAPACITY, 15)
+
+    for _ in range(60):
+        cluster.run(0.25)
+        delays.append(cluster.all[0].machine.apply_delay())
+
+    assert max(delays) < 2
 
 
 def test_an_early_retry_is_served_beside_callers_that_retry_after_giving_up():

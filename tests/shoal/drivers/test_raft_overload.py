@@ -161,6 +161,21 @@ async def test_a_flood_of_reads_is_refused_and_writes_pass(cluster, stale):
 
 
 @virtual
+async def test_reads_pass_beside_a_flood_of_writes_at_another_server(cluster):
+    async with Servers(Slow) as servers:
+        leader, follower, _ = await servers.form()
+
+        writes, reads = await asyncio.gather(
+            offer(lambda: servers[leader].submit(b"1"), 40, 40),
+            offer(lambda: servers[follower].query(b""), 2, 40),
+        )
+
+        assert servers[follower].status().apply_delay < 3
+        assert await count(reads) == {"ok": 80}
+        assert (await count(writes))["ok"] > 240
+
+
+@virtual
 async def test_reads_share_only_a_quorum_check_that_starts_after_them(cluster):
     async with Servers() as servers:
         server = servers[(await servers.form())[0]]
