@@ -90,12 +90,17 @@ class Watchdog:
     def _check_members(self, status: Status, peers: Mapping[str, Peer], now: float) -> list[str]:
         limit = _REPORT_AFTER * self._server.raft.config.election_timeout
         blocked, problems = {}, []
+        advice = "restart it, start a replacement with expect=0, or call `remove_server`"
+        for member in status.peers:
+            is_restoring = member.state is ProgressState.SNAPSHOT and member.silent_for < limit
+            if member.is_learner and is_restoring:
+                advice = f"the learner {member.id!r} is still receiving a snapshot"
         for member in status.peers:
             is_idle = status.quiescent and member.id in peers
             if not member.is_learner and member.silent_for >= limit and not is_idle:
                 problems.append(
                     f"the voter {member.id!r} is down, so the cluster tolerates fewer failures:"
-                    " restart it, start a replacement with expect=0, or call `remove_server`"
+                    f" {advice}"
                 )
         for id_ in status.configuration.members:
             if id_ in peers and (reason := self._explain_member(status, peers[id_])):

@@ -125,7 +125,8 @@ class Admission:
         self._commit_latency, self._apply_latency = _Latency(inf), _Latency(timeout / 100)
         self._delay = 0.0
         self.due, self._resumed_at = inf, -inf
-        self.refusals: OrderedDict[int, float] = OrderedDict()  # `first_at` by checksum
+        # By a command's checksum: the times for `WaitQueue.add_retry`.
+        self.refusals: OrderedDict[int, tuple[float, float]] = OrderedDict()
 
     def is_open(self) -> bool:
         """Return whether a new command may bypass the queue."""
@@ -136,25 +137,26 @@ class Admission:
         if refusals and not (queue.length or queue.is_overloaded):
             refusals.clear()
         if refusals:
-            request.first_at = refusals.pop(crc32(request.payload), now)
-            queue.add_retry(request, request.first_at)
+            request.first_at, last_at = refusals.pop(crc32(request.payload), (now, now))
+            queue.add_retry(request, request.first_at, last_at)
         else:
             queue.add(request)
         if queue.is_overloaded:
             for refused in queue.shed(now):
                 refused.sender.refuse(refused, BUSY)
-                self._remember(refused)
+                self._remember(refused, now)
             self._send(1, now)
 
     def on_cancelled(self, request: Request, now: float) -> None:
         self.queue.on_loss(request, now)
         if not request.entry:
-            self._remember(request)
+            self._remember(request, request.since)
         elif self.queue.patience != inf:  # During a stall, no result would close the window.
             self.count_max = min(self.count_max, self.count)
 
-    def _remember(self, request: Request) -> None:
-        self.refusals[crc32(request.payload)] = min(request.first_at, request.since)
+    def _remember(self, request: Request, last_at: float) -> None:
+        """`last_at` begins the wait that the caller chose: its pause, or its timeout and pause."""
+        self.refusals[crc32(request.payload)] = min(request.first_at, request.since), last_at
         if len(self.refusals) > _REFUSALS_MAX:
             self.refusals.popitem(last=False)
 

@@ -97,7 +97,7 @@ class WaitQueue(Generic[_W]):
         self.is_overloaded = False
         self._timely: OrderedDict[_W, None] = OrderedDict()
         self._late: OrderedDict[_W, None] = OrderedDict()
-        self._retried: OrderedDict[_W, None] = OrderedDict()
+        self._retried: OrderedDict[_W, float] = OrderedDict()  # with their retry intervals
         self._rate = self._delay = self._losses = self._patience_max = 0.0
         self.patience = inf
         self._progress_at = self._impatient_until = self._shed_at = self._added_at = -inf
@@ -126,16 +126,22 @@ class WaitQueue(Generic[_W]):
         self.length += 1
         self._added_at = max(self._added_at, now)
 
-    def add_retry(self, request: _W, first_at: float) -> None:
-        """Add a request whose first attempt, at `first_at`, was not admitted."""
+    def add_retry(self, request: _W, first_at: float, last_at: float) -> None:
+        """Add a request that was first made at `first_at`, and retried after `last_at`."""
         self.add(request)
-        wait = _RETRIED_FOR * self.timeout
-        room = self._rate * min(wait, self.patience / 8)
-        age = request.since - first_at
-        if age < 0.9 * self._patience_max:
-            room += self._rate * wait  # Callers that retry only after giving up get none of this.
-        if age >= wait and len(self._retried) <= room:
-            self._retried[request] = self._timely.pop(request)
+        retried, wait = self._retried, _RETRIED_FOR * self.timeout
+        if request.since - first_at < wait:
+            return
+        # A flood can retry too, so the callers that retry soonest get the room.
+        interval = request.since - last_at
+        if len(retried) > self._rate * min(wait, self.patience / 8):
+            if interval >= next(reversed(retried.values())):
+                return
+            self._timely[retried.popitem()[0]] = None
+        is_first = interval < next(iter(retried.values()), inf)
+        del self._timely[request]
+        retried[request] = interval
+        retried.move_to_end(request, last=not is_first)
 
     def put_back(self, request: _W) -> None:
         self.add(request)
@@ -213,6 +219,10 @@ class WaitQueue(Generic[_W]):
     def is_moving(self, now: float) -> bool:
         """Return whether requests complete, so that a long wait is due to load."""
         return now - self._progress_at < self.timeout / 2
+
+    def has_excess(self, now: float) -> bool:
+        """Return whether the load exceeds what completes in time."""
+        return self.is_overloaded and self.length > 0 and self.is_moving(now)
 
     def on_loss(self, request: _W, now: float) -> None:
         """Record that a request was cancelled or has timed out. Call it before `remove`."""

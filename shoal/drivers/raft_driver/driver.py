@@ -567,10 +567,13 @@ class RaftDriver(Generic[ApplicationT]):
         raft, is_discovered = runner.machine.raft, runner.discovery is not None
         members = raft.configuration
         how = "discovery" if is_discovered else "`initial`, or `add_server` on a member"
+        joining = f"has not joined a cluster through {how}"
+        if raft.leader is not None:
+            joining = "is receiving the cluster's state"
         for is_missing, reason in (
             (runner.machine.problem, runner.machine.problem),
             *((True, problem) for problem in own_problems(runner)),
-            (raft.id not in members.members, f"this server has not joined a cluster through {how}"),
+            (raft.id not in members.members, f"this server {joining}"),
             (not has_leader(raft, self._loop.time()), "no leader is known"),
             (self._caught_up_at != runner.restores, "the application has not caught up"),
             (is_discovered and raft.id not in members.voters, "this server is not yet a voter"),

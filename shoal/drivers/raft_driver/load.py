@@ -13,7 +13,7 @@ from attrs import define, evolve
 from raft import ProgressState
 from raft.sessions.requests import OUTSTANDING_MAX
 from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine
-from shoal.drivers.raft_driver.reads import Read
+from shoal.drivers.raft_driver.reads import Read, Reads
 
 #: A follower is reported from this round on, if it has been behind for two request timeouts.
 _ROUNDS_MAX: Final = 3
@@ -22,6 +22,7 @@ _ROUNDS_MAX: Final = 3
 class _Runner(Protocol):
     machine: ReplicatedStateMachine
     applier: Applier[Any]
+    reads: Reads
     failures: dict[str, int]
 
     @property
@@ -56,14 +57,14 @@ class LoadMonitor:
     def __init__(self, runner: _Runner) -> None:
         self._runner = runner
         self.lag_problem = ""
-        self.progress_at = self._refused_at = -inf
+        self.progress_at = self._overloaded_at = -inf
         self._applied = self._refusals = self._timeouts = 0
         self._is_slow = self._reads_time_out = False
         self._probe: Read | None = None
         self._followers: dict[str, _CatchUp] = {}
 
     def update(self) -> str:
-        """Take a sample. Return a warning if requests were refused or slow, and otherwise ""."""
+        """Take a sample. Return a warning if the server is overloaded or slow, and otherwise ""."""
         runner, now = self._runner, time.monotonic()
         machine = runner.machine
         timeout = machine.settings.request_timeout
@@ -75,8 +76,9 @@ class LoadMonitor:
         self.lag_problem = self._find_lag_problem()
         refusals = runner.failures[FailureCode.BUSY]
         delay = max(machine.command_delay(), machine.apply_delay())
-        if refusals != self._refusals:
-            self._refusals, self._refused_at = refusals, now
+        queues = machine._admission.queue, runner.reads.queue  # noqa: SLF001
+        if refusals != self._refusals or any(queue.has_excess(machine.now) for queue in queues):
+            self._refusals, self._overloaded_at = refusals, now
         elif delay < timeout / 2:
             return ""
         return f"commands take {delay:.2f} s; requests refused since the start: {refusals}"
@@ -84,8 +86,8 @@ class LoadMonitor:
     def problems(self) -> Iterator[str]:
         """Yield the problems that do not affect this server's readiness."""
         timeout = self._runner.machine.settings.request_timeout
-        is_refusing = time.monotonic() - self._refused_at < timeout
-        if (is_refusing or self._is_slow) and not self.lag_problem:
+        is_overloaded = time.monotonic() - self._overloaded_at < timeout
+        if (is_overloaded or self._is_slow) and not self.lag_problem:
             yield "this server is overloaded"
         for peer, state in self._followers.items():
             if state.rounds >= _ROUNDS_MAX and time.monotonic() - state.since > 2 * timeout:

@@ -41,6 +41,7 @@ class Reads:
 
     Attributes:
         unchecked: The linearizable reads whose quorum check has not started.
+        queue: The reads that wait for admission.
         pending: The number of reads.
         is_open: Whether `open` was called.
     """
@@ -57,8 +58,8 @@ class Reads:
         self.unchecked: list[Read] = []
         self.pending = self._admitted = 0
         self.is_open = False
-        self._queue: WaitQueue[Read] = WaitQueue(machine.settings.request_timeout)
-        self._window = ReadWindow(self._queue)
+        self.queue: WaitQueue[Read] = WaitQueue(machine.settings.request_timeout)
+        self._window = ReadWindow(self.queue)
         self._jobs: deque[list[Read]] = deque()
 
     def open(self) -> None:
@@ -86,7 +87,7 @@ class Reads:
             self.fail(reads, Failure(FailureCode.BUSY, str(error)))
 
     def on_checked(self, reads: list[Read]) -> None:
-        queue, now = self._queue, self._time()
+        queue, now = self.queue, self._time()
         if self.is_open and not queue.length and self._admitted + len(reads) <= self._window.size:
             self._start(reads, now)
             return
@@ -96,14 +97,14 @@ class Reads:
         self._admit(now)
 
     def cancel(self, read: Read) -> None:
-        self._queue.on_loss(read, self._time())
-        if read in self._queue:
-            self._queue.remove(read)
+        self.queue.on_loss(read, self._time())
+        if read in self.queue:
+            self.queue.remove(read)
             self.pending -= 1
 
     def expire(self) -> None:
         """Fail the reads that the application has not begun within the request timeout."""
-        queue, now = self._queue, self._time()
+        queue, now = self.queue, self._time()
         failure = BUSY if queue.is_moving(now) else _TIMED_OUT
         self.fail(queue.expire(now), failure)
         waiting = (read for read in chain(*self._jobs) if not read.has_begun)
@@ -115,7 +116,7 @@ class Reads:
 
     def stop(self, failure: Failure) -> None:
         """Fail the reads that are not in a quorum check."""
-        self.fail([*self.unchecked, *self._queue.clear(), *chain(*self._jobs)], failure)
+        self.fail([*self.unchecked, *self.queue.clear(), *chain(*self._jobs)], failure)
         self.unchecked.clear()
         self._jobs.clear()
 
@@ -125,7 +126,7 @@ class Reads:
                 self._reject(read, failure)
 
     def _admit(self, now: float) -> None:
-        queue = self._queue
+        queue = self.queue
         count = min(queue.length, self._window.size - self._admitted)
         if count > 0 and self.is_open:
             self._start([queue.pop(now) for _ in range(count)], now)
@@ -163,8 +164,8 @@ class Reads:
         for read, result in zip(reads, results):  # noqa: B905  # fewer if the budget ran out
             read.finish(result)
         for read in reversed(reads[count:]):
-            self._queue.put_back(read)
-        if count and (self._admitted or self._queue.length or self._window.size < count * 2):
+            self.queue.put_back(read)
+        if count and (self._admitted or self.queue.length or self._window.size < count * 2):
             self._window.on_completed(count, seconds, now - admitted_at, now)
-        if self._queue.length:
+        if self.queue.length:
             self._admit(now)

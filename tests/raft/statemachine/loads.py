@@ -157,7 +157,7 @@ class Cluster:
 
 
 class Callers:
-    """Each call makes up to `tries` requests, 0.1 s apart, and leaves each after `patience`.
+    """Each call makes up to `tries` requests, `pause` apart, and leaves each after `patience`.
 
     Unless `cancels` is true, the server does not learn that a caller has left.
 
@@ -166,8 +166,10 @@ class Callers:
         without_effect: The commands that were reported to have had no effect in some attempt.
     """
 
-    def __init__(self, targets, method="submit", *, size=200, patience=None, tries=1, cancels=True):
-        self.cancels = cancels
+    def __init__(
+        self, targets, method="submit", *, size=200, patience=None, tries=1, pause=0.1, cancels=True
+    ):
+        self.pause, self.cancels = pause, cancels
         self.cluster, self.targets = targets[0].cluster, cycle(targets)
         self.method, self.size, self.patience, self.tries = method, size, patience, tries
         self.calls, self.codes, self.without_effect = [], Counter(), set()
@@ -205,7 +207,9 @@ class Callers:
                 self.calls.append((start, cluster.now, is_success))
                 then()
             else:
-                cluster.at(cluster.now + 0.1, self._try, target, number, start, tries - 1, then)
+                cluster.at(
+                    cluster.now + self.pause, self._try, target, number, start, tries - 1, then
+                )
 
         try:
             request = target.call(self.method, (b"%d" % number).ljust(self.size), context=end)

@@ -96,7 +96,7 @@ def test_a_fixed_number_of_callers_is_not_refused_after_a_stall(pause):
         (390, "leader", {}, {}),
         (390, "remote", {}, {}),
         (390, "leader", {}, {"method": "query"}),
-        (350, "leader", {"sync": 0.3}, {}),
+        (420, "leader", {"apply": 0.02, "sync": 0.3}, {}),
         (1400, "follower", {"apply": 0, "sync": 0.6}, {}),
         (55, "leader", {"apply": 0, "bits": 1e6}, {"size": 10_000}),
     ],
@@ -188,7 +188,7 @@ def test_a_burst_does_not_pause_for_reads_at_another_server():
     cluster = new_cluster()
     writes = Callers(cluster.all[:1])
     writes.offer(2 * CAPACITY, 4.5)
-    Callers(cluster.all[1:2], "query").offer(CAPACITY, 9)
+    Callers(cluster.all[1:2], "query").offer(4 * CAPACITY, 2)
 
     cluster.run(9.2)
 
@@ -243,3 +243,18 @@ def test_a_caller_that_retries_is_served_beside_a_flood(factor, options):
 
     assert max(end - start for start, end, _ in holder.calls) < 8
     assert max(end - start for start, end, _ in holder.calls[3:]) < 4
+
+
+@pytest.mark.parametrize(
+    "options", [{"pause": 0.5, **IMPATIENT}, {"pause": 1, "tries": 3}, {"tries": 8}], ids=str
+)
+def test_renewals_pass_a_flood_that_retries_too(options):
+    cluster = new_cluster()
+    Callers(cluster.all, **options).offer(5 * CAPACITY, 20, every=0.001)
+    cluster.run(6)
+    holder = Callers(cluster.all[:1], patience=1.5, tries=1000, pause=0.01)
+    holder.loop(cluster.now + 12, pause=0.5)
+
+    cluster.run(30)
+
+    assert max(end - start for start, end, _ in holder.calls) < 3.5

@@ -64,6 +64,19 @@ async def test_overload_is_reported_and_every_server_stays_ready(cluster, caplog
         assert (server.status().problems, server.status().command_delay) == ((), 0)
 
 
+@pytest.mark.parametrize("method", ["submit", "query"])
+@virtual
+async def test_overload_is_reported_if_callers_only_give_up(cluster, caplog, method):
+    async with Servers(Slow) as servers:
+        server = servers[(await servers.form())[1]]
+        tasks = await offer(lambda: asyncio.wait_for(getattr(server, method)(b"1"), 2), 20, 10)
+
+        status = server.status()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        assert (status.problems, status.refusals) == (("this server is overloaded",), 0)
+        assert "overloaded" in caplog.text
+
+
 @virtual
 async def test_the_leader_stays_ready_during_one_long_batch(cluster):
     async with Servers(Slow) as servers:
