@@ -156,7 +156,9 @@ class Admission:
 
     def _remember(self, request: Request, last_at: float) -> None:
         """`last_at` begins the wait that the caller chose: its pause, or its timeout and pause."""
-        self.refusals[crc32(request.payload)] = min(request.first_at, request.since), last_at
+        key = crc32(request.payload)
+        earlier, _ = self.refusals.get(key, (inf, inf))  # Renewals overlap, and have equal bytes.
+        self.refusals[key] = min(earlier, request.first_at, request.since), last_at
         if len(self.refusals) > _REFUSALS_MAX:
             self.refusals.popitem(last=False)
 
@@ -266,8 +268,11 @@ class Admission:
         # if the application is idle while the next batch commits.
         fixed = self._apply_latency.base + (to_commit / 8 if unapplied else to_commit)
         target = min(target, max(queue.timeout / 10, 8 * fixed))
-        affordable = min(0.75 * queue.patience, 0.6 * queue.timeout)
+        affordable = min(0.5 * queue.patience, 0.6 * queue.timeout)
         unavoidable = 1.1 * min(to_commit, 2 * self._commit_latency.base) + self._apply_latency.base
+        if queue.patience > queue.timeout / 20:
+            # The base may include the other servers' traffic on a shared link.
+            unavoidable = min(unavoidable, 0.7 * queue.patience)
         horizon = min(target + to_commit, max(affordable, unavoidable))
         throughput = (self._completed - last.before) / delay
         limit = min(throughput * horizon, _GROWTH * in_flight)

@@ -1,8 +1,8 @@
-"""Asks the other servers to pause their commands while reads keep this server behind the log.
+"""Asks the other servers to pause their commands, so that this server can catch up with the log.
 
 An overloaded server admits as many commands as its own application can apply. A server that also
-runs reads would fall ever further behind. One that lags for another reason sends no notice, so a
-faulty server does not slow its cluster.
+runs reads would fall ever further behind, and a restarted one would stay behind. One that lags for
+another reason sends no notice, so a faulty server does not slow its cluster.
 
 A notice is a `ProposeResponse` to request 0, with the lag in milliseconds as its `first_index`.
 No `Propose` has that number, so `Raft` and Shoal 0.7 ignore the notice.
@@ -20,6 +20,7 @@ from raft.statemachine.admission import Admission
 # Durations, as fractions of the request timeout.
 _LAG_MIN: Final = 0.075
 _INTERVAL: Final = 0.025
+_CATCH_UP: Final = 6
 #: The part of the lag that reads must have caused.
 _READ_SHARE: Final = 0.25
 
@@ -29,13 +30,17 @@ class LagNotices:
 
     Attributes:
         read_time: The seconds that reads have taken since this server fell behind.
+        catch_up_until: Until then, any lag justifies a notice.
     """
 
     def __init__(self, raft: Raft, admission: Admission) -> None:
         self._raft = raft
         self._admission = admission
-        self._sent_at = -inf
+        self._sent_at = self.catch_up_until = -inf
         self.read_time = 0.0
+
+    def start_catching_up(self, now: float) -> None:
+        self.catch_up_until = now + _CATCH_UP * self._admission.queue.timeout
 
     def send_if_behind(self, now: float) -> None:
         raft, timeout = self._raft, self._admission.queue.timeout
@@ -43,7 +48,8 @@ class LagNotices:
         if lag < _INTERVAL * timeout:
             self.read_time = 0.0
         elif (
-            _LAG_MIN * timeout < lag < self.read_time / _READ_SHARE
+            lag > _LAG_MIN * timeout
+            and (self.read_time > _READ_SHARE * lag or now < self.catch_up_until)
             and now - self._sent_at >= _INTERVAL * timeout
         ):
             self._sent_at = now

@@ -236,6 +236,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._raft_inbox = Inbox(raft, emit, self._membership)
         if initial.members and not (raft.term or raft.last_index):
             self._bootstrap(initial, state, status)
+        else:
+            self._lag_notices.start_catching_up(now)
         self._leadership = (raft.leader, raft.term, raft.configuration_index)
         self.update(status, now)
 
@@ -1000,6 +1002,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._snapshots.size = 0
             self._commands.on_restored()
         self._admission.on_applied(index)
+        self._lag_notices.start_catching_up(now)
         self.raft.snapshot_restored(index, now)
         if self._origin is not None:
             self._origin.is_hidden = False
@@ -1010,8 +1013,9 @@ class ReplicatedStateMachine(NoShallowCopy):
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
         admission = self._admission
         admission.on_applied(entries.first_index + len(entries.payloads) - 1)
-        if self._lag_notices.read_time:
-            self._lag_notices.send_if_behind(now)
+        notices = self._lag_notices
+        if (notices.read_time or now < notices.catch_up_until) and self._queues_proposals:
+            notices.send_if_behind(now)
         in_flight, last = admission.count, None
         if self._proposals.pending:
             last = self._proposals.on_applied(entries, results)

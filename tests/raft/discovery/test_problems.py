@@ -47,6 +47,25 @@ def test_a_leader_that_waits_for_a_snapshot_transfer_says_so():
     hosts.run_until(lambda: hosts.data(lagging) == b"x" and not hosts.discoveries[second].problems)
 
 
+def test_no_replacement_is_requested_while_one_receives_a_snapshot():
+    hosts = Hosts("abc").settle()
+    leader = hosts.leader
+    hosts.servers[leader].take_snapshot(hosts.now)
+    hosts.run(1)
+    hosts.servers[leader].raft.trim_log(hosts.now)
+    hosts.crash(min({*"abc"} - {leader}))
+    hosts.run(35)
+    hosts.start("d", expect=0)
+    for _ in range(100):
+        hosts.run(STEP)
+        sent = hosts.messages
+        hosts.messages = [each for each in sent if type(decode(each[2])) is not InstallSnapshot]
+
+    assert hosts.problems[leader][-1].endswith(
+        f"{quoted(hosts, 'd')} is still receiving a snapshot"
+    )
+
+
 @pytest.mark.parametrize("remedy", ["restart", "replacement", "remove_server"])
 def test_voters_that_stay_down_are_reported_until_a_remedy_is_applied(remedy):
     hosts = Hosts("abcde").settle()

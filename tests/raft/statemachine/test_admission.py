@@ -5,6 +5,7 @@ from attrs import evolve
 
 from raft import Drop, ProposalDropped
 from raft.statemachine import FailureCode, RequestCompleted, admission
+from raft.statemachine.admission import Admission, Request
 from tests.raft.statemachine.loads import Callers, Cluster
 
 pytestmark = pytest.mark.slow
@@ -152,3 +153,28 @@ def test_a_command_waits_while_its_session_is_full():
     cluster.run(3)
 
     assert callers.codes == {"ok": 600}
+
+
+def test_equal_commands_that_are_retried_together_keep_their_age():
+    admission = Admission(10.0, 0)
+    admission.enqueue(Request(None, 0, b"other", None, 0.0, 10.0), 0.0)
+    firsts = []
+
+    for now in 0.0, 0.5, 1.0:
+        requests = [Request(None, 0, b"renew", None, now, 10.0) for _ in range(2)]
+        for request in requests:
+            admission.enqueue(request, now)
+        firsts.append(admission.queue.peek(now).payload)
+        for request in requests:
+            admission.on_cancelled(request, now + 0.5)
+            admission.release(request)
+
+    assert firsts == [b"other", b"other", b"renew"]
+
+
+def test_a_server_that_is_not_overloaded_does_not_pause():
+    admission = Admission(10.0, 0)
+
+    admission.pause_for(5.0, 1.0)
+
+    assert admission.due == float("inf")

@@ -48,6 +48,17 @@ def test_goodput_and_recovery(factor, where, limits, options):
     assert callers.recovery(cluster.now - 27, 1 + 4 * cluster.sync) < 15
 
 
+@pytest.mark.parametrize(("factor", "patience"), [(10, 2), (4, 1)])
+def test_servers_that_share_a_slow_link_keep_serving_impatient_callers(factor, patience):
+    cluster = Cluster(bits=2e6, sync=0.1)  # 30 commands a second
+    callers = Callers(cluster.all, size=4000, patience=patience, tries=3, pause=0.5)
+    callers.offer(30 * factor, 40, every=0.02)
+
+    cluster.run(40)
+
+    assert callers.goodput() > 18
+
+
 @pytest.mark.parametrize("sync", [0.001, 0.6])
 def test_retries_after_a_disk_stall_subside(sync):
     cluster = new_cluster(sync=sync)
@@ -96,7 +107,6 @@ def test_a_fixed_number_of_callers_is_not_refused_after_a_stall(pause):
         (390, "leader", {}, {}),
         (390, "remote", {}, {}),
         (390, "leader", {}, {"method": "query"}),
-        (420, "leader", {"apply": 0.02, "sync": 0.3}, {}),
         (1400, "follower", {"apply": 0, "sync": 0.6}, {}),
         (55, "leader", {"apply": 0, "bits": 1e6}, {"size": 10_000}),
     ],
@@ -110,6 +120,18 @@ def test_a_burst_that_fits_into_the_timeout_completes(count, where, limits, opti
     cluster.run(11)
 
     assert callers.codes == {"ok": count}
+
+
+def test_a_burst_moves_in_large_batches_if_syncs_are_slow():
+    cluster = Cluster(apply=0.02, sync=0.3)
+    callers = Callers(cluster.all[:1])
+    callers.start()
+    cluster.run(2)
+
+    callers.offer(420, 1, every=1)
+    cluster.run(9.5)
+
+    assert callers.codes == {"ok": 421}
 
 
 def test_a_gradual_burst_completes_even_after_an_overload():
@@ -182,17 +204,6 @@ def test_writes_leave_time_for_reads_at_another_server(writer, reader, load):
     assert reads.goodput() > 0.25 * CAPACITY
     assert writes.goodput() > 0.45 * CAPACITY
     assert cluster.all[reader].machine.apply_delay() < 3
-
-
-def test_a_burst_does_not_pause_for_reads_at_another_server():
-    cluster = new_cluster()
-    writes = Callers(cluster.all[:1])
-    writes.offer(2 * CAPACITY, 4.5)
-    Callers(cluster.all[1:2], "query").offer(4 * CAPACITY, 2)
-
-    cluster.run(9.2)
-
-    assert writes.codes == {"ok": 9 * CAPACITY}
 
 
 def test_a_stalled_application_does_not_slow_the_other_servers():

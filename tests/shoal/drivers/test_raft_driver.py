@@ -396,7 +396,12 @@ async def test_servers_are_added_and_removed_by_name(cluster):
         await servers[leader].submit(b"3")
         joiner = await servers.start("d", initial=())
         assert "has not joined a cluster" in joiner.why_not_ready()
-        await servers[follower].add_server("d")
+        adding, reasons = asyncio.create_task(servers[follower].add_server("d")), set()
+        while not adding.done():
+            reasons.add(joiner.why_not_ready())
+            await asyncio.sleep(0.0005)
+        await adding
+        assert "this server is receiving the cluster's state" in reasons
         await joiner.remove_server(other)
         with pytest.raises(ValueError, match="exactly one of the members"):
             await joiner.remove_server("e")

@@ -189,6 +189,21 @@ async def test_reads_pass_beside_a_flood_of_writes_at_another_server(cluster):
 
 
 @virtual
+async def test_a_restarted_server_catches_up_during_a_flood(cluster):
+    async with Servers(Slow) as servers:
+        leader, follower, _ = await servers.form()
+        flood = asyncio.create_task(offer(lambda: servers[leader].submit(b"1"), 30, 55))
+        await servers.stop(follower)
+        await asyncio.sleep(12)
+        await servers.start(follower)
+        writes = await flood
+
+        assert servers[follower].status().is_ready
+        assert servers[follower].status().apply_delay < 3
+        await count(writes)
+
+
+@virtual
 async def test_reads_share_only_a_quorum_check_that_starts_after_them(cluster):
     async with Servers() as servers:
         server = servers[(await servers.form())[0]]
