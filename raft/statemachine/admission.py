@@ -268,12 +268,12 @@ class Admission:
         # if the application is idle while the next batch commits.
         fixed = self._apply_latency.base + (to_commit / 8 if unapplied else to_commit)
         target = min(target, max(queue.timeout / 10, 8 * fixed))
-        affordable = min(0.5 * queue.patience, 0.6 * queue.timeout)
+        affordable = min(0.75 * queue.patience, 0.6 * queue.timeout)
         unavoidable = 1.1 * min(to_commit, 2 * self._commit_latency.base) + self._apply_latency.base
-        if queue.patience > queue.timeout / 20:
-            # The base may include the other servers' traffic on a shared link.
-            unavoidable = min(unavoidable, 0.7 * queue.patience)
         horizon = min(target + to_commit, max(affordable, unavoidable))
+        if queue.patience > queue.timeout / 20:
+            # On a shared link, the base may include the other servers' traffic.
+            horizon = min(horizon, 0.75 * queue.patience)
         throughput = (self._completed - last.before) / delay
         limit = min(throughput * horizon, _GROWTH * in_flight)
         if limit < OUTSTANDING_MAX and not queue.is_overloaded:

@@ -224,20 +224,19 @@ class ReplicatedStateMachine(NoShallowCopy):
         )
         self._admission = admission = Admission(settings.request_timeout, tasks.applied)
         self._proposals = Proposals(raft, admission, self._origin, emit)
-        self._lag_notices = LagNotices(raft, admission)
+        self._lag_notices, self._timekeeper = LagNotices(raft, admission), Timekeeper(raft)
         self._queries = Queries(raft, emit, settings.request_timeout, self._lag_notices)
         self._commands = Commands(self._outbox, admission, nonces, emit)
         self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
         self._monitor = Monitor(raft, emit, settings.digest_interval)
-        self._timekeeper = Timekeeper(raft)
         self._membership = Membership(
             raft, self._outbox, nonces, emit, settings.membership_timeout, self._monitor.unsupported
         )
         self._raft_inbox = Inbox(raft, emit, self._membership)
-        if initial.members and not (raft.term or raft.last_index):
-            self._bootstrap(initial, state, status)
-        else:
+        if not initial.members or raft.term or raft.last_index:
             self._lag_notices.start_catching_up(now)
+        else:
+            self._bootstrap(initial, state, status)
         self._leadership = (raft.leader, raft.term, raft.configuration_index)
         self.update(status, now)
 

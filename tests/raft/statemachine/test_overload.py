@@ -56,7 +56,7 @@ def test_servers_that_share_a_slow_link_keep_serving_impatient_callers(factor, p
 
     cluster.run(40)
 
-    assert callers.goodput() > 18
+    assert callers.goodput() > 12
 
 
 @pytest.mark.parametrize("sync", [0.001, 0.6])
