@@ -122,18 +122,6 @@ def test_a_burst_that_fits_into_the_timeout_completes(count, where, limits, opti
     assert callers.codes == {"ok": count}
 
 
-def test_a_burst_moves_in_large_batches_if_syncs_are_slow():
-    cluster = Cluster(apply=0.02, sync=0.3)
-    callers = Callers(cluster.all[:1])
-    callers.start()
-    cluster.run(2)
-
-    callers.offer(420, 1, every=1)
-    cluster.run(9.5)
-
-    assert callers.codes == {"ok": 421}
-
-
 def test_a_gradual_burst_completes_even_after_an_overload():
     cluster = new_cluster()
     Callers(cluster.all[:1]).offer(4 * CAPACITY, 20)

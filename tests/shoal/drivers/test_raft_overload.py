@@ -138,6 +138,17 @@ async def test_the_leader_reports_a_follower_that_stays_behind(cluster, kept, pr
 
 
 @virtual
+async def test_a_burst_moves_in_large_batches_if_syncs_are_slow(cluster):
+    async with Servers(Slow) as servers:
+        server = servers[(await servers.form())[0]]
+        for disk in servers.disks.values():
+            disk.delay = 0.4
+        await server.submit(b"0")
+
+        assert await count(outcome(server.submit(b"1")) for _ in range(82)) == {"ok": 82}
+
+
+@virtual
 async def test_cancelled_requests_are_dropped(cluster):
     async with Servers(Slow) as servers:
         leader, _, _ = await servers.form()
