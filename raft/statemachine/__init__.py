@@ -41,6 +41,8 @@ b'5'
 # - `machine`: the inputs and `poll`, and the construction of the objects that track requests.
 # - `commands`: `submit`, in the server's own client session (6.3); `outbox`: forwarding and
 #   retries (6.2); `proposals`: `execute` and `hold_versions`; `queries`: `query` (6.4).
+# - `admission`: the window of commands and reads; `waiting`: their queue, and load shedding;
+#   `lag_notices`: backpressure from a server that is behind.
 # - `tasks`: the order of `Apply` and `Restore` tasks, and their backlog.
 # - `state`: the formats of entries and snapshots, and the session table; `applier`: runs the tasks;
 #   `calls`: the arguments of the application's methods; `checkpoints`: durable applications.
