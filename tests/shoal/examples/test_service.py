@@ -1,22 +1,26 @@
 """The guide to `RaftDriver`, and the operations of its example, on real sockets."""
 
+import asyncio
 import json
 import os
 import re
 import signal
 import subprocess
 import sys
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, aclosing, suppress
 from pathlib import Path
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import pytest
 
 import kvstore as kv
+from examples.service.client import Client
 from examples.service.tls import context
+from raft.sessions import CommandFailed
 from raft.statemachine.backups import read_backup
 from tests.manual import ROOT, blocks
 from tests.support.ports import free_port
+from tests.support.releases import unpack
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -75,12 +79,13 @@ class Servers(ExitStack):
         subprocess.run(ROOT / "examples/service/secrets.sh", cwd=folder, check=True)
         self.folder, self.ports, self.processes = folder, {}, {}
 
-    def start(self, name, *options):
-        seeds = [f"127.0.0.1:{port}" for port in self.ports.values()]
-        self.ports[name] = three_ports()
+    def start(self, name, *options, code=ROOT, port=None):
+        seeds = [f"127.0.0.1:{seed}" for seed in self.ports.values()]
+        self.ports[name] = port or three_ports()
         words = [name, name, f"127.0.0.1:{self.ports[name]}", *seeds, *options]
         command = [sys.executable, "-m", "examples.service.server", *words]
-        self.processes[name] = process = subprocess.Popen(command, cwd=self.folder, env=ENVIRONMENT)
+        environment = ENVIRONMENT | {"PYTHONPATH": str(code)}
+        self.processes[name] = process = subprocess.Popen(command, cwd=self.folder, env=environment)
         self.enter_context(process)
         self.callback(process.kill)
 
@@ -88,7 +93,7 @@ class Servers(ExitStack):
         process = self.processes.pop(name)
         process.terminate()
         assert process.wait(30) == 0
-        del self.ports[name]
+        return self.ports.pop(name)
 
     def call(self, name, path, data=None, role="client"):
         tls = context(self.folder / "secrets", role, "server", listens=False)
@@ -145,3 +150,46 @@ def test_the_service_limits_its_store(tmp_path):
         servers.start("a", "--expect=1")
         servers.wait_for_voters("a")
         wait_until(lambda: limits() == (16 << 20, (None, 256 << 20)), timeout=30)
+
+
+def test_a_rolling_upgrade_and_its_rollback_lose_no_command(tmp_path):
+    old, values, unknown = unpack(tmp_path / "release", more=["examples"]), [], []
+
+    def deploy(name, code):
+        servers.start(name, code=code, port=servers.stop(name))
+        servers.wait_for_voters(*"abc")
+        wanted = len(values) + 300
+        wait_until(lambda: len(values) >= wanted)
+        words = ["examples.service.client", "counter", *map("=".join, urls.items())]
+        environment = ENVIRONMENT | {"PYTHONPATH": str(old)}
+        command = [sys.executable, "-m", *words]
+        values.append(int(subprocess.check_output(command, cwd=tmp_path, env=environment)))
+
+    def upgrade():
+        for name, code in ("a", ROOT), ("b", ROOT), ("a", old), ("c", ROOT), ("a", ROOT):
+            deploy(name, code)
+
+    async def increment(client, until):
+        while not until.done():
+            try:
+                values.append(int((await client.submit(kv.Increment("counter"))).entry.value))
+            except CommandFailed as error:
+                unknown.append(error.indeterminate)
+            await asyncio.sleep(0.05)
+
+    async def main():
+        async with aclosing(Client(tmp_path / "secrets", urls)) as client:
+            task = asyncio.create_task(asyncio.to_thread(upgrade))
+            await asyncio.gather(task, *(increment(client, task) for _ in range(16)))
+
+    with Servers(tmp_path) as servers:
+        for name in "abc":
+            servers.start(name, code=old)
+        servers.wait_for_voters(*"abc")
+        urls = {name: f"https://127.0.0.1:{port + 2}" for name, port in servers.ports.items()}
+        asyncio.run(main())
+
+        [final] = {int(servers.call(name, "keys/counter")) for name in "abc"}
+        print(f"{len(values)} commands were acknowledged, and {len(unknown)} failed")
+        assert len(values) == len(set(values))
+        assert max(values) <= final <= len(values) + sum(unknown)
