@@ -30,6 +30,8 @@ _COUNT_MIN: Final = 2
 _SIZE_MIN: Final = 16 << 10
 _SIZE_FIRST: Final = 256 << 10
 _REFUSALS_MAX: Final = 1 << 14
+#: Fewer entries, as in a new cluster, show only the application's fixed cost.
+_SAMPLE_MIN: Final = 16
 #: A limit grows to at most this multiple of the load that was measured.
 _GROWTH: Final = 16
 #: Seconds. A clock may not advance at all during a measurement.
@@ -121,6 +123,7 @@ class Admission:
         # of `_completed` at that time.
         self._commits: deque[tuple[int, float, int]] = deque()
         self._commit = (applied, -inf, 0)  # the run that was applied last
+        self._busy_from = (applied, -inf)  # the index and the time at which the backlog began
         # The first batch may be large, and so says little about the application's fixed cost.
         self._commit_latency, self._apply_latency = _Latency(inf), _Latency(timeout / 100)
         self._delay = 0.0
@@ -237,11 +240,23 @@ class Admission:
         return False
 
     def on_committed(self, index: int, now: float) -> None:
+        if not self._commits:
+            self._busy_from = self.committed, now
         self.committed = index
         self._commits.append((index, now, self._completed))
 
-    def on_applied(self, index: int) -> None:
+    def on_restored(self, index: int, now: float) -> None:
+        self._busy_from = index, now
+        self.on_applied(index, now)
+
+    def on_applied(self, index: int, now: float) -> None:
         commits = self._commits
+        if commits and not self._completed:
+            # The first window is a guess. After a restart, a backlog gives the application's rate.
+            first, since = self._busy_from
+            if index - first > _SAMPLE_MIN and now - since > self.queue.timeout / 40:
+                fitting = (index - first) / (now - since) * self.queue.timeout / 20
+                self.count_max = min(self.count_max, max(_COUNT_MIN, fitting))
         while commits and commits[0][0] <= index:
             self._commit = commits.popleft()
         if not commits:
@@ -297,16 +312,17 @@ class Admission:
         """Return how long the oldest committed entry has waited for the application."""
         return now - self._commits[0][1] if self._commits else 0.0
 
-    def command_delay(self, now: float) -> float:
-        """Return the time from request to result of the last command, if that is recent."""
-        return self._delay if self.queue.is_moving(now) else 0.0
+    def command_delay(self, oldest: float, now: float) -> float:
+        """Return the delay of the last command, or of a stall. `oldest` began the longest wait."""
+        stall = now - max(oldest, self.queue.progress_at)
+        return max(stall, self._delay if self.queue.is_moving(now) else 0.0)
 
 
 class ReadWindow:
     """Limits the reads that are queued at the application, so that commands get half of its time.
 
     Attributes:
-        size: The number of reads.
+        size: The number of reads. It is 1 if they are slow, because a command waits for all.
         budget: The seconds that they should take together.
     """
 
@@ -323,5 +339,5 @@ class ReadWindow:
         self._seconds = decay * self._seconds + seconds + _RESOLUTION
         rate, queue = self._count / self._seconds, self._queue
         self.budget = max(self._budget_min, min(delay / 2, queue.target))
-        self.size = int(rate * self.budget) + _COUNT_MIN
+        self.size = int(rate * self.budget) + 1
         queue.on_progress(count, min(rate, self.size / (delay + _RESOLUTION)), delay, now)

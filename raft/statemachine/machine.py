@@ -288,8 +288,13 @@ class ReplicatedStateMachine(NoShallowCopy):
         return 0.0 if self._log_tasks.is_halted else self._admission.apply_delay(self.now)
 
     def command_delay(self) -> float:
-        """Return the seconds from request to result of the latest command; 0 if none is recent."""
-        return self._admission.command_delay(self.now)
+        """Return the seconds from request to result of the latest command; 0 if none is recent.
+
+        If pending commands have waited longer than that without any result, return their wait.
+        """
+        pending = filter(None, (self._commands.pending, self._proposals.pending))
+        oldest = min((next(iter(each.values())).since for each in pending), default=self.now)
+        return self._admission.command_delay(oldest, self.now)
 
     def may_promote(self, server: str) -> bool:
         """Return whether a learner is known to support the versions that are active."""
@@ -1000,7 +1005,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._log_tasks.on_restored(task)
             self._snapshots.size = 0
             self._commands.on_restored()
-        self._admission.on_applied(index)
+        self._admission.on_restored(index, now)
         self._lag_notices.start_catching_up(now)
         self.raft.snapshot_restored(index, now)
         if self._origin is not None:
@@ -1011,7 +1016,7 @@ class ReplicatedStateMachine(NoShallowCopy):
 
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
         admission = self._admission
-        admission.on_applied(entries.first_index + len(entries.payloads) - 1)
+        admission.on_applied(entries.first_index + len(entries.payloads) - 1, now)
         notices = self._lag_notices
         if (notices.read_time or now < notices.catch_up_until) and self._queues_proposals:
             notices.send_if_behind(now)

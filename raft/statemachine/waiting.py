@@ -88,6 +88,7 @@ class WaitQueue(Generic[_W]):
         target: Seconds of work that may be admitted at a time.
         patience: Seconds after which callers give up; infinite if few do.
         is_overloaded: Whether load is being shed, or callers are impatient.
+        progress_at: The time of the last result.
     """
 
     def __init__(self, timeout: float) -> None:
@@ -100,7 +101,7 @@ class WaitQueue(Generic[_W]):
         self._retried: OrderedDict[_W, float] = OrderedDict()  # with their retry intervals
         self._rate = self._delay = self._losses = self._patience_max = 0.0
         self.patience = inf
-        self._progress_at = self._impatient_until = self._shed_at = self._added_at = -inf
+        self.progress_at = self._impatient_until = self._shed_at = self._added_at = -inf
         self._shed_until: float | None = None  # in the past during a pause
         # When the queue was found too long, and the predicted wait and `_added_at` at that time.
         self._suspicion: tuple[float, float, float] | None = None
@@ -218,7 +219,7 @@ class WaitQueue(Generic[_W]):
 
     def is_moving(self, now: float) -> bool:
         """Return whether requests complete, so that a long wait is due to load."""
-        return now - self._progress_at < self.timeout / 2
+        return now - self.progress_at < self.timeout / 2
 
     def has_excess(self, now: float) -> bool:
         """Return whether the load exceeds what completes in time."""
@@ -240,7 +241,7 @@ class WaitQueue(Generic[_W]):
         """Record `count` results, `delay` seconds after their admission, at `rate` a second."""
         if self._losses:
             self._losses = max(0.0, self._losses - count / _LOSSES)
-        self._progress_at, self._rate, self._delay = now, rate, delay
+        self.progress_at, self._rate, self._delay = now, rate, delay
         if self._growth is not None:
             self._growth.extend(now - delay, self.timeout)
         if (wait := self.length / rate + delay) <= _SHED_ABOVE * self.timeout:

@@ -318,6 +318,8 @@ class RaftDriver(Generic[ApplicationT]):
             now = self._loop.time()
             if warning := runner.load.update():
                 self._log.recurring("load", warning, now)
+            if warning := runner.load.check_slow_reads():
+                self._log.recurring("reads", warning, now)
             if reason := self.why_not_ready():
                 if now - good_at > _REPORT_AFTER * config.election_timeout:
                     self._log.recurring("ready", f"not ready: {reason}", now)
@@ -414,7 +416,7 @@ class RaftDriver(Generic[ApplicationT]):
         result = await self._read(partial(runner.applier.run, Query(0, query)), stale=False)
         if isinstance(result, Exception):
             code = FailureCode.QUERY_RAISED
-            runner.failures[code] = runner.failures.get(code, 0) + 1
+            runner.count_failure(code)
             self._log.recurring(code, "the application's query raised", self._loop.time(), result)
             raise RequestError(f"the application's query raised {result!r}", code) from result
         return result
@@ -445,6 +447,7 @@ class RaftDriver(Generic[ApplicationT]):
         try:
             return await runner.read(read)  # type: ignore[no-any-return]
         except asyncio.CancelledError:
+            runner.count_failure(FailureCode.CANCELLED)
             runner.reads.cancel(read)
             raise
 

@@ -81,7 +81,18 @@ class LoadMonitor:
             self._refusals, self._overloaded_at = refusals, now
         elif delay < timeout / 2:
             return ""
-        return f"commands take {delay:.2f} s; requests refused since the start: {refusals}"
+        return (
+            f"commands take {delay:.2f} s; queued commands: {queues[0].length}; queued reads:"
+            f" {queues[1].length}; requests refused since the start: {refusals}"
+        )
+
+    def check_slow_reads(self) -> str:
+        """Return a warning if a read since the last call was slow, and otherwise ""."""
+        reads = self._runner.reads
+        seconds, reads.longest = reads.longest, 0.0
+        if seconds < reads.queue.timeout / 5:
+            return ""
+        return f"a read or backup took {seconds:.1f} s, and delayed commands and lock renewals"
 
     def problems(self) -> Iterator[str]:
         """Yield the problems that do not affect this server's readiness."""

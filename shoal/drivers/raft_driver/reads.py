@@ -44,6 +44,7 @@ class Reads:
         queue: The reads that wait for admission.
         pending: The number of reads.
         is_open: Whether `open` was called.
+        longest: The seconds of the slowest read since `LoadMonitor` last reset this value.
     """
 
     def __init__(
@@ -61,6 +62,7 @@ class Reads:
         self.queue: WaitQueue[Read] = WaitQueue(machine.settings.request_timeout)
         self._window = ReadWindow(self.queue)
         self._jobs: deque[list[Read]] = deque()
+        self.longest = 0.0
 
     def open(self) -> None:
         """Let reads run. Call this once the tasks that load the stored state are queued."""
@@ -138,15 +140,17 @@ class Reads:
 
     def _run(self, reads: list[Read], admitted_at: float) -> tuple[list[object], float, float]:
         """On the application's thread, run reads until they have used up the budget."""
-        if self._admitted > 4 * self._window.size:  # Reads have proved to be much slower.
+        if self._admitted > 2 * self._window.size:  # Reads have proved to be much slower.
             return [], 0.0, admitted_at
         results, is_halted = [], self._applier.halted is not None
         start = now = time.monotonic()
         end = start + 2 * self._window.budget
         for read in reads:
-            read.has_begun = True
+            read.has_begun, began = True, now
             results.append(None if is_halted and not read.is_stale else read.run())
-            if (now := time.monotonic()) > end:
+            if (now := time.monotonic()) - began > self.longest:
+                self.longest = now - began
+            if now > end:
                 break
         return results, now - start, admitted_at
 

@@ -61,7 +61,7 @@ class Runner:
     """Owns a state machine, its timer and its threads. `start` supplies the state machine.
 
     Attributes:
-        failures: The number of failed requests, by code.
+        failures: The number of failed or cancelled requests, by code.
         syncs: The durations of the storage's writes.
         restores: The number of snapshots that the application was asked to restore.
         after_task: Called on the application thread after each task that changes the state.
@@ -186,6 +186,8 @@ class Runner:
         if self._deferred is not None:
             self._deferred.append(partial(self.cancel, future))
         elif (number := self._requests.get(future)) is not None:
+            if future.cancelled():
+                self.count_failure(FailureCode.CANCELLED)
             self.machine.cancel(number, self._loop.time())
             self.wake()
 
@@ -335,8 +337,11 @@ class Runner:
 
     def _reject(self, future: asyncio.Future[Any], error: RequestError) -> None:
         if getattr(future, "is_counted", True):
-            self.failures[error.code] = self.failures.get(error.code, 0) + 1
+            self.count_failure(error.code)
         future.set_exception(error)
+
+    def count_failure(self, code: FailureCode) -> None:
+        self.failures[code] = self.failures.get(code, 0) + 1
 
     def _perform(self, output: object) -> None:
         if type(output) is Query:  # a quorum check of `reads`

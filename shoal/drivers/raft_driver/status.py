@@ -37,9 +37,10 @@ class ServerStatus:
         snapshot_index: The last index that the latest snapshot covers, or 0.
         version: The application's version in force.
         versions_held: Whether `RaftDriver.hold_versions` keeps newer versions from activating.
-        lag: On the leader, the number of entries that each other member lacks, by name.
+        lag: On the leader, the number of entries that each other member's log lacks, by name.
         apply_delay: Seconds for which the oldest committed entry has waited to be applied.
         command_delay: Seconds from request to result of the latest command; 0 if none is recent.
+            During a stall, the seconds for which commands have waited without any result.
         refusals: The number of requests that have failed with `BUSY`.
         is_ready: Whether the server is ready; see `RaftDriver.ready`.
         problems: The conditions that an operator should correct.
@@ -196,7 +197,11 @@ def families(runner: Runner, status: ServerStatus) -> Iterator[Family]:
         yield gauge(f"shoal_raft_{name}", text, int(value))
     for name, text, seconds in (
         ("apply", "Wait of the oldest committed entry that is not applied.", status.apply_delay),
-        ("command", "Time from request to result of the latest command.", status.command_delay),
+        (
+            "command",
+            "Delay of the latest command, or of pending ones in a stall.",
+            status.command_delay,
+        ),
     ):
         yield gauge(f"shoal_raft_{name}_delay_seconds", text, seconds)
     yield gauge("shoal_raft_lag", "Entries that a member lacks, on the leader.", status.lag, "peer")

@@ -134,12 +134,27 @@ def test_the_record_of_refusals_is_bounded(monkeypatch):
     assert len(leader.machine._admission.refusals) == 3
 
 
+@pytest.mark.parametrize(
+    ("costs", "backlog", "window"),
+    [({"apply": 0.05}, 40, 10), ({"checkpoint": 2}, 10, 256), ({"apply": 0.001}, 40, 256)],
+    ids=["slow commands", "a fixed cost", "fast commands"],
+)
+def test_a_backlog_sizes_a_servers_first_window(costs, backlog, window):
+    cluster = Cluster(**costs)
+    leader, follower, _ = cluster.all
+    for number in range(backlog):
+        start(leader, "submit", b"%09d" % number)
+    cluster.run(5)
+
+    assert follower.machine._admission.count_max == pytest.approx(window, abs=0.5)
+
+
 def test_the_delays_are_measured():
     cluster = Cluster(checkpoint=2)
     leader = cluster.all[0]
     start(leader, "submit")
 
-    for expected in (1.5, 0), (0, 2):
+    for expected in (1.5, 1.5), (0, 2):
         cluster.run(1.5)
         delays = leader.machine.apply_delay(), leader.machine.command_delay()
         assert delays == pytest.approx(expected, abs=0.15)

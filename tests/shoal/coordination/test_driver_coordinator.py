@@ -124,6 +124,47 @@ def test_a_holder_keeps_its_lock_beside_a_flood(load):
     test()
 
 
+@pytest.mark.parametrize("down", [3, 8])
+def test_a_holder_keeps_its_lock_while_a_flooded_server_catches_up(down):
+    @on_followers(make=SlowReplica)
+    async def test(rig, one, two):
+        async def restart():
+            await asyncio.sleep(5)
+            await rig.stop(two.name)
+            await asyncio.sleep(down)
+            await rig.start(two.name)
+
+        holder, tasks = await started(hold(one)), [asyncio.create_task(restart())]
+        for number in range(900):  # for 60 s
+            command = kv.encode_command(kv.Put("flood", b"%d" % number))
+            tasks += [asyncio.create_task(it.submit(command)) for it in rig.servers.values()]
+            await asyncio.sleep(1 / 15)
+        status = rig.servers[two.name].status()
+
+        assert holder.cancel(), holder.exception()
+        assert status.is_ready
+        assert status.apply_delay < down
+        await errors(*tasks)
+
+    test()
+
+
+@pytest.mark.parametrize(("seconds", "load"), [(0.5, 5), (1, 2), (1, 10)])
+def test_a_holder_keeps_its_lock_beside_a_flood_of_slow_reads(seconds, load):
+    @on_followers()
+    async def test(rig, one):
+        holder, reads = await started(hold(one)), []
+        for _ in range(int(30 * load / seconds)):
+            read = rig.servers[one.name].read(lambda _: time.sleep(seconds))
+            reads.append(asyncio.create_task(read))
+            await asyncio.sleep(seconds / load)
+
+        assert holder.cancel(), holder.exception()
+        assert (await errors(*reads)).count(type(None)) > 25 / seconds
+
+    test()
+
+
 @on_followers()
 async def test_renewals_may_take_more_than_half_of_the_ttl(one):
     async def renew_slowly(session):

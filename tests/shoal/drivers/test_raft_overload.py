@@ -1,6 +1,7 @@
 """`RaftDriver` under overload, in virtual time."""
 
 import asyncio
+import re
 import time
 from collections import Counter
 
@@ -75,6 +76,39 @@ async def test_overload_is_reported_if_callers_only_give_up(cluster, caplog, met
         await asyncio.gather(*tasks, return_exceptions=True)
         assert (status.problems, status.refusals) == (("this server is overloaded",), 0)
         assert "overloaded" in caplog.text
+        idle = "reads" if method == "submit" else "commands"
+        assert re.findall(r"queued (\w+): 0;", caplog.text) == [idle]
+        left = sum(type(task.exception()) is TimeoutError for task in tasks)
+        assert f'shoal_raft_failures_total{{code="cancelled"}} {left}\n' in server.metrics()
+
+
+@virtual
+async def test_a_stall_shows_in_the_delay_of_commands(cluster):
+    async with Servers() as servers:
+        server = servers[(await servers.form())[1]]
+        await server.submit(b"1")
+        for disk in servers.disks.values():
+            disk.delay = 3
+        await asyncio.sleep(1)
+        assert server.status().command_delay < 0.1
+        task = asyncio.create_task(server.submit(b"1"))
+        await asyncio.sleep(2)
+
+        assert server.status().command_delay == pytest.approx(2, abs=0.2)
+        for disk in servers.disks.values():
+            disk.delay = 0
+        await task
+
+
+@virtual
+async def test_a_slow_read_is_logged(cluster, caplog):
+    async with Servers() as servers:
+        server = servers[(await servers.form())[1]]
+        for seconds in 1.5, 2.5, 0:
+            await server.read(lambda _, seconds=seconds: time.sleep(seconds))
+            await asyncio.sleep(61)
+
+        assert re.findall(r"a read or backup took (\S+) s", caplog.text) == ["2.5"]
 
 
 @virtual
