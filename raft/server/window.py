@@ -66,6 +66,8 @@ class Window:
         self._base_delay = min(self._base_delay, delay)
         target = max(election_timeout / 4, self._base_delay + election_timeout / 10)
         growth = 2.0 if self.size < self._threshold else 1.125
+        if now - self._sent_at > 2 * target:  # A slow disk allows only few steps.
+            growth *= growth
         fitting = int(self._inflight * target / max(delay, target / growth))
         if delay <= target:
             self.size = max(self.size, fitting)
