@@ -2,9 +2,10 @@
 
 import re
 import signal
+import socket
 import subprocess
 import sys
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 
 import pytest
 
@@ -52,6 +53,14 @@ def test_a_signal_leaves_no_process_behind(tmp_path, name):
         assert (errors, list(tmp_path.iterdir())) == (b"", [])
 
 
+def is_free(address):
+    host, _, port = address.rpartition(":")
+    with socket.socket(type=socket.SOCK_DGRAM) as udp, suppress(OSError):
+        udp.bind((host, int(port)))
+        return True
+    return False
+
+
 def test_the_note_survives_a_kill_of_all_servers(tmp_path):
     seeds = [free_place() for _ in range(3)]
 
@@ -64,6 +73,8 @@ def test_the_note_survives_a_kill_of_all_servers(tmp_path):
             servers[0].until(lambda: any(text in server.output() for server in servers))
 
     run_until("took the lock")
+    if "WINEPREFIX" in ENVIRONMENT and not all(map(is_free, seeds)):
+        pytest.skip("Wine has leaked the socket of a process that was killed while it received")
     run_until("was here")
 
 
