@@ -54,6 +54,7 @@ class Request:
         first_at: When the command was first requested, if this is a retry.
         load: The bytes in flight just after the command was sent.
         before: The number of commands that had completed by then.
+        size_before: The bytes that had been applied by then, from all servers.
         position: For `execute`, the entry's term and index.
         session: For `submit`, the client session in which the command is in flight.
         maybe_skipped: Whether this server has restored a snapshot since the command was sent. The
@@ -63,7 +64,7 @@ class Request:
     entry = b""
     sent_at = 0.0
     first_at = inf
-    load = before = serial = 0
+    load = before = size_before = serial = 0
     session: Any = None
     position = (0, 0)
     maybe_skipped = False
@@ -116,6 +117,7 @@ class Admission:
     def __init__(self, timeout: float, applied: int) -> None:
         self.queue: WaitQueue[Request] = WaitQueue(timeout)
         self.count = self.size = self._completed = 0
+        self._applied_size = self._batch_size = 0  # of all applied entries, and of the last batch
         self.count_max: float = OUTSTANDING_MAX
         self.size_max: float = _SIZE_FIRST
         self.committed = applied
@@ -127,6 +129,9 @@ class Admission:
         # The first batch may be large, and so says little about the application's fixed cost.
         self._commit_latency, self._apply_latency = _Latency(inf), _Latency(timeout / 100)
         self._delay = 0.0
+        self._write: tuple[int, float] | None = None  # the number and the start of a timed write
+        self._write_time = 0.0
+        self._bandwidth = 0.0  # the highest rate of commits, in bytes a second
         self.due, self._resumed_at = inf, -inf
         # By a command's checksum: the times for `WaitQueue.add_retry`.
         self.refusals: OrderedDict[int, tuple[float, float]] = OrderedDict()
@@ -194,6 +199,7 @@ class Admission:
 
     def on_sent(self, request: Request, entry: bytes, now: float) -> None:
         request.entry, request.sent_at, request.before = entry, now, self._completed
+        request.size_before = self._applied_size
         self.count += 1
         self.size = request.load = self.size + len(entry)
 
@@ -212,6 +218,7 @@ class Admission:
         completed, size = self._completed, self.size
         for request, entry in zip(run, entries, strict=True):
             request.entry, request.sent_at, request.before = entry, now, completed
+            request.size_before = self._applied_size
             request.load = size = size + len(entry)
         self.count, self.size = self.count + len(run), size
 
@@ -239,6 +246,16 @@ class Admission:
             self.size_max = max(_SIZE_MIN, min(self.size_max, self.size) - len(request.entry))
         return False
 
+    def on_persist(self, seq: int, now: float) -> None:
+        if self._write is None:
+            self._write = seq, now
+
+    def on_persisted(self, seq: int, now: float) -> None:
+        if self._write is not None and self._write[0] <= seq:
+            # A write without a sync is fast, and must not hide a slow disk.
+            self._write_time = max(now - self._write[1], self._write_time / 2)
+            self._write = None
+
     def on_committed(self, index: int, now: float) -> None:
         if not self._commits:
             self._busy_from = self.committed, now
@@ -247,9 +264,10 @@ class Admission:
 
     def on_restored(self, index: int, now: float) -> None:
         self._busy_from = index, now
-        self.on_applied(index, now)
+        self.on_applied(index, 0, now)
 
-    def on_applied(self, index: int, now: float) -> None:
+    def on_applied(self, index: int, size: int, now: float) -> None:
+        self._applied_size, self._batch_size = self._applied_size + size, size
         commits = self._commits
         if commits and not self._completed:
             # The first window is a guess. After a restart, a backlog gives the application's rate.
@@ -297,16 +315,34 @@ class Admission:
             share = in_flight / max(in_flight, unapplied + count)
             limit = max(limit, min(rate * share * horizon, OUTSTANDING_MAX))
         self.count_max = limit + 1
+        self._limit_size(last, to_commit, delay)
+        queue.on_progress(count, throughput, delay, now)
 
-        target = self._commit_latency.target(to_commit, queue, last.load <= 2 * _SIZE_MIN)
+    def _limit_size(self, last: Request, to_commit: float, delay: float) -> None:
+        queue, latency, is_first = self.queue, self._commit_latency, not self._bandwidth
+        traffic, least = self._applied_size - last.size_before, queue.timeout / 20
+        self._bandwidth = max(self._bandwidth, traffic / delay, self._batch_size / to_commit)
+        usage = traffic / delay / self._bandwidth
+        small = 2 * max(_SIZE_MIN, len(last.payload))
+        if usage < 0.5 or 4 * self._write_time > to_commit:
+            is_unloaded = last.load <= small
+        else:  # The other servers' traffic may be the cause.
+            is_unloaded = traffic <= small and to_commit > 0.8 * least
+        target = latency.target(to_commit, queue, is_unloaded)
+        # A backlog on a saturated link only delays renewals, but a slow disk needs one.
+        backlog = max(least, 8 * latency.base, 8 * self._write_time)
+        target = min(target, max(backlog, least / usage))
+        # If commits are fast, a small window grows soon enough for a burst.
+        idle_size = _SIZE_FIRST * min(1.0, 2.5 * backlog / queue.timeout)
+        if is_first:
+            self.size_max = min(self.size_max, idle_size)
         fitting = last.load * min(target / to_commit, _GROWTH)
         if to_commit > target:
             self.size_max = max(_SIZE_MIN, min(self.size_max, fitting))
         elif fitting > self.size_max:
             self.size_max = fitting
-        elif self.size_max < _SIZE_FIRST and not (queue.length or queue.is_overloaded):
-            self.size_max = _SIZE_FIRST
-        queue.on_progress(count, throughput, delay, now)
+        elif self.size_max < idle_size and not (queue.length or queue.is_overloaded):
+            self.size_max = idle_size
 
     def apply_delay(self, now: float) -> float:
         """Return how long the oldest committed entry has waited for the application."""

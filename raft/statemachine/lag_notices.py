@@ -31,16 +31,28 @@ class LagNotices:
     Attributes:
         read_time: The seconds that reads have taken since this server fell behind.
         catch_up_until: Until then, any lag justifies a notice.
+        backlog_until: Entries that commit until then form the backlog of a restart or a snapshot.
+            None once they are applied.
     """
 
     def __init__(self, raft: Raft, admission: Admission) -> None:
         self._raft = raft
         self._admission = admission
         self._sent_at = self.catch_up_until = -inf
+        self.backlog_until: float | None = None
         self.read_time = 0.0
 
     def start_catching_up(self, now: float) -> None:
-        self.catch_up_until = now + _CATCH_UP * self._admission.queue.timeout
+        timeout = self._admission.queue.timeout
+        self.backlog_until, self.catch_up_until = now + timeout, now + _CATCH_UP * timeout
+
+    def extend_catch_up(self, backlog_until: float, now: float) -> None:
+        """Allow time to make up for a long backlog. Call it before `Admission.on_applied`."""
+        lag = self._admission.apply_delay(now)
+        if now - lag < backlog_until:
+            self.catch_up_until = max(self.catch_up_until, now + _CATCH_UP * lag)
+        else:
+            self.backlog_until = None
 
     def send_if_behind(self, now: float) -> None:
         raft, timeout = self._raft, self._admission.queue.timeout

@@ -345,6 +345,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             elif type(output) is EntriesCommitted:
                 self._log_tasks.apply(output.entries)
             elif type(output) is Persist:
+                self._admission.on_persist(output.seq, self.now)
                 if self._tail is not None:
                     self._tail.on_persist(output, self._log_tasks.applied)
                 if output.snapshot is not None:
@@ -422,12 +423,15 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._lag_notices.receive(message, now)
         if self._raft_core.applied > self._admission.committed:
             self._admission.on_committed(self._raft_core.applied, self.now)
+            if now < self._lag_notices.catch_up_until and self._queues_proposals:
+                self._lag_notices.send_if_behind(now)  # A backlog can be one long task.
         if self._raft_core.has_changed:
             self._follow_leader()
 
     def persisted(self, seq: int, now: float) -> None:
         """Report that every `Persist` up to and including number `seq` is durable."""
         self._raft_server.persisted(seq, now if now is self.now else self._clock(now))
+        self._admission.on_persisted(seq, self.now)
         if self._raft_core.applied > self._admission.committed:
             self._admission.on_committed(self._raft_core.applied, self.now)
         if self._snapshots.writes:
@@ -1015,9 +1019,10 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._admission.send(now)
 
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
-        admission = self._admission
-        admission.on_applied(entries.first_index + len(entries.payloads) - 1, now)
-        notices = self._lag_notices
+        admission, notices = self._admission, self._lag_notices
+        if notices.backlog_until is not None:
+            notices.extend_catch_up(notices.backlog_until, now)
+        admission.on_applied(entries.first_index + len(entries.payloads) - 1, entries.size, now)
         if (notices.read_time or now < notices.catch_up_until) and self._queues_proposals:
             notices.send_if_behind(now)
         in_flight, last = admission.count, None

@@ -38,6 +38,12 @@ def main():
             0.5,
             {"stall": 10, "patience": 2, "tries": 3, "cancels": False},
         ),
+        ("twice; callers wait 2 s and try three times", 2, {"patience": 2, "tries": 3}),
+        (
+            "the same, but their requests are not cancelled",
+            2,
+            {"patience": 2, "tries": 3, "cancels": False},
+        ),
         ("twice; a sync takes 0.6 s", 2, {"sync": 0.6}),
         ("twice, from 20 `RemoteClient`s", 2, {"clients": 20}),
     ):

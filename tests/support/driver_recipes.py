@@ -3,6 +3,7 @@
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
 from itertools import cycle
+from math import inf
 
 import kvstore as kv
 import shoal
@@ -36,11 +37,14 @@ def run_virtually(main):
 
 
 class Rig(AsyncExitStack):
-    """Three servers on one loop. The `mute` ones send nothing, and the `deaf` receive nothing."""
+    """Three servers on one loop. The `mute` ones send nothing, and the `deaf` receive nothing.
 
-    def __init__(self, make=kv.Replica, **options):
+    Each link carries `bits` a second, with a one-way delay of `latency`.
+    """
+
+    def __init__(self, make=kv.Replica, *, bits=inf, latency=0.001, **options):
         super().__init__()
-        self.make, self.options = make, options
+        self.make, self.bits, self.latency, self.options = make, bits, latency, options
         self.servers, self.mute, self.deaf = {}, set(), set()
         self._disks = {name: MemoryStorage() for name in NAMES}
         self._stacks = {name: AsyncExitStack() for name in NAMES}
@@ -56,9 +60,12 @@ class Rig(AsyncExitStack):
         return self
 
     async def start(self, name):
+        loop, free_at = asyncio.get_running_loop(), dict.fromkeys(NAMES, -inf)
+
         def send(to, data):
             if to in self.servers and name not in self.mute and to not in self.deaf:
-                asyncio.get_running_loop().call_later(0.001, self.servers[to].receive, data)
+                free_at[to] = max(free_at[to], loop.time()) + 8 * len(data) / self.bits
+                loop.call_at(free_at[to] + self.latency, self.servers[to].receive, data)
 
         self.servers[name] = server = RaftDriver(
             self.make(), name, self._disks[name], send=send, initial=NAMES, **self.options

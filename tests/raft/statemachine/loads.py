@@ -69,6 +69,8 @@ class Process:
 
 
 class Server(Process):
+    sync = None  # overrides the cluster's
+
     def __init__(self, cluster, name):
         self.applier = Applier(Tally())
         options = {"rng": Random(name), "initial": NAMES, "status": self.applier.status()}
@@ -85,7 +87,7 @@ class Server(Process):
         elif type(output) is Persist:
             if now > self.sync_start:  # Writes that wait share the next sync.
                 self.sync_start = max(now, self.sync_end, cluster.stalled_until)
-                self.sync_end = self.sync_start + cluster.sync
+                self.sync_end = self.sync_start + (self.sync or cluster.sync)
             cluster.at(self.sync_end, self.call, "persisted", output.seq)
         elif isinstance(output, Task):
             application = self.applier.application

@@ -108,6 +108,7 @@ def test_a_fixed_number_of_callers_is_not_refused_after_a_stall(pause):
         (390, "remote", {}, {}),
         (390, "leader", {}, {"method": "query"}),
         (1400, "follower", {"apply": 0, "sync": 0.6}, {}),
+        (250, "follower", {"apply": 0, "sync": 0.6}, {"size": 10_000}),
         (55, "leader", {"apply": 0, "bits": 1e6}, {"size": 10_000}),
     ],
     ids=str,
@@ -120,6 +121,34 @@ def test_a_burst_that_fits_into_the_timeout_completes(count, where, limits, opti
     cluster.run(11)
 
     assert callers.codes == {"ok": count}
+
+
+def test_a_burst_completes_although_it_slows_the_disks():
+    cluster = Cluster(sync=0.01)
+    Callers(cluster.all).offer(1, 3)
+    cluster.run(4)
+    callers, cluster.sync = Callers(cluster.all[:1], size=10_000), 0.6
+
+    callers.offer(400, 1, every=1)
+    cluster.run(11)
+
+    assert callers.codes == {"ok": 400}
+
+
+@pytest.mark.parametrize(("rate", "size", "before"), [(50, 10_000, 5), (5, 100_000, 0)])
+def test_the_followers_slow_disks_are_not_taken_for_a_saturated_link(rate, size, before):
+    cluster = Cluster(sync=0.01)
+    Callers(cluster.all).offer(1, 3)
+    cluster.run(4)
+    callers = Callers(cluster.all[:1], size=size)
+    callers.offer(rate, 25)
+    cluster.run(before)
+
+    for follower in cluster.all[1:]:
+        follower.sync = 0.6
+    cluster.run(30)
+
+    assert callers.codes == {"ok": 25 * rate}
 
 
 def test_a_gradual_burst_completes_even_after_an_overload():

@@ -124,6 +124,24 @@ def test_a_holder_keeps_its_lock_beside_a_flood(load):
     test()
 
 
+@pytest.mark.parametrize("load", [1.5, 10])
+def test_a_holder_keeps_its_lock_beside_a_flood_on_slow_links(load):
+    @on_followers(bits=1e6, latency=0.025)  # 12 commands a second
+    async def test(rig, one):
+        holder, tasks = await started(hold(one)), []
+        for server in rig.servers.values():
+            await server.submit(kv.encode_command(kv.Put("flood", b"")))
+        for number in range(int(80 * load)):  # for 20 s
+            command = kv.encode_command(kv.Put("flood", b"%10000d" % number))
+            tasks += [asyncio.create_task(it.submit(command)) for it in rig.servers.values()]
+            await asyncio.sleep(0.25 / load)
+
+        assert holder.cancel(), holder.exception()
+        assert (await errors(*tasks)).count(bytes) > 200
+
+    test()
+
+
 @pytest.mark.parametrize("down", [3, 8])
 def test_a_holder_keeps_its_lock_while_a_flooded_server_catches_up(down):
     @on_followers(make=SlowReplica)

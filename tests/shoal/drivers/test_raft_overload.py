@@ -233,13 +233,14 @@ async def test_reads_pass_beside_a_flood_of_writes_at_another_server(cluster):
         assert (await count(writes))["ok"] > 240
 
 
+@pytest.mark.parametrize(("down", "seconds"), [(12, 55), (70, 280)])
 @virtual
-async def test_a_restarted_server_catches_up_during_a_flood(cluster):
+async def test_a_restarted_server_catches_up_during_a_flood(cluster, down, seconds):
     async with Servers(Slow) as servers:
         leader, follower, _ = await servers.form()
-        flood = asyncio.create_task(offer(lambda: servers[leader].submit(b"1"), 30, 55))
+        flood = asyncio.create_task(offer(lambda: servers[leader].submit(b"1"), 20, seconds))
         await servers.stop(follower)
-        await asyncio.sleep(12)
+        await asyncio.sleep(down)
         await servers.start(follower)
         writes = await flood
 
