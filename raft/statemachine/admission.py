@@ -138,7 +138,8 @@ class Admission:
 
     def is_open(self) -> bool:
         """Return whether a new command may bypass the queue."""
-        return self.count < self.count_max and self.size < self.size_max and not self.queue.length
+        has_room = self.count < self.count_max and self.size < self.size_max
+        return has_room and not self.queue.length and self.due == inf
 
     def enqueue(self, request: Request, now: float) -> None:
         queue, refusals = self.queue, self.refusals
@@ -191,7 +192,9 @@ class Admission:
         """Under overload, leave up to half of the time to a server that is `lag` seconds behind."""
         backlog, turn = self.apply_delay(now), self.queue.timeout / 20
         is_allowed = self.due == inf and now - self._resumed_at >= turn / 2
-        if is_allowed and self.queue.is_overloaded and lag > backlog + turn:
+        # A server without a queue would use the time that the others leave.
+        is_saturated = lag > self.queue.timeout / 2 and backlog > turn / 2
+        if is_allowed and (self.queue.is_overloaded or is_saturated) and lag > backlog + turn:
             self.due = now + min(backlog, turn) + 1.5 * turn
 
     def resume(self, now: float) -> None:
@@ -206,7 +209,7 @@ class Admission:
     def next_run(self, sender: Sender, limit: int, overhead: int) -> list[Request]:
         """Return the next requests of `sender` that fit, with `overhead` bytes for each."""
         front = self.queue.front(max(0, int(min(limit, self.count_max - self.count))))
-        if not front or front[0].sender is not sender:
+        if not front or front[0].sender is not sender or self.due != inf:
             return []
         run = list(next(groupby(front, attrgetter("sender")))[1])
         sizes = accumulate(map(len, map(attrgetter("payload"), run)))
@@ -301,6 +304,8 @@ class Admission:
         # if the application is idle while the next batch commits.
         fixed = self._apply_latency.base + (to_commit / 8 if unapplied else to_commit)
         target = min(target, max(queue.timeout / 10, 8 * fixed))
+        if now - self._resumed_at < queue.timeout / 5:  # A backlog would fill the pauses.
+            target = min(target, max(queue.timeout / 50, 2 * fixed))
         affordable = min(0.75 * queue.patience, 0.6 * queue.timeout)
         unavoidable = 1.1 * min(to_commit, 2 * self._commit_latency.base) + self._apply_latency.base
         horizon = min(target + to_commit, max(affordable, unavoidable))
@@ -321,17 +326,18 @@ class Admission:
     def _limit_size(self, last: Request, to_commit: float, delay: float) -> None:
         queue, latency, is_first = self.queue, self._commit_latency, not self._bandwidth
         traffic, least = self._applied_size - last.size_before, queue.timeout / 20
-        self._bandwidth = max(self._bandwidth, traffic / delay, self._batch_size / to_commit)
-        usage = traffic / delay / self._bandwidth
+        rate = traffic / max(delay, least)  # A short sample may hold only a burst.
+        self._bandwidth = max(self._bandwidth, rate, self._batch_size / to_commit)
+        usage = rate / self._bandwidth
         small = 2 * max(_SIZE_MIN, len(last.payload))
-        if usage < 0.5 or 4 * self._write_time > to_commit:
+        if (usage < 0.5 and self.size_max <= small) or 4 * self._write_time > to_commit:
             is_unloaded = last.load <= small
         else:  # The other servers' traffic may be the cause.
             is_unloaded = traffic <= small and to_commit > 0.8 * least
         target = latency.target(to_commit, queue, is_unloaded)
         # A backlog on a saturated link only delays renewals, but a slow disk needs one.
-        backlog = max(least, 8 * latency.base, 8 * self._write_time)
-        target = min(target, max(backlog, least / usage))
+        backlog = max(least, 4 * latency.base, 8 * self._write_time)
+        target = min(target, max(backlog, min(delay, least) / usage))
         # If commits are fast, a small window grows soon enough for a burst.
         idle_size = _SIZE_FIRST * min(1.0, 2.5 * backlog / queue.timeout)
         if is_first:

@@ -86,6 +86,7 @@ class Commands:
             admission.queue.length
             or admission.count >= admission.count_max
             or admission.size >= admission.size_max
+            or admission.due != inf
             or not self.try_send(command, now)
         ):
             admission.enqueue(command, now)

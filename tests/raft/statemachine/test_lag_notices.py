@@ -25,3 +25,21 @@ def test_only_a_current_member_gets_half_of_the_time(source, age, share):
         cluster.run(0.1)
 
     assert callers.goodput() / 40 == pytest.approx(share, abs=0.1)
+
+
+@pytest.mark.parametrize(
+    ("rates", "goodput"), [((37, 37), 12.5), ((15, 50), 12.5), ((8, 8), 16)], ids=str
+)
+def test_two_servers_under_overload_leave_half_of_the_time_for_a_replay(rates, goodput):
+    cluster = Cluster(apply=0.04, sync=0.005)
+    *others, restarted = cluster.all
+    loads = [Callers([server]) for server in others]
+    for callers, rate in zip(loads, rates, strict=True):
+        callers.offer(rate, 65, every=0.001)
+    cluster.run(15)
+
+    restarted.machine._lag_notices.start_catching_up(cluster.now)
+    restarted.worker_free += 50
+    cluster.run(50)
+
+    assert sum(callers.goodput(35) for callers in loads) == pytest.approx(goodput, abs=2)

@@ -233,7 +233,7 @@ async def test_reads_pass_beside_a_flood_of_writes_at_another_server(cluster):
         assert (await count(writes))["ok"] > 240
 
 
-@pytest.mark.parametrize(("down", "seconds"), [(12, 55), (70, 280)])
+@pytest.mark.parametrize(("down", "seconds"), [(12, 55), (70, 220)])
 @virtual
 async def test_a_restarted_server_catches_up_during_a_flood(cluster, down, seconds):
     async with Servers(Slow) as servers:
