@@ -112,6 +112,7 @@ class Admission:
         size: Their size in bytes.
         committed: The last index that was passed to `on_committed`.
         due: When `resume` must be called; infinite unless admission is paused.
+        timed_write: The `seq` after which `on_persisted` must be called; infinite if there is none.
     """
 
     def __init__(self, timeout: float, applied: int) -> None:
@@ -129,8 +130,8 @@ class Admission:
         # The first batch may be large, and so says little about the application's fixed cost.
         self._commit_latency, self._apply_latency = _Latency(inf), _Latency(timeout / 100)
         self._delay = 0.0
-        self._write: tuple[int, float] | None = None  # the number and the start of a timed write
-        self._write_time = 0.0
+        self.timed_write = inf
+        self._write_start = self._write_time = 0.0
         self._bandwidth = 0.0  # the highest rate of commits, in bytes a second
         self.due, self._resumed_at = inf, -inf
         # By a command's checksum: the times for `WaitQueue.add_retry`.
@@ -250,14 +251,13 @@ class Admission:
         return False
 
     def on_persist(self, seq: int, now: float) -> None:
-        if self._write is None:
-            self._write = seq, now
+        if self.timed_write == inf:
+            self.timed_write, self._write_start = float(seq), now
 
-    def on_persisted(self, seq: int, now: float) -> None:
-        if self._write is not None and self._write[0] <= seq:
-            # A write without a sync is fast, and must not hide a slow disk.
-            self._write_time = max(now - self._write[1], self._write_time / 2)
-            self._write = None
+    def on_persisted(self, now: float) -> None:
+        # A write without a sync is fast, and must not hide a slow disk.
+        self._write_time = max(now - self._write_start, self._write_time / 2)
+        self.timed_write = inf
 
     def on_committed(self, index: int, now: float) -> None:
         if not self._commits:

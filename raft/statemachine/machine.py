@@ -326,7 +326,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             )
         return drain(self, now, send, self._own_storage, handle)
 
-    def poll(self) -> Output | None:  # noqa: C901  # hot path
+    def poll(self) -> Output | None:  # noqa: C901, PLR0912  # hot path
         """Remove and return the oldest queued output; return None if the queue is empty."""
         while True:
             if self._outputs:
@@ -345,7 +345,8 @@ class ReplicatedStateMachine(NoShallowCopy):
             elif type(output) is EntriesCommitted:
                 self._log_tasks.apply(output.entries)
             elif type(output) is Persist:
-                self._admission.on_persist(output.seq, self.now)
+                if self._admission.count and self._queues_proposals:
+                    self._admission.on_persist(output.seq, self.now)
                 if self._tail is not None:
                     self._tail.on_persist(output, self._log_tasks.applied)
                 if output.snapshot is not None:
@@ -431,7 +432,8 @@ class ReplicatedStateMachine(NoShallowCopy):
     def persisted(self, seq: int, now: float) -> None:
         """Report that every `Persist` up to and including number `seq` is durable."""
         self._raft_server.persisted(seq, now if now is self.now else self._clock(now))
-        self._admission.on_persisted(seq, self.now)
+        if seq >= self._admission.timed_write:
+            self._admission.on_persisted(self.now)
         if self._raft_core.applied > self._admission.committed:
             self._admission.on_committed(self._raft_core.applied, self.now)
         if self._snapshots.writes:
@@ -1020,7 +1022,7 @@ class ReplicatedStateMachine(NoShallowCopy):
 
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
         admission, notices = self._admission, self._lag_notices
-        if notices.backlog_until is not None:
+        if notices.backlog_until is not None and self._queues_proposals:
             notices.extend_catch_up(notices.backlog_until, now)
         admission.on_applied(entries.first_index + len(entries.payloads) - 1, entries.size, now)
         if (notices.read_time or now < notices.catch_up_until) and self._queues_proposals:

@@ -80,7 +80,7 @@ def test_a_run_costs_few_calls():
         ({}, 0, 20, 0),
         ({"uncommitted_entries_max": 8}, 20, 20, 8),
         ({"uncommitted_size_max": 5500}, 20, 1000, 5),
-        ({}, 8, 100_000, 3),  # the admission window
+        ({}, 8, 12_000, 3),  # the admission window
     ],
 )
 def test_a_run_respects_the_limits(config, count, size, appended):
