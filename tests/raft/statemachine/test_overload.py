@@ -286,3 +286,14 @@ def test_renewals_pass_a_flood_that_retries_too(options):
     cluster.run(30)
 
     assert max(end - start for start, end, _ in holder.calls) < 3.5
+
+
+def test_callers_that_cannot_wait_for_one_sync_do_not_close_the_window():
+    cluster = new_cluster(sync=0.3)
+    callers = Callers(cluster.all[:1])
+    Callers(cluster.all[:1], patience=0.1).offer(CAPACITY / 4, 20)
+    callers.offer(CAPACITY / 2, 20)
+
+    cluster.run(30)
+
+    assert callers.codes == {"ok": 10 * CAPACITY}
