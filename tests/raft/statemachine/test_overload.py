@@ -127,7 +127,7 @@ def test_a_burst_completes_although_it_slows_the_disks():
     cluster = Cluster(sync=0.01)
     Callers(cluster.all).offer(1, 3)
     cluster.run(4)
-    callers, cluster.sync = Callers(cluster.all[:1], size=10_000), 0.6
+    callers, cluster.sync = Callers(cluster.all[1:2], size=10_000), 0.6
 
     callers.offer(400, 1, every=1)
     cluster.run(11)
