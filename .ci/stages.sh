@@ -93,9 +93,10 @@ stage_peers() {
   need_peers "${all_peers[@]}"
   need_consul
   # A flood uses every core, so other tests would delay its renewals beyond their short TTL.
-  local floods=tests/shoal/frontend/test_floods.py
-  $pytest -n 1 -m interop "$floods"
-  $pytest -n 4 --dist loadfile -m interop --ignore=tests/interop/programs --ignore="$floods" \
+  # They would also slow the generator of an open-loop load.
+  local floods=(tests/shoal/frontend/test_floods.py tests/nemesis/test_load.py)
+  $pytest -n 1 -m interop "${floods[@]}"
+  $pytest -n 4 --dist loadfile -m interop --ignore=tests/interop/programs "${floods[@]/#/--ignore=}" \
     --durations=10
 }
 

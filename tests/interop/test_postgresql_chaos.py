@@ -85,6 +85,7 @@ class Clients:
         deadline = time.monotonic() + 3
         wait_until(lambda: is_over() or time.monotonic() > deadline)
         time.sleep(self._rng.uniform(0, 0.3))
+        assert process.exitcode is None
         os.kill(process.pid, signal.SIGCONT)
 
     def wait(self, condition):

@@ -47,7 +47,8 @@ def _add_twice(history: History) -> History:
 def _lock_twice(history: History) -> History:
     """A lock gets a second holder before the first has given it up."""
     first = max(history.held, key=lambda held: held.fencing)
-    second = Held("thief", first.fencing + 1, first.begin, first.end)
+    # A hold that was observed only once ends before it begins.
+    second = Held("thief", first.fencing + 1, min(first.begin, first.end - 0.001), first.end)
     return evolve(history, held=(*history.held, second))
 
 
