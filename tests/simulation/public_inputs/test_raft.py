@@ -152,7 +152,8 @@ class Cancel:
     def happen(self, cluster):
         if is_active(cluster, self.name):
             request = cluster.call(self.name, self.method, b"")
-            cluster.call(self.name, "cancel", request if isinstance(request, int) else 0)
+            if self.name in cluster.machines:  # The request can trigger a `CrashSoon`.
+                cluster.call(self.name, "cancel", request if isinstance(request, int) else 0)
 
 
 @frozen
