@@ -306,12 +306,9 @@ class Admission:
         target = min(target, max(queue.timeout / 10, 8 * fixed))
         if now - self._resumed_at < queue.timeout / 5:  # A backlog would fill the pauses.
             target = min(target, max(queue.timeout / 50, 2 * fixed))
-        affordable = min(0.75 * queue.patience, 0.6 * queue.timeout)
-        unavoidable = 1.1 * min(to_commit, 2 * self._commit_latency.base) + self._apply_latency.base
-        horizon = min(target + to_commit, max(affordable, unavoidable))
-        if queue.patience > queue.timeout / 20:
-            # On a shared link, the base may include the other servers' traffic.
-            horizon = min(horizon, 0.75 * queue.patience)
+        horizon = target + to_commit
+        if horizon > 0.75 * queue.patience or horizon > 0.6 * queue.timeout:
+            horizon = min(horizon, self._horizon_max(to_commit))
         throughput = (self._completed - last.before) / delay
         limit = min(throughput * horizon, _GROWTH * in_flight)
         if limit < OUTSTANDING_MAX and not queue.is_overloaded:
@@ -323,10 +320,21 @@ class Admission:
         self._limit_size(last, to_commit, delay)
         queue.on_progress(count, throughput, delay, now)
 
+    def _horizon_max(self, to_commit: float) -> float:
+        """Return the longest delay that callers accept, or that no smaller window would remove."""
+        queue = self.queue
+        affordable = min(0.75 * queue.patience, 0.6 * queue.timeout)
+        unavoidable = 1.1 * min(to_commit, 2 * self._commit_latency.base) + self._apply_latency.base
+        if queue.patience > queue.timeout / 20:
+            # On a shared link, the base may include the other servers' traffic.
+            unavoidable = min(unavoidable, 0.75 * queue.patience)
+        return max(affordable, unavoidable)
+
     def _limit_size(self, last: Request, to_commit: float, delay: float) -> None:
         queue, latency, is_first = self.queue, self._commit_latency, not self._bandwidth
         traffic, least = self._applied_size - last.size_before, queue.timeout / 20
-        rate = traffic / max(delay, least)  # A short sample may hold only a burst.
+        shorter, longer = (delay, least) if delay < least else (least, delay)
+        rate = traffic / longer  # A short sample may hold only a burst.
         self._bandwidth = max(self._bandwidth, rate, self._batch_size / to_commit)
         usage = rate / self._bandwidth
         small = 2 * max(_SIZE_MIN, len(last.payload))
@@ -337,7 +345,7 @@ class Admission:
         target = latency.target(to_commit, queue, is_unloaded)
         # A backlog on a saturated link only delays renewals, but a slow disk needs one.
         backlog = max(least, 4 * latency.base, 8 * self._write_time)
-        target = min(target, max(backlog, min(delay, least) / usage))
+        target = min(target, max(backlog, shorter / usage))
         # If commits are fast, a small window grows soon enough for a burst.
         idle_size = _SIZE_FIRST * min(1.0, 2.5 * backlog / queue.timeout)
         if is_first:

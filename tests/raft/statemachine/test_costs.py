@@ -41,7 +41,7 @@ class Three(dict):
 
 @pytest.mark.parametrize(
     ("name", "count", "messages", "calls_max"),
-    [("a", 1, 6, 865), ("b", 1, 8, 1025), ("a", 200, 6, 114), ("b", 200, 8, 104)],
+    [("a", 1, 6, 850), ("b", 1, 8, 1010), ("a", 200, 6, 114), ("b", 200, 8, 104)],
 )
 def test_the_cost_of_a_command(name, count, messages, calls_max):
     servers = Three()
