@@ -14,9 +14,10 @@ can start an initial replica's ID on an empty disk, so this module keeps these i
 3. A Raft message whose ID differs from the recorded one never reaches `Raft`.
 4. A peer is reported as lost only on the evidence of its own host's frame. Another member's
    contrary record, or its doubt, causes only a `Probe`.
-5. A managed replica fails once a peer has recorded another ID for it.
+5. A managed replica fails once a peer has recorded another ID for it, or once it lacks an entry
+   that could not have been committed without it.
 
-Nothing is checked for a frame without an ID, or for a peer without a record. Unmanaged hosts and
+No IDs are compared for a frame without one, or for a peer without a record. Unmanaged hosts and
 groups with `reuse_ids` record nothing.
 """
 
@@ -30,7 +31,7 @@ from attrs import evolve
 from raft.errors import StoredInvalid
 from raft.groups.batches import Batches
 from raft.groups.group import Group, M, Stopped
-from raft.groups.identity import host_of, rank
+from raft.groups.identity import View, host_of, rank
 from raft.groups.mover import INITIAL, JOINING, marked
 from raft.groups.notices import NAMES_MAX, Disks, Missing, Probe
 from raft.groups.outputs import ReplicaMissing
@@ -104,10 +105,29 @@ class DiskChecks(Generic[M]):
                 self._probe(group, server)
         self._learn(group, {server: disk for server, disk in disks.items() if disk != _DOUBTED})
 
+    def on_newer_view(self, group: Group[M], view: View, now: float) -> None:
+        """Probe the members of a later configuration, unless it proves that this disk is new.
+
+        A sole voter has stored its configuration's entry. Only its old disk knew later members.
+        """
+        configuration, raft = view.configuration, group.raft
+        is_sole = {*configuration.voters, *configuration.voters_outgoing} == {group.id}
+        if is_sole and raft.last_index < view.index and self._is_checked(group):
+            error = StoredInvalid(
+                f"{group.id} was the only voter, and has lost its log: call `remove`, and restore a"
+                " backup unless the group runs on other hosts"
+            )
+            self._replicas.fail(group, error, now)
+        else:
+            group.probe(view)
+
+    def _is_checked(self, group: Group[M]) -> bool:
+        return self._replicas.is_managed and not group.raft.config.reuse_ids
+
     def _learn(self, group: Group[M], disks: dict[str, str]) -> bool:
         """Store the IDs of new peers; return whether there were any."""
         known = group.record.disks
-        if not self._replicas.is_managed or group.raft.config.reuse_ids:
+        if not self._is_checked(group):
             return False
         # Only `create` can start a removed replica again, and only an initial one.
         merged = {

@@ -146,7 +146,7 @@ class Inbox(Generic[M]):
             elif view.excludes(replica.id, replica.cluster_id):
                 replicas.on_excluded(replica, view, now)
             elif isinstance(replica, Group) and view.index > replica.view.index:
-                replica.probe(view)
+                self.disks.on_newer_view(replica, view, now)
         if not own and is_excluded and replicas.is_managed and host_of(server) == replicas.host:
             self._update_tombstone(notice, now)
         if is_excluded:

@@ -130,3 +130,23 @@ def test_restarts_and_old_frames_raise_no_alarm():
 
     assert hosts.settles_on("abd")
     assert not [event for _, event in hosts.events if type(event) is ReplicaMissing]
+
+
+@pytest.mark.parametrize("has_moved", [False, True])
+def test_a_former_sole_voter_that_is_created_again_fails(has_moved):
+    hosts = Hosts()
+    for host in "ab":
+        hosts.do("c", "remove_replica", host)
+    if has_moved:
+        hosts.do("c", "move", "c", "e")
+    assert hosts.settles_on("e" if has_moved else "c")
+    hosts.run(10.0)
+    hosts.lose_disk("c")
+
+    assert "was the only voter, and has lost its log" in hosts.ask("c", "create", ABC).reason
+
+    assert list(hosts.machines["c"].failed) == ["g"]
+    if has_moved:
+        hosts.give("c", "remove", ("g",))
+        hosts.do("e", "add_replica", "c")
+        assert hosts.do("c", "query", b"") == [b"first"]
