@@ -55,7 +55,8 @@ def sources(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     (wheel,) = folder.glob("*.whl")
     (archive,) = folder.glob("*.tar.gz")
     with tarfile.open(archive) as packed:
-        packed.extractall(folder, filter="data")
+        packed.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+        packed.extractall(folder)
     repository = archive.with_name(archive.name.removesuffix(".tar.gz"))
     git = ["git", "-c", "user.name=test", "-c", "user.email=test@localhost"]
     for command in (["init", "--quiet"], ["add", "."], ["commit", "--quiet", "--message=all"]):
@@ -109,7 +110,8 @@ def test_the_metadata_links_to_where_the_source_came_from(
     (archive,) = tmp_path.glob("*.tar.gz")
     unpacked = tmp_path / archive.name.removesuffix(".tar.gz")
     with tarfile.open(archive) as packed:
-        packed.extractall(tmp_path, filter="data")
+        packed.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+        packed.extractall(tmp_path)
     run(*BUILD, tmp_path / "again", folder=unpacked)  # away from git, the links stay
 
     for folder in (tmp_path, tmp_path / "again"):

@@ -31,5 +31,6 @@ def unpack(folder, release=LAST, more=()):
     if archive.returncode:
         pytest.skip(f"this checkout does not have release {release}, commit {commit}")
     with tarfile.open(fileobj=io.BytesIO(archive.stdout)) as files:
-        files.extractall(folder, filter="data")
+        files.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+        files.extractall(folder)
     return folder

@@ -17,7 +17,8 @@ pytestmark = pytest.mark.real_time
 @pytest.fixture(params=sorted(VECTORS.glob("*.tar.gz")), ids=lambda path: path.name)
 def stored(request: pytest.FixtureRequest, tmp_path: Path) -> Path:
     with tarfile.open(request.param) as archive:
-        archive.extractall(tmp_path, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+        archive.extractall(tmp_path)
     return tmp_path
 
 
