@@ -9,6 +9,7 @@ import os
 import ssl
 import tempfile
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 from typing import Final
@@ -42,7 +43,8 @@ def certify(context: ssl.SSLContext, key: bytes) -> None:
         file = Path(folder) / "node.pem"
         file.write_bytes(_encrypted(private, password) + _text(signed).encode())
         context.load_cert_chain(file, password=password)
-    context.set_ecdh_curve("X25519")  # makes handshakes three times faster with OpenSSL 3.0
+    with suppress(ssl.SSLError):  # Python 3.11.2 negotiates this curve, but cannot select it.
+        context.set_ecdh_curve("X25519")  # makes handshakes three times faster with OpenSSL 3.0
 
 
 def trust(context: ssl.SSLContext, keys: Sequence[bytes]) -> None:

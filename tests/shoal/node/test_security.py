@@ -74,6 +74,23 @@ def test_reading_the_store_requires_the_key(tmp_path: Path, *, encrypts: bool) -
 
 
 @pytest.mark.slow
+def test_a_key_works_if_python_cannot_select_the_curve(tmp_path, monkeypatch):
+    def refuse(*_):
+        raise ssl.SSLError("unknown group")
+
+    monkeypatch.setattr(ssl.SSLContext, "set_ecdh_curve", refuse)
+
+    async def story():
+        async with (
+            node("n1", tmp_path, key=KEY) as server,
+            node("web", key=KEY, join=[where(server)]) as client,
+        ):
+            assert await client.put("a", b"1") == await server.get("a")
+
+    play(story)
+
+
+@pytest.mark.slow
 def test_servers_and_clients_with_the_key_use_the_store(tmp_path: Path) -> None:
     async def story() -> None:
         async with AsyncExitStack() as stack:
