@@ -14,8 +14,8 @@ can start an initial replica's ID on an empty disk, so this module keeps these i
 3. A Raft message whose ID differs from the recorded one never reaches `Raft`.
 4. A peer is reported as lost only on the evidence of its own host's frame. Another member's
    contrary record, or its doubt, causes only a `Probe`.
-5. A managed replica fails once a peer has recorded another ID for it, or once it lacks an entry
-   that could not have been committed without it.
+5. A managed replica fails once a peer has recorded another ID for it, or once it lacks the
+   committed configuration in which it was the only voter.
 
 No IDs are compared for a frame without one, or for a peer without a record. Unmanaged hosts and
 groups with `reuse_ids` record nothing.

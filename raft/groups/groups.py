@@ -204,8 +204,8 @@ class Groups(NoShallowCopy, Generic[M]):
         A higher generation replaces this host's earlier ones, and the source of the backup in
         `state`. Their replicas on `hosts` are suspended until the new group has restored `state`
         and elected a leader. A replaced group is then deleted if it has shared a host with the new
-        one, and is otherwise fenced. If the application cannot restore `state`, the request fails
-        and nothing is replaced.
+        one, and is otherwise fenced once its former hosts lead to it. If the application cannot
+        restore `state`, the request fails and nothing is replaced.
 
         Args:
             group: The group's name.
