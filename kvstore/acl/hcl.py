@@ -35,7 +35,8 @@ _NUMBER: Final = re.compile(
     r"-?(?:0[xX][0-9a-fA-F]+|[0-9]+(?:\.[0-9]*)?(?:[eE][+-]?[0-9]+)?)|\.[0-9]+(?:[eE][+-]?[0-9]+)?"
 )
 _HEREDOC: Final = re.compile(r"<<(-?)(\w+)\r?\n")
-_PLAIN: Final = re.compile(r'(?:[^"\\\n$]++|\\[^\n]|\$(?!\{))*+')
+# `(?!)` never matches. It avoids a bug in `*+` before Python 3.11.5 (python/cpython#100061).
+_PLAIN: Final = re.compile(r'(?:[^"\\\n$]++|\\[^\n]|\$(?!\{)|(?!))*+')
 _JSON_PLAIN: Final = re.compile(r'(?:[^"\\\n]++|\\[^\n])*+')
 _BRACE: Final = re.compile(r"\\.|[{}]", re.DOTALL)
 _ESCAPE: Final = re.compile(

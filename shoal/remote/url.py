@@ -17,8 +17,9 @@ _ADVICE: Final = {"http": "for etcd, write etcd://", "https": "for etcd with TLS
 _SCHEMES: Final = "the URL must begin with shoal://, etcd://, etcds:// or postgresql://"
 _NO_QUERY: Final = "expected HOST or HOST:PORT, with no query string or fragment"
 
+# `(?!)` never matches. It avoids a bug in `*+` before Python 3.11.5 (python/cpython#100061).
 #: The hosts and the path. Each host may repeat the scheme, and may end with a slash.
-_PATH: Final = re.compile(r"((?:://|[^/]|/(?=\s*,))*+)/([^,?#]+)")
+_PATH: Final = re.compile(r"((?:://|[^/]|/(?=\s*,)|(?!))*+)/([^,?#]+)")
 
 
 class Url(NamedTuple):

@@ -28,7 +28,8 @@ _T = TypeVar("_T")
 #: The delays of SQLite's default busy handler, in milliseconds. The last delay repeats.
 _DELAYS: Final = (1, 2, 5, 10, 15, 20, 25, 25, 25, 50, 50, 100)
 
-_COMMENTS: Final = r"(?:[\s;]|--[^\n]*|/\*.*?\*/)*+"
+# `(?!)` never matches. It avoids a bug in `*+` before Python 3.11.5 (python/cpython#100061).
+_COMMENTS: Final = r"(?:[\s;]|--[^\n]*|/\*.*?\*/|(?!))*+"
 _COMMIT: Final = re.compile(rf"(?is){_COMMENTS}(?:commit|end|release)\b")
 _TIMEOUT_PRAGMA: Final = re.compile(rf"(?is){_COMMENTS}pragma\W+(?:\w+\W*\.\W*)?busy_timeout\b")
 
