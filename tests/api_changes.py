@@ -20,12 +20,6 @@ ROOT = Path(__file__).parents[1]
 #: A constant's value is no part of the API, and the unions of commands and results are open.
 ALLOWED = {griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE}
 
-#: The beginnings of reports that are no break. Empty this after a release.
-ACCEPTED = tuple(  # it names the parameters that it passed on as `*arguments, **options`
-    f"raft.statemachine.inline.InlineStateMachine.__init__: Parameter was {change}"
-    for change in ("added as required", "removed arguments", "removed options")
-)
-
 
 def load(root, packages):
     loader = griffe.GriffeLoader(search_paths=[root], allow_inspection=False)
@@ -61,7 +55,7 @@ def main():
             print(reason)
             return SKIPPED
         modules = runpy.run_path(str(old / "docs/site/reference.py"))["MODULES"]
-        found = [it for it in breakages(old, ROOT, list(modules)) if not it.startswith(ACCEPTED)]
+        found = breakages(old, ROOT, list(modules))
     print(*found, f"{len(found)} breaking changes since {LAST}", sep="\n")
     return int(bool(found))
 

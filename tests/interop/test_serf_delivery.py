@@ -15,12 +15,12 @@ from shoal import SerfAgent
 from tests.interop.agents import Agent, until
 from tests.interop.rpc_client import Listener, RpcClient
 from tests.support.hosts import Running
-from tests.support.releases import unpack
+from tests.support.releases import LAST, unpack
 
 pytestmark = pytest.mark.interop
 
 
-@pytest.fixture(params=["serf", "0.6.0", "0.7.0"])
+@pytest.fixture(params=["serf", "0.6.0", "0.7.0", LAST])
 def peers(request, serf, tmp_path):
     """Two agents of another implementation, which form a cluster."""
 

@@ -18,6 +18,7 @@ RELEASES = {
     "0.5.0": "1e79c297",
     "0.6.0": "46c94b4c",
     "0.7.0": "3bceaced",
+    "0.8.0": "ddd251e2",
 }
 LAST = list(RELEASES)[-1]
 

@@ -24,7 +24,7 @@ from raft.statemachine.control import REPORT, control_entry
 from tests.manual import ROOT
 from tests.support import waiting
 from tests.support.ports import free_port
-from tests.support.releases import unpack
+from tests.support.releases import LAST, unpack
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
@@ -136,7 +136,7 @@ wait_until = partial(waiting.wait_until, ignore=UNAVAILABLE)
 
 @pytest.mark.parametrize("kind", [Etcd, Zookeeper, Consul])
 @pytest.mark.parametrize(
-    ("release", "version"), [("0.4.0", 2), ("0.5.0", 3), ("0.6.0", 3), ("0.7.0", 3)]
+    ("release", "version"), [("0.4.0", 2), ("0.5.0", 3), ("0.6.0", 3), ("0.7.0", 3), (LAST, 3)]
 )
 def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind, release, version):
     old, servers = unpack(tmp_path / "release", release), kind()

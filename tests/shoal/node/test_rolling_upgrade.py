@@ -15,7 +15,7 @@ import shoal.sync
 from shoal.node.state.versions import VERSIONS
 from tests.manual import ROOT
 from tests.support.ports import free_port
-from tests.support.releases import unpack
+from tests.support.releases import LAST, unpack
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -24,7 +24,7 @@ QUOTA, HISTORY = 64 << 20, 50_000
 
 
 @pytest.mark.parametrize(
-    ("release", "version"), [("0.4.0", 2), ("0.5.0", 3), ("0.6.0", 3), ("0.7.0", 3)]
+    ("release", "version"), [("0.4.0", 2), ("0.5.0", 3), ("0.6.0", 3), ("0.7.0", 3), (LAST, 3)]
 )
 def test_no_write_and_no_setting_is_lost(tmp_path, release, version):
     old, processes, acknowledged = unpack(tmp_path / "release", release), {}, []
