@@ -45,7 +45,8 @@ b'5'
 #   `lag_notices`: backpressure from a server that is behind.
 # - `tasks`: the order of `Apply` and `Restore` tasks, and their backlog.
 # - `state`: the formats of entries and snapshots, and the session table; `applier`: runs the tasks;
-#   `calls`: the arguments of the application's methods; `checkpoints`: durable applications.
+#   `caller`: calls the application; `calls`: the arguments of its methods; `checkpoints`: durable
+#   applications.
 # - `runs`: finds the commands that share their bookkeeping.
 # - `chunks`: chunked and concurrent snapshots; `extended`: two applications on one log.
 # - `inline`: both halves on one thread; `draining`, `driver`: `pump`; `memory`: `MemoryStorage`.

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Generator, Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain
-from math import inf, isnan
+from math import inf
 from typing import Any, Final, Generic
 
 from attrs import evolve
@@ -20,9 +20,10 @@ from raft.sessions.lineage import Lineage
 from raft.sessions.outcomes import Duplicate, Execute, Outcome
 from raft.statemachine.application import A_co
 from raft.statemachine.backups import BackupHeader, write_backup
-from raft.statemachine.calls import Extras, check_time_from_version, has_methods, resolve
+from raft.statemachine.caller import Caller
+from raft.statemachine.calls import Extras, has_methods
 from raft.statemachine.checkpoints import Checkpoints
-from raft.statemachine.chunks import OpenSnapshot, is_chunked, is_concurrent
+from raft.statemachine.chunks import OpenSnapshot
 from raft.statemachine.clock import STAMP, STAMP_SIZE
 from raft.statemachine.control import (
     CHECK,
@@ -30,7 +31,6 @@ from raft.statemachine.control import (
     INITIAL_STATE,
     RESTORED_ENTRY,
     Control,
-    check_range,
     unpack,
 )
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
@@ -38,7 +38,6 @@ from raft.statemachine.preloaded import Preloaded
 from raft.statemachine.runs import RUN_MIN, Run, find_runs
 from raft.statemachine.state import (
     CONTROL_APPLIED,
-    NEVER,
     CannotApply,
     ReplicaStatus,
     Results,
@@ -83,13 +82,11 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
     __slots__ = (
         "_apply_extras",
         "_batch",
+        "_caller",
         "_checkpoints",
         "_cluster_id",
         "_deadline",
         "_digest_label",
-        "_extras",
-        "_has_deadlines",
-        "_is_chunked",
         "_is_concurrent",
         "_members",
         "_open",
@@ -104,18 +101,10 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
     records_origin = True
 
     def __init__(self, application: A_co, snapshots: SnapshotFiles | None = None) -> None:
-        if isinstance(application, type):
-            raise TypeError(f"application must be an instance, not the class {application!r}")
-        has_methods(application, "apply", required=True)
-        declared = getattr(application, "supported_versions", None)
-        versions = None if declared is None else check_range(declared, "supported_versions")
-        super().__init__(
-            {self.name: versions} if versions else None,
-            check_time_from_version(application, versions),
-        )
-        uses_time = self.time_from_version != NEVER
-        self._extras = resolve(application, has_versions=bool(versions), has_time=uses_time)
-        self._apply_extras = self._extras.get("apply")
+        self._caller = caller = Caller(application)
+        supported = {self.name: caller.versions} if caller.versions else None
+        super().__init__(supported, caller.time_from_version)
+        self._apply_extras = caller.extras.get("apply")
         self._digest_label = ""
         if hasattr(application, "state_digest"):
             self.digested.add(self.name)
@@ -127,13 +116,12 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         self._tail: LogTail | None = None
         self._preloaded: Preloaded | None = None
         self._snapshots = snapshots
-        self._is_chunked, self._is_concurrent = is_chunked(application), is_concurrent(application)
+        self._is_concurrent = caller.is_concurrent
         self._open: OpenSnapshot | None = None
         appends = hasattr(application, "append_checkpoint")
         is_durable = has_methods(
             application, "load_checkpoint", "save_checkpoint", required=appends
         )
-        self._has_deadlines = uses_time and has_methods(application, "next_deadline", "expire")
         self._deadline: tuple[int, float] | None = None
         self.application = application
         self._checkpoints = Checkpoints(application, self, self._call) if is_durable else None
@@ -244,7 +232,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         if type(outcome) is Execute:
             result: bytes | None = self._execute(index, outcome.payload)
             if type(result) is not bytes:
-                result = b"" if result is None else _check_bytes(result, "apply")
+                result = b"" if result is None else self._caller.checked("apply", result)
             self.sessions.executed(result)
             if self._requests is not None:
                 self._requests.append((index, entry, result))
@@ -284,7 +272,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         for index, command in enumerate(run.commands, self.index + 1):
             self.index = index
             if type(result := execute(index, command)) is not bytes:
-                result = b"" if result is None else _check_bytes(result, "apply")
+                result = b"" if result is None else self._caller.checked("apply", result)
             if requests is not None:
                 if (entry := self._batch.payloads[len(results)])[:1] == STAMP:
                     entry = self._tick(index, entry)
@@ -316,19 +304,13 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         return rest
 
     def _next_deadline(self) -> float | None:
-        is_running = self._has_deadlines and self.control.has_time
-        if not is_running or self._is_early or self.halted is not None:
+        if not self.control.has_time or self._is_early or self.halted is not None:
             return None
-        deadline = self._call("next_deadline", self.control)
-        if deadline is None or (isinstance(deadline, (int, float)) and not isnan(deadline)):
-            return deadline
-        raise TypeError(
-            f"the application's `next_deadline` must return seconds or None, not {deadline!r}"
-        )
+        return self._caller.deadline(self.control.version(self.name))
 
     def results(self, values: Sequence[object] = ()) -> tuple[object, ...] | Results:
         """Return the result of a task, together with the status if that has changed."""
-        if self._has_deadlines:
+        if self._caller.has_deadlines:
             at, clock = self._next_deadline(), self.clock
             deadline = None if at is None or at == inf else (clock.term, at - clock.base)
             if deadline != self._deadline:
@@ -407,12 +389,12 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             if entry[:1] == CONTROL and unpack(entry[1:])[:1] == (CHECK,):
                 return None
         # Shoal 0.6 passes no version, so its digest may differ. Only equal labels are compared.
-        default = self._extras.get("state_digest", Extras()).default_version
+        default = self._caller.extras.get("state_digest", Extras()).default_version
         self._digest_label = "" if default in ((), (self.control.version(name),)) else "version"
         return self._hashed_digest(self.control)
 
     def _hashed_digest(self, control: Control) -> bytes:
-        digest = _check_bytes(self._call("state_digest", control), "state_digest")
+        digest = self._caller.digest(control.version(self.name))
         return blake2b(digest, digest_size=16).digest()
 
     def snapshot(self) -> bytes:
@@ -470,11 +452,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
     def _application_chunks(self, control: Control) -> Generator[bytes, None, None]:
         if self._open is not None:
             self._open.detach()
-        if self._is_chunked:
-            for chunk in self._call("snapshot_chunks", control):
-                yield _check_bytes(chunk, "snapshot_chunks")
-        else:
-            yield _check_bytes(self._call("snapshot", control), "snapshot")
+        yield from self._caller.chunks(control.version(self.name))
 
     def _take_snapshot(self) -> bytes | SnapshotFile:
         return self.snapshot() if self._snapshots is None else self._snapshots.write(self._chunks())
@@ -502,19 +480,10 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
     def _restore_application(self, chunks: Iterator[bytes], control: Control) -> None:
         if self._open is not None:
             self._open.close()
-        if self._is_chunked:
-            self._call("restore_chunks", control, chunks)
-        else:
-            self._call("restore", control, b"".join(chunks))
+        self._caller.restore(chunks, control.version(self.name), self.clock.now)
 
     def _call(self, name: str, control: Control, *arguments: object) -> Any:
-        """Call a method of the application, with the version and the time if it takes them."""
-        method = getattr(self.application, name)
-        if (extras := self._extras.get(name)) is None:
-            return method(*arguments)
-        values = {"version": control.version(self.name), "now": self.clock.now}
-        named = {key: values[key] for key in extras.by_name}
-        return method(*arguments, *[values[key] for key in extras.by_position], **named)
+        return self._caller.call(name, control.version(self.name), self.clock.now, *arguments)
 
     def _restore_file(self, snapshot: Snapshot) -> None:
         if self._snapshots is None:
@@ -584,11 +553,3 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
 def _configurations(stored: Stored) -> list[Configuration]:
     first = [] if stored.snapshot is None else [stored.snapshot.configuration]
     return [*first, *(each for _, each in stored.entries.marks if each is not None)]
-
-
-def _check_bytes(value: object, method: str) -> bytes:
-    if not isinstance(value, bytes):
-        raise TypeError(
-            f"the application's `{method}` must return bytes, not {type(value).__name__}"
-        )
-    return value

@@ -9,17 +9,15 @@ Before `from_version`, commands, snapshots and digests are those of the base alo
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import closing
 from itertools import chain
-from math import isnan
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
 
 from raft.copying import NoShallowCopy
 from raft.statemachine.application import AnyApplication
-from raft.statemachine.calls import check_time_from_version, has_methods, resolve
-from raft.statemachine.chunks import is_chunked, is_concurrent
-from raft.statemachine.control import check_range
+from raft.statemachine.caller import Caller
+from raft.statemachine.calls import has_methods
 from raft.statemachine.state import NEVER
 
 _B = TypeVar("_B", bound=AnyApplication)
@@ -68,7 +66,7 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
         if isinstance(base, Extended):
             raise TypeError("the base is already extended: nest `Extended` as the extension")
         self.base, self.extension = base, extension
-        self._base, self._extension = parts = _Part(base, 1), _Part(extension, from_version)
+        self._base, self._extension = parts = _part(base, 1), _part(extension, from_version)
         self.supported_versions = _common_versions(*parts)
         first = min(part.time_from_version for part in parts)
         self.time_from_version = None if first == NEVER else first
@@ -92,11 +90,11 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
         """Whether the base declares it. An extension that does not is serialized in one step."""
         return self._base.is_concurrent
 
-    def _parts(self, version: int) -> tuple[_Part, ...]:
+    def _parts(self, version: int) -> tuple[Caller, ...]:
         is_added = version >= self._extension.from_version
         return (self._base, self._extension) if is_added else (self._base,)
 
-    def _route(self, data: bytes, version: int) -> tuple[_Part, bytes]:
+    def _route(self, data: bytes, version: int) -> tuple[Caller, bytes]:
         if data.startswith(_PREFIX) and version >= self._extension.from_version:
             return self._extension, data[len(_PREFIX) :]
         return self._base, data
@@ -134,10 +132,7 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
                 part.call("backup_restored", version, now, index)
 
     def _state_digest(self, version: int) -> bytes:
-        *others, last = (
-            part.checked("state_digest", part.call("state_digest", version, 0.0))
-            for part in self._parts(version)
-        )
+        *others, last = (part.digest(version) for part in self._parts(version))
         return b"".join((*map(_frame, others), last))
 
     def snapshot(self, version: int) -> bytes:
@@ -182,66 +177,14 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
         self._extension.restore(iter(own), version, now)
 
 
-class _Part:
-    """Calls one of the two applications as an `Applier` would."""
-
-    def __init__(self, application: Any, from_version: int) -> None:
-        if isinstance(application, type):
-            raise TypeError(f"application must be an instance, not the class {application!r}")
-        self.application, self.from_version = application, from_version
-        self.name = type(application).__name__
-        has_methods(application, "apply", required=True)
-        if any(map(self.has, ("load_checkpoint", "save_checkpoint", "append_checkpoint"))):
-            raise TypeError(f"{self.name} has checkpoints, which cannot cover both applications")
-        declared = getattr(application, "supported_versions", None)
-        self.versions = None if declared is None else check_range(declared, "supported_versions")
-        first = check_time_from_version(application, self.versions or (1, from_version))
-        self.time_from_version, has_time = max(first, from_version), first != NEVER
-        self._extras = resolve(application, has_versions=bool(self.versions), has_time=has_time)
-        self._has_deadlines = has_time and has_methods(application, "next_deadline", "expire")
-        self._is_chunked, self.is_concurrent = is_chunked(application), is_concurrent(application)
-
-    def has(self, name: str) -> bool:
-        return hasattr(self.application, name)
-
-    def call(self, name: str, version: int, now: float, *arguments: object) -> Any:
-        method = getattr(self.application, name)
-        if (extras := self._extras.get(name)) is None:
-            return method(*arguments)
-        values = {"version": version, "now": now if version >= self.time_from_version else 0.0}
-        named = {key: values[key] for key in extras.by_name}
-        return method(*arguments, *[values[key] for key in extras.by_position], **named)
-
-    def checked(self, method: str, value: object) -> bytes:
-        if not isinstance(value, bytes):
-            raise TypeError(f"`{self.name}.{method}` must return bytes, not {type(value).__name__}")
-        return value
-
-    def deadline(self, version: int) -> float | None:
-        if not self._has_deadlines or version < self.time_from_version:
-            return None
-        deadline = self.call("next_deadline", version, 0.0)
-        if deadline is None or (isinstance(deadline, (int, float)) and not isnan(deadline)):
-            return deadline
-        raise TypeError(
-            f"`{self.name}.next_deadline` must return seconds or None, not {deadline!r}"
-        )
-
-    def chunks(self, version: int) -> Generator[bytes, None, None]:
-        if self._is_chunked:
-            for chunk in self.call("snapshot_chunks", version, 0.0):
-                yield self.checked("snapshot_chunks", chunk)
-        else:
-            yield self.checked("snapshot", self.call("snapshot", version, 0.0))
-
-    def restore(self, chunks: Iterator[bytes], version: int, now: float) -> None:
-        if self._is_chunked:
-            self.call("restore_chunks", version, now, chunks)
-        else:
-            self.call("restore", version, now, b"".join(chunks))
+def _part(application: Any, from_version: int) -> Caller:
+    part = Caller(application, from_version)
+    if any(map(part.has, ("load_checkpoint", "save_checkpoint", "append_checkpoint"))):
+        raise TypeError(f"{part.name} has checkpoints, which cannot cover both applications")
+    return part
 
 
-def _common_versions(base: _Part, extension: _Part) -> tuple[int, int] | None:
+def _common_versions(base: Caller, extension: Caller) -> tuple[int, int] | None:
     """An application that declares no versions is the same in all of them."""
     first = extension.from_version
     declared = [(part.from_version, *part.versions) for part in (base, extension) if part.versions]

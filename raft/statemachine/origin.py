@@ -80,7 +80,11 @@ class Origin:
 
     @property
     def stamp(self) -> int:
-        """The origin for messages. A follower's uncommitted one must not hide its responses."""
+        """The origin that this server's messages carry.
+
+        A follower sends only a committed origin. A new leader may have replaced an uncommitted one,
+        and would then reject the follower's responses as those of another cluster.
+        """
         return self.value if self._raft.role is Role.FOLLOWER else self._logged
 
     def is_restoring(self, applied: int) -> bool:

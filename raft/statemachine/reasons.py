@@ -52,6 +52,9 @@ def explain_timeout(raft: Raft, reason: str, advice: str = "") -> Failure:
 
 
 def shows_removal(election: ElectionFailed, configuration: Configuration) -> bool:
-    """A minority of the voters may only have missed this server's addition."""
+    """Return whether at least half of the voters refused this server as not a member.
+
+    Fewer refusals prove no removal: those voters may have missed the entry that added this server.
+    """
     count = sum(refusal is Refusal.NOT_A_MEMBER for _, refusal in election.refusals)
     return 2 * count >= len(configuration.voters)
