@@ -31,11 +31,13 @@ class Apply:
             `Apply` or `Restore` task.
         stored: In a server's first task, the log that it started from, for `Applier.check`.
         tail: In that task, the entries that are not applied, for `Applier.backup`.
+        server: In that task, the server's ID.
     """
 
     entries: Entries
     stored: Stored | None = field(default=None, eq=False, repr=False, kw_only=True)
     tail: LogTail | None = field(default=None, eq=False, repr=False, kw_only=True)
+    server: str = field(default="", eq=False, repr=False, kw_only=True)
 
 
 @define
@@ -88,11 +90,13 @@ class Restore:
         snapshot: The snapshot.
         stored: As in `Apply`.
         tail: As in `Apply`.
+        server: As in `Apply`.
     """
 
     snapshot: Snapshot
     stored: Stored | None = field(default=None, eq=False, repr=False, kw_only=True)
     tail: LogTail | None = field(default=None, eq=False, repr=False, kw_only=True)
+    server: str = field(default="", eq=False, repr=False, kw_only=True)
 
 
 @define
@@ -151,6 +155,8 @@ class FailureCode(StrEnum):
     """The server is overloaded, and the request had no effect. Retry after a pause."""
     CANCELLED = "cancelled"
     """The request was dropped by `ReplicatedStateMachine.cancel`."""
+    VERSION_INACTIVE = "version_inactive"
+    """A driver did not send a request for an extension, whose `from_version` is not yet active."""
     UNKNOWN = "unknown"
     """The default of `RequestFailed.code`, which no server emits."""
 
