@@ -7,8 +7,18 @@ from typing import Final, NoReturn
 
 from attrs import evolve
 
-from kvstore.codec.codec import MESSAGE_SIZE_MAX, encode_result, read_command
-from kvstore.commands import Command, Configure, DropToken, Noop, Rebase, SetToken, Tick, Unknown
+from kvstore.codec.codec import MESSAGE_SIZE_MAX, encode_command, encode_result, read_command
+from kvstore.commands import (
+    Command,
+    Configure,
+    DropToken,
+    Noop,
+    Rebase,
+    SessionRenew,
+    SetToken,
+    Tick,
+    Unknown,
+)
 from kvstore.config import Config
 from kvstore.copying import NoShallowCopy
 from kvstore.refusals import Unsupported
@@ -47,10 +57,13 @@ class Replica(NoShallowCopy):
 
     Attributes:
         watches: This replica's watches and blocking queries.
+        urgent_prefixes: Makes `SessionRenew` pass the commands that wait for admission.
     """
 
     time_from_version = 1
     concurrent_snapshots = True
+    # An encoded command begins with three bytes: the array's length, the format and the kind.
+    urgent_prefixes: tuple[bytes, ...] = (encode_command(SessionRenew(()))[:3],)
 
     def __init__(self, *, watches_max: int = 1_000_000) -> None:
         self._store: Store = _ReplicatedStore(Config(feature_level=LEVEL))

@@ -92,6 +92,7 @@ if TYPE_CHECKING:
         SupportsRestores,
         SupportsTime,
         SupportsUpgrade,
+        SupportsUrgency,
         SupportsVersions,
     )
     from raft.statemachine.applier import Applier
@@ -129,6 +130,7 @@ __all__ = [
     "SupportsRestores",
     "SupportsTime",
     "SupportsUpgrade",
+    "SupportsUrgency",
     "SupportsVersions",
     "TakeSnapshot",
     "Task",

@@ -18,7 +18,7 @@ class Application(Protocol):
     In these protocols, `*args, **kwargs` stands for that parameter and for `now`.
 
     The optional members are those of `SupportsQuery`, `SupportsDigest`, `SupportsVersions`,
-    `SupportsUpgrade`, `SupportsTime`, `SupportsDeadlines`, `SupportsRestores`,
+    `SupportsUpgrade`, `SupportsTime`, `SupportsDeadlines`, `SupportsRestores`, `SupportsUrgency`,
     `SupportsCheckpoints` and `SupportsIncrements`. The server finds them by name. Inherit from a
     protocol to have a type checker verify them.
 
@@ -151,6 +151,20 @@ class SupportsRestores(Protocol):
         Every server calls this at a log entry of its own, after the backup's commands and before
         any new command. It may have a parameter `now`. A server that lacks the method halts there.
         """
+
+
+class SupportsUrgency(Protocol):
+    """An application with small commands that must not wait under overload, such as renewals.
+
+    An urgent command passes the commands that wait for admission at its server. It does not pass
+    those in the log. A command over 1 KiB is never urgent, and in a flood of urgent commands, the
+    excess waits like any other.
+
+    Attributes:
+        urgent_prefixes: A command is urgent if it starts with one of these. It is read at startup.
+    """
+
+    urgent_prefixes: tuple[bytes, ...]
 
 
 class SupportsCheckpoints(Protocol):

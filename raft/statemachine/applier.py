@@ -73,7 +73,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
     Raises:
         TypeError: The application lacks a required method, is a class instead of an instance, or
             overrides `snapshot` and `restore` but inherits their chunked forms.
-        ValueError: `supported_versions` or `time_from_version` is invalid.
+        ValueError: `supported_versions`, `time_from_version` or `urgent_prefixes` is invalid.
 
     Attributes:
         application: The application.
@@ -356,6 +356,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             deadline=self._deadline,
             marks_restores=self._marks_restores,
             digest_label=self._digest_label,
+            urgent_prefixes=self._caller.urgent_prefixes,
         )
 
     def _execute(self, index: int, command: bytes) -> Any:

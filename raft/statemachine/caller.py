@@ -6,7 +6,12 @@ from collections.abc import Generator, Iterator
 from math import isnan
 from typing import Any
 
-from raft.statemachine.calls import check_time_from_version, has_methods, resolve
+from raft.statemachine.calls import (
+    check_time_from_version,
+    check_urgent_prefixes,
+    has_methods,
+    resolve,
+)
 from raft.statemachine.chunks import is_chunked, is_concurrent
 from raft.statemachine.control import check_range
 from raft.statemachine.state import NEVER
@@ -38,6 +43,7 @@ class Caller:
         self.extras = resolve(application, has_versions=bool(self.versions), has_time=has_time)
         self._is_chunked, self.is_concurrent = is_chunked(application), is_concurrent(application)
         self.has_deadlines = has_time and has_methods(application, "next_deadline", "expire")
+        self.urgent_prefixes = check_urgent_prefixes(application)
 
     def has(self, method: str) -> bool:
         return hasattr(self.application, method)

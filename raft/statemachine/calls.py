@@ -62,6 +62,16 @@ def check_time_from_version(application: object, versions: tuple[int, int] | Non
     return version
 
 
+def check_urgent_prefixes(application: object) -> tuple[bytes, ...]:
+    """Return the application's `urgent_prefixes`, or an empty tuple."""
+    prefixes = getattr(application, "urgent_prefixes", ())
+    if type(prefixes) is not tuple or not all(type(each) is bytes for each in prefixes):
+        raise TypeError(f"urgent_prefixes must be a tuple of bytes, not {prefixes!r}")
+    if b"" in prefixes:
+        raise ValueError("urgent_prefixes must not contain b'', which matches every command")
+    return prefixes
+
+
 def resolve(application: Any, *, has_versions: bool, has_time: bool) -> dict[str, Extras]:
     """Return the extras of the methods that have any, and check `apply` and `expire`."""
     found = {}

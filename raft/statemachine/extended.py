@@ -70,6 +70,8 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
         self.supported_versions = _common_versions(*parts)
         first = min(part.time_from_version for part in parts)
         self.time_from_version = None if first == NEVER else first
+        own = map(for_extension, self._extension.urgent_prefixes)
+        self.urgent_prefixes = (*self._base.urgent_prefixes, *own)
         # The server finds these by name, and their presence changes what it writes to the log.
         if any(part.has("state_digest") for part in parts):
             for part in parts:

@@ -157,6 +157,7 @@ class ReplicaStatus:
         deadline: The application's next deadline, as the term and the seconds of a timestamp.
         digest_label: The label of `digests`; see `ReplicatedStateMachine.report_digest`.
         marks_restores: Whether the application has `backup_restored`.
+        urgent_prefixes: The application's attribute; see `SupportsUrgency`.
     """
 
     name: str = APPLICATION
@@ -171,6 +172,7 @@ class ReplicaStatus:
     deadline: tuple[int, float] | None = None
     digest_label: str = ""
     marks_restores: bool = False
+    urgent_prefixes: tuple[bytes, ...] = ()
 
     @property
     def awaits_time(self) -> bool:
