@@ -82,6 +82,7 @@ from raft.statemachine.state import (
 from raft.statemachine.tail import LogTail
 from raft.statemachine.tasks import Tasks, out_of_order
 from raft.statemachine.timekeeper import Timekeeper
+from raft.statemachine.waiting import WaitQueue
 from raft.stored import (
     NOTHING_STORED,
     SnapshotData,
@@ -282,6 +283,16 @@ class ReplicatedStateMachine(NoShallowCopy):
     def problem(self) -> str:
         """Why this server fails requests: it has halted or diverged. "" if it is ready to serve."""
         return self._monitor.problem.reason if self._monitor.problem else ""
+
+    @property
+    def failure(self) -> Failure | None:
+        """The `problem` with its code, or None."""
+        return self._monitor.problem
+
+    @property
+    def command_queue(self) -> WaitQueue[Request]:
+        """The commands that wait for admission. Do not change it."""
+        return self._admission.queue
 
     def apply_delay(self) -> float:
         """Return the seconds for which the oldest committed entry has waited to be applied."""
@@ -645,6 +656,18 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._queries.fail_waiting(REMOVED)
         return self._next_number()
 
+    def check_quorum(self, now: float, *, context: Any = None) -> int:
+        """Like `query`, without a task. A read may follow the tasks that precede the outcome."""
+        self._queries.check_room(self.settings.requests_max)
+        self._queries.add(Query(self._number + 1, b"", context), self._clock(now), has_task=False)
+        if self._exclusion is REMOVED:
+            self._queries.fail_waiting(REMOVED)
+        return self._next_number()
+
+    def add_read_time(self, seconds: float) -> None:
+        """Report the application's time for reads after `check_quorum`, which delays commands."""
+        self._lag_notices.read_time += seconds
+
     def execute(self, request: bytes, now: float, *, context: Any = None) -> int:
         """Propose a request from a client that has its own `raft.sessions.ClientSession`.
 
@@ -861,11 +884,11 @@ class ReplicatedStateMachine(NoShallowCopy):
 
     # --- internals: requests
 
-    def _cork(self) -> None:
-        """Queue the commands of `submit` until `_uncork`, so that they are sent as a run."""
+    def cork(self) -> None:
+        """Queue the commands of `submit` until `uncork`, so that they are sent as a run."""
         self._commands.is_corked = True
 
-    def _uncork(self, now: float) -> None:
+    def uncork(self, now: float) -> None:
         self._commands.is_corked = False
         queue = self._admission.queue
         # Under overload, the results of the commands in flight pace the queue.

@@ -27,6 +27,7 @@ class _Pending:
     read: int
     since: float
     admitted_at: float
+    has_task: bool
 
 
 class Queries:
@@ -54,9 +55,10 @@ class Queries:
         if len(self._waiting) + len(self._running) >= limit:
             raise ReadRefused("too many queries are pending (Settings.requests_max)")
 
-    def add(self, query: Query, now: float, *, lease: bool) -> None:
+    def add(self, query: Query, now: float, *, lease: bool = False, has_task: bool = True) -> None:
         read = self._raft.read(now, lease=lease)
-        self._unconfirmed[read] = self._waiting[query.request] = _Pending(query, read, now, now)
+        pending = _Pending(query, read, now, now, has_task)
+        self._unconfirmed[read] = self._waiting[query.request] = pending
         if self._queue.length:
             self._refuse(self._queue.shed(now), BUSY)
 
@@ -73,6 +75,9 @@ class Queries:
             return  # `cancel` or `fail_waiting` has ended it.
         if failure:
             self._refuse([pending], failure)
+        elif not pending.has_task:
+            del self._waiting[pending.task.request]
+            self._emit(RequestCompleted(pending.task.request, None, pending.task.context))
         elif len(self._running) < self._window.size:
             self._start(pending, now)
         else:

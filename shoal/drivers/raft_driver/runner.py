@@ -177,7 +177,7 @@ class Runner:
             else:
                 if not self._is_corked:  # Further commands in this turn of the loop form a run.
                     self._is_corked = True
-                    self.machine._cork()  # noqa: SLF001
+                    self.machine.cork()
                     self.wake()
         return future
 
@@ -289,7 +289,7 @@ class Runner:
             machine.handle_timeout(now)
         if self._is_corked:
             self._is_corked = False
-            machine._uncork(now)  # noqa: SLF001
+            machine.uncork(now)
         if self.reads.unchecked:
             self.reads.check(now)
 

@@ -116,9 +116,9 @@ def test_the_retry_of_a_cancelled_command_does_not_start_at_the_back(in_run):
     leader.call("cancel", request)
 
     if in_run:
-        leader.machine._cork()
+        leader.machine.cork()
     _, outcomes = start(leader, "submit")
-    leader.call("_uncork")
+    leader.call("uncork")
     cluster.run(2.5)
 
     assert list(map(type, outcomes)) == [RequestCompleted]

@@ -28,12 +28,12 @@ class Three(dict):
     def submit(self, name, count, size=20):
         """Submit a run, and return the number of entries that the server appends at once."""
         server, before = self[name], self[name].raft.last_index
-        server._cork()
+        server.cork()
         for number in range(count):
             command = b"%0*d" % (size, number)
             server.submit(command, self.now, context=command)
         assert server.raft.last_index == before
-        server._uncork(self.now)
+        server.uncork(self.now)
         return server.raft.last_index - before
 
     def settle(self):
