@@ -6,6 +6,7 @@ Each such unit of work is a `Task`: an `Apply`, `Query`, `TakeSnapshot` or `Rest
 from __future__ import annotations
 
 from collections.abc import Generator, Iterator, Sequence
+from contextlib import closing
 from hashlib import blake2b
 from itertools import chain
 from math import inf
@@ -420,6 +421,22 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
 
     def backup_chunks(self) -> Iterator[bytes]:
         """Return a `backup` in chunks. Read them all before the next task runs."""
+        return write_backup(self._backup_header(), self._application_chunks(self.control))
+
+    def open_backup(self) -> Generator[bytes, None, None]:
+        """Like `backup_chunks`, but tasks may run after the first chunk.
+
+        Raises:
+            SnapshotCancelled: A `Restore` has replaced the state.
+        """
+        header, chunks = self._backup_header(), self._application_chunks(self.control)
+        self._open = state = OpenSnapshot(b"", chunks, is_concurrent=self._is_concurrent)
+        with closing(state):
+            if not state.is_concurrent:
+                state.detach()
+            yield from write_backup(header, iter(state.read, None))
+
+    def _backup_header(self) -> BackupHeader:
         if not self.index or self._is_early:
             raise ValueError("this server has no state to back up yet")
         tail = [] if self._tail is None else self._tail.after(self.index)
@@ -429,10 +446,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         commands += (RESTORED_ENTRY,) if self._marks_restores else ()
         time = self.clock.now if self.control.has_time else None
         lineage = ((self._cluster_id, self.control.origin), *self._predecessors)
-        header = BackupHeader(
-            version, self.index, self._cluster_id, members, commands, time, lineage
-        )
-        return write_backup(header, self._application_chunks(self.control))
+        return BackupHeader(version, self.index, self._cluster_id, members, commands, time, lineage)
 
     def open_snapshot(self, task: TakeSnapshot) -> OpenSnapshot | None:
         """Begin a task whose chunks the driver stores itself. None means that it is skipped."""
