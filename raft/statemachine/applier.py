@@ -75,9 +75,6 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         TypeError: The application lacks a required method, is a class instead of an instance, or
             overrides `snapshot` and `restore` but inherits their chunked forms.
         ValueError: `supported_versions`, `time_from_version` or `urgent_prefixes` is invalid.
-
-    Attributes:
-        application: The application.
     """
 
     __slots__ = (
@@ -96,7 +93,6 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         "_requests",
         "_snapshots",
         "_tail",
-        "application",
     )
 
     records_origin = True
@@ -124,7 +120,6 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             application, "load_checkpoint", "save_checkpoint", required=appends
         )
         self._deadline: tuple[int, float] | None = None
-        self.application = application
         self._checkpoints = Checkpoints(application, self, self._call) if is_durable else None
         self._requests = self._checkpoints.requests if self._checkpoints else None
         if self.index:
@@ -132,6 +127,15 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                 self.check_supported(self.control)
             except CannotApply as error:
                 self.halt(self.index + 1, error)
+
+    @property
+    def application(self) -> A_co:
+        """The application."""
+        return self._caller.application  # type: ignore[no-any-return]
+
+    @application.setter
+    def application(self, application: Any) -> None:
+        self._caller.application = application
 
     @property
     def digest(self) -> object:
@@ -268,7 +272,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         return self.results(results)
 
     def _execute_run(self, run: Run, results: list[object]) -> Iterator[bytes]:
-        execute = self._execute if self._apply_extras else self.application.apply
+        execute = self._execute if self._apply_extras else self._caller.application.apply
         requests = self._requests
         for index, command in enumerate(run.commands, self.index + 1):
             self.index = index
@@ -362,7 +366,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
 
     def _execute(self, index: int, command: bytes) -> Any:
         """Like `_call`, with the usual forms spelled out for speed."""
-        extras, application = self._apply_extras, self.application
+        extras, application = self._apply_extras, self._caller.application
         if extras is None:
             return application.apply(index, command)
         by_position, by_name, _ = extras
