@@ -80,6 +80,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
     __slots__ = (
         "_apply_extras",
         "_batch",
+        "_bootstraps",
         "_caller",
         "_checkpoints",
         "_cluster_id",
@@ -112,6 +113,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         self._predecessors: Lineage = ()
         self._tail: LogTail | None = None
         self._preloaded: Preloaded | None = None
+        self._bootstraps = True
         self._snapshots = snapshots
         self._is_concurrent = caller.is_concurrent
         self._open: OpenSnapshot | None = None
@@ -166,6 +168,14 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             for configuration in _configurations(stored):
                 self._configure(configuration)
 
+    def _start(self, task: Apply | Restore, stored: Stored) -> None:
+        """Learn from a server's first task whether it bootstraps the cluster in this run."""
+        self._tail = task.tail
+        self.check(stored)
+        first = task.entries.marks[0][1] if isinstance(task, Apply) and task.entries.marks else None
+        is_first_member = first is not None and task.server in ("", *first.members)
+        self._bootstraps = is_first_member and not stored.entries
+
     def _configure(self, configuration: Configuration) -> None:
         self._cluster_id = configuration.cluster_id or self._cluster_id
         self._members, self._predecessors = configuration.members, configuration.predecessors
@@ -189,8 +199,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         match task:
             case Apply(entries):
                 if task.stored is not None:
-                    self._tail = task.tail
-                    self.check(task.stored)
+                    self._start(task, task.stored)
                 return self._apply_all(entries)
             case Query() if self.halted is not None:
                 return None  # the state machine fails the request
@@ -203,8 +212,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                 return self._take_snapshot() if self._has_state_at(index) else None
             case Restore(snapshot):
                 if task.stored is not None:
-                    self._tail = task.tail
-                    self.check(task.stored)
+                    self._start(task, task.stored)
                 return self._install(snapshot)
             case _:
                 raise TypeError(f"task must be a Task, not {type(task).__name__}")
@@ -343,7 +351,9 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                 if own is None or any(digest in digests for digest in own.digests):
                     return
                 slack = 0 if self._checkpoints else min(_SIZE_SLACK, own.size // 4)
-                if type(state) is not bytes or own.size > len(state) + slack:
+                # At a restart or a join, a larger snapshot is that of a later release.
+                may_lose_data = self._bootstraps or self._checkpoints is not None
+                if type(state) is not bytes or (may_lose_data and own.size > len(state) + slack):
                     raise CannotApply(
                         "the application started with other data than the first leader's: pass the"
                         " data as `initial_state`, or start the cluster with one server. If the"
@@ -541,7 +551,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
     def _install(self, snapshot: Snapshot) -> Results | None:
         """Restore a snapshot, unless the log is already applied up to the snapshot's index."""
         self._configure(snapshot.configuration)
-        self._preloaded = None
+        self._preloaded, self._bootstraps = None, False
         if snapshot.index > self.index and self.halted is None:
             try:
                 if snapshot.file is not None:

@@ -2,7 +2,8 @@
 
 The first leader puts its state into the log before any command, or only digests if the state is too
 large. A server whose state differs adopts the leader's, because equal states may have different
-snapshots. It halts instead if the state is not in the log, or if it would lose data.
+snapshots. It halts instead if the state is not in the log. It also halts if its own state is
+larger, and it either bootstraps the cluster in this run or has checkpoints: it would lose data.
 """
 
 from __future__ import annotations

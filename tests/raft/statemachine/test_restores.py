@@ -15,6 +15,8 @@ from raft.statemachine import (
     Applier,
     InlineStateMachine,
     ReplicatedStateMachine,
+    Restore,
+    Settings,
     Task,
     pump,
 )
@@ -412,6 +414,47 @@ def test_a_first_server_that_cannot_adopt_the_data_halts_and_keeps_its_own(leade
 
     assert "started with other data" in servers.ask("b", "query", b"").reason
     assert servers.commands("b") == [own]
+
+
+def restart(servers, name, application):
+    old = servers.all[name].raft
+    stored = Stored(
+        hard_state=HardState(old.term, None, old.commit_index), entries=old.entries(1, 99)
+    )
+    servers.all[name] = InlineStateMachine(
+        application, name, rng=Random(2), now=servers.now, stored=stored, initial=["a", "b"]
+    )
+    servers.run(0.5)
+
+
+@pytest.mark.parametrize("kind", [Ledger, Durable])
+def test_a_server_that_replays_its_log_adopts_the_logged_state_unless_it_is_durable(kind):
+    servers = Servers({name: ledger(b"old", kind=kind) for name in "ab"})
+    servers.ask("b", "submit", b"x")
+    restart(servers, "b", ledger(b"a later release's", kind=kind))
+
+    assert ("started with other data" in servers.all["b"].problem) == (kind is Durable)
+    assert servers.commands("b") == ([b"old", b"x"] if kind is Ledger else [b"a later release's"])
+
+
+def test_a_server_that_joins_by_the_log_adopts_the_logged_state():
+    servers = Servers({name: Ledger() for name in "ab"}, settings=Settings(starts_empty=True))
+    servers.ask("b", "submit", b"x")
+    later = ledger(b"a later release's")
+    servers.all["c"] = InlineStateMachine(later, "c", rng=Random(2), now=servers.now)
+    servers.ask("a", "add_server", "c")
+
+    assert servers.all["c"].raft.snapshot is None
+    assert servers.ask("c", "query", b"").result == 1
+
+
+def test_a_state_from_a_snapshot_is_not_kept_as_preloaded_data():
+    source, applier = Applier(ledger(b"a later release's")), Applier(Ledger())
+    source.index = 1
+    applier.run(Restore(Snapshot(1, 1, Configuration(voters=["a", "b"]), 1, source.snapshot())))
+
+    applier.apply(2, control_entry(INITIAL_STATE, [b"digest"], b"old"))
+    assert applier.application.commands == [b"old"]
 
 
 @pytest.mark.parametrize(
