@@ -22,6 +22,7 @@ from raft.outputs import DigestMismatch, VersionActivated
 from raft.raft import Raft
 from raft.statemachine.control import (
     ACTIVATE,
+    APPLICATION,
     CHECK,
     CONTROL,
     FORGET,
@@ -34,7 +35,7 @@ from raft.statemachine.control import (
 )
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import FailureCode, Output
-from raft.statemachine.reasons import Failure
+from raft.statemachine.reasons import ROLL_BACK, Failure
 from raft.statemachine.state import NEVER, ReplicaStatus, is_command
 
 #: Without new commands, checks are this many times less frequent, unless the group may quiesce.
@@ -103,6 +104,7 @@ class Monitor:
                 self._emit(status.halted)
         elif index := control.diverged.get(name, {}).get(self._raft.id):
             reason = f"this server's {name} differs from the majority's at log index {index}"
+            reason += f": {ROLL_BACK}" if name == APPLICATION else ""
             self.problem = Failure(FailureCode.DIVERGED, reason)
         for digested, at, digest in status.digests:
             self.report(digested, at, status.digest_label, digest, now)

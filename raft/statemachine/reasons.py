@@ -16,6 +16,11 @@ HOW_TO_JOIN: Final = (
     ": a server joins through `initial`, discovery or `add_server` on a member;"
     " after a restart, it needs the same storage"
 )
+#: The first advice in every report of a divergence.
+ROLL_BACK: Final = (
+    "after a deploy, roll back first, because a changed result, snapshot or digest needs a new"
+    " version"
+)
 
 
 class Failure(NamedTuple):

@@ -342,7 +342,9 @@ def test_a_server_that_differs_from_the_majority_stops_serving_and_keeps_voting(
 
     (mismatch,) = cluster.events(DigestMismatch, at="n2")
     assert (mismatch.name, mismatch.server) == (NAME, odd)
-    assert "differs from the majority's" in cluster.request(odd, "query", b"").reason
+    reason = cluster.request(odd, "query", b"").reason
+    assert "differs from the majority's" in reason
+    assert "after a deploy, roll back first" in reason
     assert cluster.request(odd, "submit", b"x").code == "diverged"
     assert cluster.leading() != odd
     cluster.crash("n2")
