@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Final, NoReturn
+from warnings import warn
 
 from attrs import evolve
 
@@ -49,8 +50,9 @@ class Replica(NoShallowCopy):
     A new store has the default `Config`; submit `Configure` to change it. The feature level stays
     at 4: a lower one is raised, and a higher one is refused.
 
-    Only the server calls the methods. Use `store` and `watches` on the thread that runs it. To add
-    your own state, use `raft.statemachine.Extended`.
+    Use `store` and `watches` on the thread that runs the server. To add your own state, use
+    `raft.statemachine.Extended`. The extension may call `apply` and `query`; otherwise, only the
+    server calls the methods.
 
     Args:
         watches_max: The limit on this replica's watches and blocking queries.
@@ -69,6 +71,8 @@ class Replica(NoShallowCopy):
         self._store: Store = _ReplicatedStore(Config(feature_level=LEVEL))
         # Of the last command. It is below the store's index if the data came from another log.
         self._log_index = 0
+        # The latest log entry that this replica knows of, and the cluster's time there.
+        self._entry_index, self._entry_time, self._has_warned = 0, 0.0, False
         # Queries do not advance the clock, so a token's expiry needs an entry too.
         self._tokens = Deadlines()
         self.watches = Watches(self._store, watches_max=watches_max)
@@ -79,7 +83,17 @@ class Replica(NoShallowCopy):
         return self._store
 
     def apply(self, index: int, command: bytes, now: float) -> bytes:
-        """Execute an encoded command at the cluster's time `now`; return the encoded result."""
+        """Execute an encoded command at the cluster's time `now`; return the encoded result.
+
+        An extension may call this any number of times from its own `apply`, `expire` or
+        `backup_restored`, with the `index` and `now` that it has received there. Each call that
+        changes a key has its own revision. Another `now` can expire sessions and their locks
+        early, and causes a `RuntimeWarning`.
+        """
+        if now != self._entry_time and (now < self._entry_time or index == self._entry_index):
+            self._warn_of_time(index, now)
+        else:
+            self._entry_index, self._entry_time = index, now
         decoded, _, actor = read_command(command)
         self._rebase(now)
         result = self._execute(index, _admitted(decoded), _round_up(now), actor)
@@ -88,6 +102,21 @@ class Replica(NoShallowCopy):
         elif type(decoded) is DropToken:
             self._schedule(decoded.accessor)
         return _encode(result)
+
+    def _note_entry(self, index: int, now: float) -> None:
+        """`raft.statemachine.Extended` calls this before it runs the extension."""
+        self._entry_index, self._entry_time = index, now
+
+    def _warn_of_time(self, index: int, now: float) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            warn(
+                f"`Replica.apply` received now={now!r} at index {index}, but the cluster's time is"
+                f" {self._entry_time!r}, so sessions and locks can expire early: set your class's"
+                " `time_from_version`, and pass on the `index` and `now` that it receives",
+                RuntimeWarning,
+                stacklevel=3,
+            )
 
     def query(self, query: bytes) -> bytes:
         """Execute an encoded read with its actor's permissions; return the encoded result."""
@@ -166,6 +195,7 @@ class Replica(NoShallowCopy):
         self.watches._store = self._store  # noqa: SLF001
         if now is not None:
             self._rebase(now)
+        self._entry_index, self._entry_time = 0, now or 0.0
         self._tokens = Deadlines()
         for accessor in store.acl.tokens:
             self._schedule(accessor)
@@ -209,8 +239,8 @@ class _ReplicatedStore(Store):
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
         raise TypeError(
-            "a replica's store changes only through the log: submit the command to the server, or"
-            " pass existing data as `initial_state`"
+            "a replica's store changes only through the log: submit the command to the server, call"
+            " `Replica.apply` from an extension, or pass existing data as `initial_state`"
         )
 
     apply = upgrade = skip_to = continuation = _refuse

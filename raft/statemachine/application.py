@@ -90,7 +90,7 @@ class SupportsDigest(Protocol):
 
 
 class SupportsVersions(Protocol):
-    """An application whose behaviour or snapshot format changes in a rolling upgrade.
+    """An application whose results, snapshot format or digest change in a rolling upgrade.
 
     A cluster starts at version 1, and activates a higher one once every member supports it. `apply`
     must have a parameter `version`, and behave as that version did. A snapshot must have the format

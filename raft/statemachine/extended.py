@@ -13,6 +13,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import closing
 from itertools import chain
 from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar
+from warnings import warn
 
 from raft.copying import NoShallowCopy
 from raft.statemachine.application import AnyApplication
@@ -35,6 +36,15 @@ def for_extension(data: bytes) -> bytes:
     return _PREFIX + data
 
 
+def required_version(application: object, data: bytes) -> int:
+    """Return the first version in which a command or a query reaches the part that it addresses."""
+    version = 1
+    while isinstance(application, Extended) and data.startswith(_PREFIX):
+        version = max(version, application._extension.from_version)  # noqa: SLF001
+        application, data = application.extension, data[len(_PREFIX) :]
+    return version
+
+
 class Extended(NoShallowCopy, Generic[_B, _E]):
     """An application that runs your own beside another, such as a `kvstore.Replica`.
 
@@ -42,13 +52,18 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
     share the cluster's version and time, and each snapshot, digest and backup covers both. Other
     attributes, such as a replica's `watches`, are those of the base.
 
+    Until `from_version` is active, the base receives the extension's commands and queries too.
+    `shoal.drivers.RaftDriver` fails them instead, with `FailureCode.VERSION_INACTIVE`.
+
     Only the server calls the methods.
 
     Args:
         base: An `Application`.
-        extension: Another one, whose snapshot fits in memory. It may read the base's state.
+        extension: Another one, whose snapshot fits in memory. It may read the base's state, and
+            call a replica's `apply` with the `index` and `now` that it has received.
         from_version: The version that adds the extension. A new cluster may use 1, but one that
-            runs the base alone needs a new version. Never change it afterwards.
+            runs the base alone needs a new version. Never change it afterwards. The extension's
+            first change declares `supported_versions = (from_version, from_version + 1)`.
 
     Raises:
         TypeError: An application lacks a required method or has checkpoints, or only one of them
@@ -68,6 +83,10 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
         self.base, self.extension = base, extension
         self._base, self._extension = parts = _part(base, 1), _part(extension, from_version)
         self.supported_versions = _common_versions(*parts)
+        for message in _version_warnings(*parts):
+            warn(message, RuntimeWarning, stacklevel=2)
+        # A `kvstore.Replica` checks the time that the extension passes to it.
+        self._note_entry = getattr(base, "_note_entry", None)
         first = min(part.time_from_version for part in parts)
         self.time_from_version = None if first == NEVER else first
         own = map(for_extension, self._extension.urgent_prefixes)
@@ -104,6 +123,8 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
     def apply(self, index: int, command: bytes, version: int, now: float = 0.0) -> Any:
         """Execute a command of either application."""
         part, command = self._route(command, version)
+        if self._note_entry is not None and part is self._extension:
+            self._note_entry(index, now)
         return part.call("apply", version, now, index, command)
 
     def query(self, query: bytes, version: int) -> Any:
@@ -124,11 +145,15 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
 
     def expire(self, index: int, now: float, version: int) -> None:
         """Call `expire` of each application whose deadline has passed."""
+        if self._note_entry is not None:
+            self._note_entry(index, now)
         for part in self._parts(version):
             if (deadline := part.deadline(version)) is not None and deadline <= now:
                 part.call("expire", version, now, index)
 
     def _backup_restored(self, index: int, version: int, now: float = 0.0) -> None:
+        if self._note_entry is not None:
+            self._note_entry(index, now)
         for part in self._parts(version):
             if part.has("backup_restored"):
                 part.call("backup_restored", version, now, index)
@@ -198,6 +223,35 @@ def _common_versions(base: Caller, extension: Caller) -> tuple[int, int] | None:
             " `supported_versions` or `from_version`"
         )
     return (lowest, highest) if declared or first > 1 else None
+
+
+def _version_warnings(base: Caller, extension: Caller) -> Iterator[str]:
+    """Yield the mistakes in `supported_versions` that are harmless in some clusters."""
+    first = extension.from_version
+    for part in _leaves(extension):
+        if part.versions and part.versions[0] < part.versions[1] == first:
+            yield (
+                f"{part.name} declares `supported_versions = {part.versions}`, but starts at"
+                f" version {first}, so a change for that version splits the replicas of a cluster"
+                f" that runs it already: declare {(first, first + 1)} and test `version >="
+                f" {first + 1}`, or declare {(first, first)} if {part.name} has not changed"
+            )
+    if base.versions and extension.versions and base.versions[1] != extension.versions[1]:
+        limits = sorted(
+            (part.versions[1], part.name) for part in (base, extension) if part.versions
+        )
+        (low, behind), (high, ahead) = limits
+        yield (
+            f"version {high} of {ahead} is never activated, because {behind} shares the cluster's"
+            f" version and supports only up to {low}: raise its `supported_versions` to {high}"
+        )
+
+
+def _leaves(part: Caller) -> Iterator[Caller]:
+    if isinstance(nested := part.application, Extended):
+        yield from chain(_leaves(nested._base), _leaves(nested._extension))  # noqa: SLF001
+    else:
+        yield part
 
 
 def _frame(data: bytes) -> bytes:

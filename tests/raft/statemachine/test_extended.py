@@ -1,6 +1,7 @@
 """An application of the user's beside a `kvstore.Replica`."""
 
 import json
+import warnings
 from copy import deepcopy
 from random import Random
 
@@ -17,6 +18,7 @@ from raft.statemachine import (
     Settings,
     for_extension,
 )
+from raft.statemachine.extended import required_version
 from raft.testing import Cluster
 from raft.testing.strategies import calls, fast_settings, play, scenarios
 from tests.raft.statemachine.support import Ledger
@@ -222,6 +224,131 @@ def test_the_supported_versions(declared, first, common):
     assert Extended(kv.Replica(), extension, from_version=first).supported_versions == common
 
 
+def versions(low, high):
+    return with_attributes(Alarm, supported_versions=(low, high))
+
+
+@pytest.mark.parametrize(
+    ("extension", "first"),
+    [
+        (lambda: versions(1, 2), 2),
+        (lambda: versions(2, 3), 3),
+        (lambda: Extended(versions(1, 2), Notes()), 2),
+        (lambda: Extended(Notes(), versions(1, 2)), 2),
+    ],
+)
+def test_a_change_for_the_version_that_adds_the_extension_warns(extension, first):
+    with pytest.warns(RuntimeWarning, match=rf"Mine .* declare \({first}, {first + 1}\)") as caught:
+        both = Extended(kv.Replica(), extension(), from_version=first)
+
+    assert (both.supported_versions, caught[0].filename) == ((1, first), __file__)
+
+
+@pytest.mark.parametrize(
+    "extension",
+    [Notes, lambda: versions(2, 2), lambda: Extended(Notes(), Notes(), from_version=2)],
+)
+def test_an_unchanged_extension_does_not_warn(extension):
+    assert Extended(kv.Replica(), extension(), from_version=2).supported_versions == (1, 2)
+
+
+@pytest.mark.parametrize(("base", "extension"), [(2, 3), (3, 2)])
+def test_a_version_that_the_other_application_lacks_warns(base, extension):
+    with pytest.warns(RuntimeWarning, match="version 3 of Mine is never activated"):
+        both = Extended(versions(1, base), versions(2, extension), from_version=2)
+
+    assert both.supported_versions == (1, 2)
+
+
+def test_a_request_requires_the_versions_of_the_extensions_that_it_passes():
+    inner = Extended(Notes(), Extended(Notes(), Notes()), from_version=3)
+    both, data, found = Extended(kv.Replica(), inner, from_version=2), b"x", []
+    for _ in range(5):
+        found.append(required_version(both, data))
+        data = for_extension(data)
+
+    assert found == [1, 2, 3, 3, 3]
+    assert required_version(kv.Replica(), data) == 1
+
+
+class Mirror(Alarm):
+    """Counts its calls in the store, twice each."""
+
+    def __init__(self, replica, time=lambda now: now):
+        super().__init__()
+        self.replica, self.time = replica, time
+
+    def count(self, index, now):
+        for _ in range(2):
+            self.replica.apply(index, kv.encode_command(kv.Increment("n")), self.time(now))
+
+    def apply(self, index, command, version, now):
+        self.count(index, now)
+        return super().apply(index, command, version, now)
+
+    def expire(self, index, now):
+        self.count(index, now)
+        super().expire(index, now)
+
+    def backup_restored(self, index, now):
+        self.count(index, now)
+
+
+def mirrored(**options):
+    replica = kv.Replica()
+    return Extended(replica, Mirror(replica, **options))
+
+
+def test_one_entry_changes_both_states():
+    server = Server(both := mirrored())
+    both.watches.watch(kv.WatchSpec(key="n", actor=kv.UNRESTRICTED), 0)
+    session = server.store(kv.SessionOpen(ttl=5000)).session.id
+    server.call(for_extension(b"1"))
+    server.run(2)
+    server.store(kv.Increment("n"))
+    revisions = [event.revision for batch in both.watches.drain(0) for event in batch.events]
+
+    assert len(revisions) == 5
+    assert revisions == sorted(set(revisions))
+    assert both.store.session(session)
+    restored = Server(mirrored(), initial_state=server.machine.applier.backup())
+    assert restored.application.store.get("n").value == b"7"
+    assert Server(mirrored(), server.storage).application.store.get("n") == both.store.get("n")
+
+
+@pytest.mark.parametrize("time", [lambda _: 0.0, lambda now: now * 1000, lambda now: now + 1e9])
+def test_a_wrong_time_from_the_extension_warns_once(time):
+    server = Server(mirrored(time=time))
+    with warnings.catch_warnings(record=True, action="always") as caught:
+        server.call(for_extension(b"1"))
+        server.run(2)
+
+    [warning] = caught
+    assert "pass on the `index` and `now`" in str(warning.message)
+    assert warning.filename == __file__
+    assert server.application.store.get("n").value == b"4"
+
+
+@pytest.mark.parametrize(
+    "call", [lambda both: both.expire(9, 8.0, 1), lambda both: both.backup_restored(9, 1, 8.0)]
+)
+def test_a_wrong_time_outside_a_command_warns(call):
+    both = mirrored(time=lambda now: now + 1)
+    both.extension.due = 1
+    with pytest.warns(RuntimeWarning, match="now=9.0 at index 9, but the cluster's time is 8.0"):
+        call(both)
+
+
+def test_a_replicas_time_goes_back_only_with_a_restore():
+    replica, noop = kv.Replica(), kv.encode_command(kv.Noop())
+    snapshot = replica.snapshot()
+    replica.apply(1, noop, 9.0)
+    replica.restore(snapshot, 2.0)
+    replica.apply(1, noop, 3.0)
+    with pytest.warns(RuntimeWarning, match="can expire early"):
+        replica.apply(2, noop, 2.0)
+
+
 @pytest.mark.parametrize(
     ("misuse", "message"),
     [
@@ -248,6 +375,13 @@ def test_misuse_is_refused(misuse, message):
         misuse()
 
 
+@pytest.mark.simulation
+@fast_settings(max_examples=10)
+@given(scenarios(calls("submit", st.sampled_from([for_extension(b"1"), for_extension(b"0")]))))
+def test_replicas_whose_extension_writes_keys_agree_under_faults(scenario):
+    play(scenario, Cluster(mirrored, seed=1))
+
+
 COMMANDS = [for_extension(b"1"), kv.encode_command(kv.Put("k", b"v", ttl=1000))]
 
 
@@ -255,4 +389,8 @@ COMMANDS = [for_extension(b"1"), kv.encode_command(kv.Put("k", b"v", ttl=1000))]
 @fast_settings(max_examples=10)
 @given(scenarios(calls("submit", st.sampled_from(COMMANDS))), st.sampled_from([1, 2]))
 def test_the_replicas_agree_under_faults(scenario, first):
-    play(scenario, Cluster(lambda: Extended(kv.Replica(), Alarm(), from_version=first), seed=1))
+    def make():
+        alarm = with_attributes(Alarm, supported_versions=(first, 2))
+        return Extended(kv.Replica(), alarm, from_version=first)
+
+    play(scenario, Cluster(make, seed=1))
