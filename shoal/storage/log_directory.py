@@ -59,7 +59,8 @@ class LogDirectory(WalStorage):
     the process that uses it: after a fork, `load` and `write` raise `RuntimeError` in the child.
 
     Args:
-        path: A directory dedicated to the log; created if it doesn't exist.
+        path: A directory dedicated to the log; created if it doesn't exist. Every open sets its
+            mode to 0700, if this user may.
         segment_bytes: The size in bytes at which the log starts a new segment file.
         trailing: The number of entries to keep in the log even though a snapshot already includes
             them, so that a slow follower can catch up without the snapshot.
@@ -125,7 +126,8 @@ class Directory(Files):
     because a crash that loses unsynced data can also leave zeros.
 
     Args:
-        path: The directory; created if it doesn't exist.
+        path: The directory; created if it doesn't exist. Every open sets its mode to 0700, if this
+            user may.
 
     Raises:
         DirectoryInUse: The directory is already in use, by this process or another.
@@ -155,7 +157,8 @@ class Directory(Files):
 
     def _prepare(self) -> None:
         path, names = self._path, self.names()
-        sync_path(path.parent)
+        with suppress(PermissionError):  # the parent is not readable
+            sync_path(path.parent)
         if WATERMARK not in names:  # no log has been started here
             sync_parents(path.resolve().parent)
         with suppress(PermissionError):  # the directory is writable, but owned by another user

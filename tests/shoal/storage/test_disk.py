@@ -188,6 +188,21 @@ def test_other_users_cannot_read_the_log_directory(tmp_path: Path) -> None:
     assert path.stat().st_mode & 0o777 == 0o700
 
 
+def test_a_log_opens_below_a_directory_that_cannot_be_read(tmp_path, monkeypatch) -> None:
+    def open_unless_parent(path, *arguments):  # a mode would not stop root
+        if Path(path) == tmp_path:
+            raise PermissionError(errno.EACCES, os.strerror(errno.EACCES))
+        return real_open(path, *arguments)
+
+    real_open = os.open
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "open", open_unless_parent)
+        (first := LogDirectory(tmp_path / "store")).close()
+        (second := LogDirectory(tmp_path / "store")).close()
+
+    assert first.log_id == second.log_id
+
+
 def test_closing_twice_is_closing_once(tmp_path: Path) -> None:
     disk = LogDirectory(tmp_path)
 
