@@ -1,0 +1,91 @@
+"""A service with `Extended` and a lock is upgraded from the last release under load."""
+
+import json
+import os
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from tests.manual import ROOT
+from tests.support.ports import free_port
+from tests.support.releases import unpack
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+NAMES = "abc"
+SERVER = Path(__file__).with_name("ledger_server.py")
+
+
+class Servers(ExitStack):
+    def __init__(self, folder):
+        super().__init__()
+        self.folder, self.processes = folder, {}
+        self.places = [f"{name}={free_port()}" for name in NAMES]
+
+    def start(self, name, code):
+        with (self.folder / f"{name}.jsonl").open("ab") as output:
+            self.processes[name] = process = subprocess.Popen(
+                [sys.executable, "-P", SERVER, name, *self.places],
+                cwd=self.folder,
+                env=os.environ | {"PYTHONPATH": str(code)},
+                stdin=subprocess.PIPE,
+                stdout=output,
+                bufsize=0,
+            )
+        self.enter_context(process)
+        self.callback(process.kill)
+
+    def stop(self, name):
+        process = self.processes.pop(name)
+        process.stdin.close()
+        assert process.wait(120) == 0
+
+    def lines(self, kind, name):
+        assert all(process.poll() is None for process in self.processes.values())
+        *lines, _ = (self.folder / f"{name}.jsonl").read_text().split("\n")
+        return [line for line in lines if line.startswith(f'["{kind}"')]
+
+    def reports(self, kind, names=NAMES):
+        return [json.loads(line)[1:] for name in names for line in self.lines(kind, name)]
+
+    def wait_for(self, kind, count):
+        """Wait until each server has reported `count` more results."""
+        wanted = {name: len(self.lines(kind, name)) + count for name in NAMES}
+        wait_until(lambda: all(len(self.lines(kind, name)) >= wanted[name] for name in NAMES))
+
+    def ask(self, request):
+        for process in self.processes.values():
+            process.stdin.write(f"{request}\n".encode())
+        wait_until(lambda: len(self.reports(request)) == len(NAMES))
+        return self.reports(request)
+
+
+def test_an_upgrade_and_a_rollback_lose_no_command_and_keep_the_lock_exclusive(tmp_path):
+    old = unpack(tmp_path / "release", more=["examples"])
+
+    with Servers(tmp_path) as servers:
+        for name in NAMES:
+            servers.start(name, old)
+        servers.wait_for("row", 50)
+        for name, code in ("a", ROOT), ("b", ROOT), ("a", old), ("c", ROOT), ("a", ROOT):
+            servers.stop(name)
+            servers.start(name, code)
+            servers.wait_for("row", 50)
+            servers.wait_for("count", 3)
+            assert servers.reports("ready", name)[-1] == [str(code / "shoal")]
+        servers.ask("idle")
+        first, *others = servers.ask("dump")
+
+        rows, counter = first
+        assert others == [first, first]
+        assert len(rows) == len(set(rows))
+        assert all(rows[position] == row for position, row in servers.reports("row"))
+        values, tokens = zip(*sorted(servers.reports("count")), strict=True)
+        assert len(values) == len(set(values))
+        assert list(tokens) == sorted(set(tokens))
+        assert values[-1] <= counter
+        print(f"{len(servers.reports('row'))} commands and {len(values)} holds were acknowledged")
