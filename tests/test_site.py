@@ -58,18 +58,13 @@ def test_names_are_listed_as_programs_import_them():
 def test_a_class_begins_with_its_main_members_and_omits_only_internal_ones(path):
     module, _, name = path.rpartition(".")
     value = reference.exported(module)[name]
-    first, last, internal = (
-        table.get(path, "").split()
-        for table in (reference.FIRST, reference.LAST, reference.INTERNAL)
-    )
+    first, internal = reference.FIRST[path].split(), reference.INTERNAL.get(path, "").split()
     if name == "ReplicatedStateMachine":
         first = [each for each in first if each not in ("application", "applier")]
 
     shown = reference.members(path, value)
 
     assert shown[: len(first)] == first
-    assert shown[len(shown) - len(last) :] == last
-    assert all(hasattr(value, each) for each in last)
     assert set(reference.methods(module, value)) - set(shown) <= set(internal)
     assert not set(shown) & set(internal)
 
@@ -124,3 +119,6 @@ def test_the_api_reference_has_every_public_name(tmp_path):
     server = re.findall(r'id="raft\.statemachine\.InlineStateMachine\.(\w+)"', page)
     assert server[:2] == ["submit", "query"]
     assert "note_change" not in server
+    assert [
+        each for each in anchors if re.search(r"ROOM_BYTES|drivers\.shared|trim_log", each)
+    ] == []

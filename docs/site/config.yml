@@ -42,7 +42,7 @@ nav:
       - API: [api/vivaldi*]
   - The glue:
       - how-to/driver.md
-      - API: [api/shoal.drivers*, api/shoal.disk*, api/shoal.serf*, api/shoal.metrics*]
+      - API: [api/shoal.drivers*, api/shoal.disk*, api/shoal.serf*, api/shoal.metrics*, api/coordinator*]
   - Operations:
       - operations/deploy.md
       - operations/monitoring.md
@@ -64,6 +64,7 @@ nav:
           - how-to/*
       - Servers: [servers/*, reference/*-settings.md]
       - Reference: [reference/errors.md, reference/*]
+      - Performance: concepts/runtime-performance.md
       - API: [api/*]
   - Project: [project/*]
 

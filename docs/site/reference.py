@@ -110,7 +110,7 @@ FIRST = {
 
 _SERVER_HOOKS = (
     "may_promote update set_digest_interval report_digest note_change abandon propose_internal"
-    " is_managed"
+    " is_managed failure command_queue check_quorum add_read_time cork uncork"
 )
 
 #: Members that only Shoal itself calls. The reference omits them.
@@ -118,16 +118,12 @@ INTERNAL = {
     "raft.statemachine.InlineStateMachine": f"{_SERVER_HOOKS} finished",
     "raft.statemachine.ReplicatedStateMachine": _SERVER_HOOKS,
     "raft.statemachine.Applier": "results upgrade start_digest requires begin apply_entries halt"
-    " check_supported adopt header open_snapshot",
+    " check_supported adopt header open_snapshot open_backup",
     "raft.statemachine.Extended": "apply query upgrade next_deadline expire snapshot restore"
     " snapshot_chunks restore_chunks",
-}
-
-#: Members that few programs other than the runtime call. They come last.
-LAST = {
     "raft.Raft": "leader_heard_at group_record may_replay trim_log stop_campaigning",
-    "kvstore.Store": "sliced busy pending_changes delays resume unfreed free upgrade skip_to"
-    " records state importer continuation",
+    "kvstore.Store": "pending_changes delays upgrade records state importer continuation",
+    "shoal.drivers.RaftDriver": "constructed_with start_command withdraw_command",
 }
 
 #: The pages of `shoal` itself: title, first names, and the modules whose other names follow.
@@ -139,7 +135,8 @@ RUNTIME = {
         "Member States Ring Peer",
         ("shoal.member", "shoal.serf", "serfevents", "types"),
     ),
-    "connect": ("connect", "connect Client DriverCoordinator Coordinator", ("shoal.remote",)),
+    "connect": ("connect", "connect Client Coordinator", ("shoal.remote",)),
+    "coordinator": ("DriverCoordinator", "DriverCoordinator", ()),
     "recipes": ("Recipes", "Lock Hold Semaphore Election Queue Job View", ("shoal.coordination",)),
     "objects": ("Replicated objects", "Replicated writes reads", ("shoal.node.objects",)),
     "errors": ("Errors", "ShoalError", ()),
@@ -168,7 +165,10 @@ NOT_CONSTRUCTED = ("TagExpression", "ZookeeperSession", "Host")
 IMPORTED_AS = {"shoal.coordination.txn": "shoal.txn"}
 
 #: Names that are exported only for the programs of earlier releases.
-LEGACY = ("PATIENCE",)
+LEGACY = ("PATIENCE", "ROOM_BYTES", "SYNCS_BEFORE_ROOM")
+
+#: Modules without a page. `tests.api_changes` still checks them, because they once had one.
+UNLISTED = ("shoal.drivers.shared",)
 
 #: Methods by which the parts of a simulator call each other.
 PLUMBING = (
@@ -205,7 +205,7 @@ def exported(module: str) -> dict[str, Any]:
     return {
         name: value
         for name, value in values.items()
-        if not inspect.ismodule(value) and name not in LEGACY and module not in FORMATS
+        if not inspect.ismodule(value) and name not in LEGACY and module not in FORMATS + UNLISTED
     }
 
 
@@ -233,7 +233,7 @@ def members(path: str, value: type) -> list[str]:
             found += [*vars(base), *inspect.get_annotations(base)]
             found += _ASSIGNED.findall(inspect.getsource(base))
     first = FIRST.get(path, "").split()
-    last = [name for name in ("check_invariants", *LAST.get(path, "").split()) if name in found]
+    last = ["check_invariants"] if "check_invariants" in found else []
     omitted = [*INTERNAL.get(path, "").split(), *(PLUMBING if ".testing." in path else ())]
     ordered = [name for name in (*first, *found) if name in found and name not in last] + last
     return [name for name in dict.fromkeys(ordered) if name[0] != "_" and name not in omitted]
@@ -279,7 +279,7 @@ def contents() -> dict[str, tuple[str, list[str]]]:
     for module, names in MODULES.items():
         if module == "shoal":
             pages |= {page: (module, first.split()) for page, (_, first, _) in RUNTIME.items()}
-        else:
+        elif module not in UNLISTED:
             pages[module] = module, names.split()
     for module in MODULES:
         for name, value in exported(module).items():
