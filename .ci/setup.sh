@@ -79,10 +79,31 @@ need_programs() {
   fi
 }
 
-# Coverage is measured on the newest Python, where it costs almost nothing. This environment also
-# gets the newest release of each dependency that is not pinned, such as `grpcio`.
+# constrain FILE: limit the versions that pip installs, also in build environments.
+constrain() { export PIP_CONSTRAINT="$1" PIP_BUILD_CONSTRAINT="$1"; }
+
+# Print the lowest declared version of each dependency of Shoal's features, as constraints.
+lowest_versions() {
+  "$python" - <<'END'
+import re, tomllib
+
+with open("pyproject.toml", "rb") as file:
+    project = tomllib.load(file)["project"]
+declared = project["dependencies"]
+for extra in "consul", "etcd", "etcd-client", "postgresql":
+    declared += project["optional-dependencies"][extra]
+for each in declared:
+    print(*re.match(r"([\w-]+).*?>=([\d.]+)", each).groups(), sep="==")
+END
+}
+
+# The supported versions of Python, oldest first.
+mapfile -t pythons < <(sed -nE 's/.*"Programming Language :: Python :: (3\.[0-9]+)".*/\1/p' \
+  "$root/pyproject.toml")
+
+# Coverage is measured on the newest Python, where it costs almost nothing.
 install_newest() {
-  conda "$work/newest" python=3.15
+  conda "$work/newest" "python=${pythons[-1]}"
   "$work/newest/bin/python" -m venv "$work/venv"
   "$work/venv/bin/pip" install --quiet '.[test,examples]'
 }
@@ -92,6 +113,8 @@ install_newest() {
 install_wine() {
   debian wine wine64
   conda "$work/windows" --platform win-64 python=3.11
+  grep -vE '^(bcrypt|cryptography)==' "$PIP_CONSTRAINT" >"$work/windows.txt"
+  constrain "$work/windows.txt"
   "$python" -m pip install --quiet --no-compile --platform win_amd64 --python-version 3.11 \
     --only-binary=:all: --target "$work/windows/Lib/site-packages" '.[consul,etcd]' \
     'cryptography<43' 'bcrypt<4.2' colorama tzdata kazoo pytest pytest-timeout

@@ -28,11 +28,14 @@ stage_manual() {
 # The list of durations shows tests that should be marked `slow`.
 stage_tests() { $pytest --durations=15 --durations-min=0.25; }
 
-# The slow tests of the node, the recipes and the simulator.
-stage_runtime() {
-  $pytest -n 3 "${briefly[@]}" -m 'slow and not smoke and not interop' --durations=10 \
-    "${node_tests[@]}" tests/shoal/coordination tests/shoal/objects tests/shoal/testing/test_write_path.py
+# The toolkit's slow tests, which `tests` omits. `drivers` includes an upgrade from the last release.
+slow=(-m 'slow and not smoke and not interop' --durations=10)
+
+stage_drivers() {
+  $pytest -n 3 "${briefly[@]}" "${slow[@]}" tests/shoal/drivers tests/shoal/coordination/test_driver_*.py
 }
+
+stage_statemachine() { $pytest "${briefly[@]}" "${slow[@]}" tests/raft/statemachine; }
 
 # One real client against each server, and each real peer once.
 stage_clients() {
@@ -55,6 +58,50 @@ stage_demo() {
 
 # --- `--full`
 
+# The slow tests of the node, the recipes and the simulator. `runtime-coverage` runs all of the
+# runtime's tests, but on another Python.
+stage_runtime() {
+  $pytest -n 3 "${briefly[@]}" "${slow[@]}" --ignore-glob='*/test_driver_*.py' \
+    "${node_tests[@]}" tests/shoal/coordination tests/shoal/objects tests/shoal/testing/test_write_path.py
+}
+
+# smoke PYTHON: install Shoal in a new environment. Run the example, the doctests, which import
+# every module, each server, and the tests that depend most on versions.
+smoke() {
+  local bin="$work/smoke/bin"
+  "$1" --version
+  "$1" -m venv --clear "$work/smoke"
+  "$bin/pip" install --quiet '.[consul,etcd,etcd-client,postgresql]' "${smoke_tools[@]}"
+  "$bin/python" examples/toolkit.py
+  "$bin/python" -m pytest -q "${briefly[@]}" -m 'smoke or not (slow or simulation or interop)' \
+    --ignore=shoal/demos memberlist serfevents vivaldi raft kvstore shoal tests/shoal/test_smoke.py \
+    tests/kvstore/acl/test_hcl.py tests/shoal/objects/test_{formats,values}.py \
+    tests/shoal/remote/test_{client,grpc_calls,postgresql_url}.py
+}
+smoke_tools=(etcd3gw hypothesis kazoo py-consul pytest pytest-timeout)
+
+# Each later Python from conda-forge, and Debian's with the lowest declared dependencies.
+stage_smoke() {
+  local version
+  for version in "${pythons[@]:1}"; do
+    conda "$work/python$version" "python=$version"
+    smoke "$work/python$version/bin/python"
+  done
+  debian python3-venv
+  lowest_versions >"$work/lowest.txt"
+  grep -E "^($(IFS='|' && echo "${smoke_tools[*]}"))==" "$PIP_CONSTRAINT" >>"$work/lowest.txt"
+  constrain "$work/lowest.txt"
+  smoke /usr/bin/python3
+}
+
+# The default tests, with the newest release of each dependency that `pyproject.toml` allows.
+stage_latest() {
+  unset PIP_CONSTRAINT PIP_BUILD_CONSTRAINT
+  python3 -m venv "$work/latest"
+  "$work/latest/bin/pip" install --quiet '.[test,examples]'
+  "$work/latest/bin/python" -m pytest -q -n auto --dist worksteal
+}
+
 # covered NAME PERCENT FILES ARGUMENT...: run tests on the newest Python, and require coverage.
 covered() {
   once install_newest
@@ -73,7 +120,8 @@ stage_packages_coverage() {
 }
 
 stage_glue_coverage() {
-  covered glue 100 "$(paste -sd, .ci/glue.txt)" -n 2 -m 'not interop and not simulation' \
+  covered glue 100 "$(paste -sd, .ci/glue.txt),shoal/coordination/driver_*.py" \
+    -n 2 -m 'not interop and not simulation' tests/shoal/coordination/test_driver_*.py \
     tests/shoal/{drivers,metrics,net,storage} tests/shoal/test_{errors,platforms,platform_calls}.py \
     tests/shoal/engine/test_fork.py tests/shoal/serf/test_{agent,routing,glue,errors,pool,delivery}.py
 }

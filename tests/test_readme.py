@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.releases import RELEASES
 from tests.support.source import PACKAGES
 
 ROOT = Path(__file__).resolve().parent.parent
@@ -26,7 +27,7 @@ def blocks(language: str) -> list[str]:
 
 def commands() -> list[str]:
     """Return the commands for a fresh machine."""
-    return [" && ".join(block.splitlines()) for block in blocks("bash")]
+    return [block.removesuffix("\n") for block in blocks("bash")]
 
 
 # --- commands
@@ -39,10 +40,11 @@ def test_there_are_two_commands_the_main_job_and_the_tests() -> None:
     assert tests.endswith("-m pytest -n auto")
 
 
-def test_each_command_begins_with_a_new_virtual_environment() -> None:
+def test_each_command_is_one_line_that_begins_with_a_new_virtual_environment() -> None:
     for command in commands():
         venv, install, run = command.split(" && ")
 
+        assert "\n" not in command
         assert venv == "python3 -m venv .venv"
         assert install.startswith(".venv/bin/pip install ")
         assert run.startswith(".venv/bin/")
@@ -70,6 +72,12 @@ def test_each_package_has_a_page_with_an_example_that_is_run(package: str) -> No
     page = (ROOT / package / "README.md").read_text()
 
     assert re.search(rf"^>>> .*from {package}[. ]", page, re.MULTILINE)
+
+
+def test_the_manual_lists_the_commit_of_each_release_that_tests_run() -> None:
+    text = (ROOT / "docs" / "project" / "compatibility.md").read_text()
+
+    assert RELEASES.items() <= set(re.findall(r"^\| ([\d.]+) \| `(\w+)` \|$", text, re.MULTILINE))
 
 
 FOLDERS = (*PACKAGES, "docs", "examples", "shoal", "tests")

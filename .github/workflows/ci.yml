@@ -62,7 +62,7 @@ jobs:
       fail-fast: false
       matrix:
         os: [windows-latest, macos-latest]
-        python: ["3.11", "3.x"]
+        python: ["3.11", "3.15"] # the oldest and the newest that Shoal supports
     runs-on: ${{ matrix.os }}
     timeout-minutes: 30
     steps:
@@ -70,5 +70,5 @@ jobs:
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}
-      - run: python -m pip install ".[consul,etcd]" kazoo pytest pytest-timeout
+      - run: python -m pip install -c .ci/constraints.txt ".[consul,etcd]" kazoo pytest pytest-timeout
       - run: python -m pytest --noconftest --timeout 600 tests/shoal/portable

@@ -33,8 +33,9 @@ def struct(*fields, **options):
 
 
 def attributes(*fields):
-    defaults = {name: attrs.field(type=kind, default=value) for name, kind, value in fields}
-    return attrs.make_class("Record", {"guest": attrs.field(type=str), **defaults}, frozen=True)
+    annotations = {"guest": str} | {name: kind for name, kind, _ in fields}
+    defaults = {name: value for name, _, value in fields}
+    return attrs.frozen(type("Record", (), {"__annotations__": annotations, **defaults}))
 
 
 def holder(annotation, initial=None, **members):

@@ -26,6 +26,7 @@ pytestmark = pytest.mark.real_time
         ("etcds://a:1, etcds://b:2", "etcds://a:1,b:2"),
         ("etcd://user:p@ss@[::1]", "etcd://[::1]:2379"),
         ("etcd://user:p?s#s@a", "etcd://a:2379"),
+        ("etcd://a/,b/team/app", "etcd://a:2379,b:2379/team/app"),
     ],
 )
 def test_urls(text, normal):
