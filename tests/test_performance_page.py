@@ -1,4 +1,4 @@
-"""The performance page agrees with itself, its chart and the README."""
+"""The performance pages agree with themselves, the chart and the README."""
 
 import re
 
@@ -7,6 +7,7 @@ import pytest
 pytest.importorskip("matplotlib")
 
 from tests.benchmarks import chart
+from tests.manual import page
 
 
 def test_each_ratio_is_the_quotient_of_its_rates():
@@ -27,10 +28,11 @@ def test_the_chart_shows_the_rates_of_the_table():
 
 
 def test_the_readme_quotes_the_rates_of_a_service():
-    readme = (chart.PAGE.parents[2] / "README.md").read_text(encoding="utf-8")
-    table = chart.PAGE.read_text(encoding="utf-8").partition("## Raft")[2].split("\n\n")[2]
-    rows = re.findall(r"^\| write \| (?:1|512) (.*)", table, re.MULTILINE)
-    one, many = (re.findall(r"\| ([\d,]+)", row) for row in rows)
+    table = page("concepts/performance.md").partition("## Raft")[2].split("\n\n")[2]
+    rows = re.findall(r"^\| write \| (1|512) (.*)", table, re.MULTILINE)
+    rates = {callers: re.findall(r"\| ([\d,]+)", row) for callers, row in rows}
 
-    quoted = re.findall(r"\| ([\d,]+) or ([\d,]+) \|", readme)
-    assert quoted == [(one[0], many[0]), (one[-1], many[-1])]
+    quoted = re.findall(
+        r"^\| (\d+) \| ([\d,]+) \| ([\d,]+) \|$", page("../README.md"), re.MULTILINE
+    )
+    assert quoted == [(each, rates[each][0], rates[each][-1]) for each in ("1", "512")]

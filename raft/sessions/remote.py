@@ -116,7 +116,7 @@ class Attempt:
 
 
 class RemoteClient(NoShallowCopy):
-    """Executes commands exactly once on a cluster, over any request-response transport.
+    """Executes each command at most once on a cluster, over any request-response transport.
 
     The client registers a session, finds the leader and retries. `poll` returns each `Attempt` to
     send, and one `CommandFinished` for each command. A server passes the attempt's data to

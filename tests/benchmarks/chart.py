@@ -1,4 +1,4 @@
-"""Draw the performance page's table of servers as a chart: `python -m tests.benchmarks.chart`."""
+"""Draw the manual's table of servers as a chart: `python -m tests.benchmarks.chart`."""
 
 import re
 from pathlib import Path
@@ -7,7 +7,7 @@ from typing import NamedTuple
 import matplotlib as mpl
 from matplotlib.figure import Figure
 
-PAGE = Path(__file__).parents[2] / "docs/concepts/performance.md"
+PAGE = Path(__file__).parents[2] / "docs/concepts/runtime-performance.md"
 CHART = PAGE.with_name("servers.svg")
 SYSTEMS = ("etcd 3.4", "ZooKeeper 3.8", "Consul 1.7")
 ROW = re.compile(
