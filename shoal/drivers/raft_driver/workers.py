@@ -14,23 +14,38 @@ from contextlib import suppress
 from threading import Thread
 from typing import Any, TypeAlias
 
+from shoal.drivers.raft_driver.gil import GilSharing
+
 Callback: TypeAlias = Callable[[Any], object]
+#: A function for the thread, and the callback for its result. The last job has no callback.
+_Job: TypeAlias = tuple[Callable[[], Any], Callback | None]
+
+
+def ignore(_: object) -> None:
+    """Discard the result of a job."""
 
 
 class Mailbox:
     """Carries callbacks from any thread to the loop. Those that arrive together share a wake-up.
 
+    Args:
+        loop: The event loop.
+        collect: Called on the loop after a wake-up. It must remove and run the letters.
+
     Attributes:
-        letters: The callbacks with their arguments, which `collect` must remove.
-        may_wait: Returns whether a callback needs no wake-up, because another letter will follow.
+        letters: The callbacks with their arguments. Any thread appends, and the loop removes.
+        may_wait: Called on the posting thread, after the letter was appended. It returns whether
+            the callback needs no wake-up, because another letter will follow.
+        gil: Keeps the loop from starving the workers that post here.
     """
 
     def __init__(self, loop: AbstractEventLoop, collect: Callable[[], None]) -> None:
         self._loop = loop
         self._collect = collect
-        self._is_signalled = False
+        self._is_signalled = False  # Any thread sets it, and the loop clears it.
         self.letters: deque[tuple[Callback, Any]] = deque()
         self.may_wait: Callable[[Callback], bool] = lambda _: False
+        self.gil = GilSharing(loop)
 
     def post(self, callback: Callback, argument: object) -> None:
         self.letters.append((callback, argument))
@@ -45,32 +60,38 @@ class Mailbox:
 
 
 class Worker:
-    """One thread. After a job has raised, it runs no other.
+    """One thread. Any thread may call `run` and `stop`.
+
+    After a job has raised, the worker passes the exception to `on_error` on the loop, and runs only
+    the function that `stop` gives it.
 
     Attributes:
-        busy_since: When the running job began, or None.
+        busy_since: When the running job began, or None. Only the worker's thread writes it.
     """
 
     def __init__(self, name: str, mailbox: Mailbox, on_error: Callback) -> None:
-        self._post = mailbox.post
+        self._post, self._gil = mailbox.post, mailbox.gil
         self._on_error = on_error
-        self._jobs: queue.SimpleQueue[tuple[Callable[[], Any], Callback | None]] = (
-            queue.SimpleQueue()
-        )
+        self._jobs: queue.SimpleQueue[_Job] = queue.SimpleQueue()
+        # One item for each job that has not ended. Unlike `+=`, a deque's methods are atomic.
+        self._unfinished: deque[None] = deque()
         self._is_stopped = False
         self.busy_since: float | None = None
+        self._gil.has_work.append(lambda: bool(self._unfinished) and self.thread.is_alive())
         # A daemon, so that a hung disk cannot keep the process alive.
         self.thread = Thread(target=self._work, name=name, daemon=True)
         self.thread.start()
 
-    def run(self, job: Callable[[], Any], then: Callback) -> None:
-        """Queue `job`, and pass its result to `then` on the loop."""
+    def run(self, job: Callable[[], Any], then: Callback | None) -> None:
+        """Queue `job`, and pass its result to `then` on the loop. None ends the thread instead."""
+        self._unfinished.append(None)
         self._jobs.put((job, then))
+        self._gil.watch()
 
     def stop(self, last: Callable[[], object]) -> None:
         """Drop the queued jobs. After the running one, call `last` and end the thread."""
         self._is_stopped = True
-        self._jobs.put((last, None))
+        self.run(last, None)
 
     def _work(self) -> None:
         while True:
@@ -86,4 +107,5 @@ class Worker:
                     self._is_stopped = True
                     self._post(self._on_error, error)
                 self.busy_since = None
+            self._unfinished.pop()
             del job, then  # They may hold a snapshot.

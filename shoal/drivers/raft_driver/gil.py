@@ -1,0 +1,54 @@
+"""Lets the driver's threads take the GIL from an event loop that never waits.
+
+Such a loop releases the GIL in every turn, and retakes it before a waiting thread wakes. Each
+release also restarts that thread's switch interval, so the thread never forces a switch.
+"""
+
+from __future__ import annotations
+
+import time
+from asyncio import AbstractEventLoop
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Final
+
+#: Seconds between two checks of a busy loop (Python's switch interval), and of an idle one.
+_BUSY_INTERVAL, _IDLE_INTERVAL = 0.005, 0.1
+#: Seconds of CPU time in one turn from which a waking thread rarely finds the GIL free.
+_BUSY_TURN: Final = 0.0001
+#: Seconds for which a busy loop sleeps: enough for a thread to wake on an idle core.
+_PAUSE: Final = 0.0002
+
+
+class GilSharing:
+    """Pauses a busy loop briefly, for as long as a thread has work.
+
+    Attributes:
+        has_work: A predicate for each thread.
+    """
+
+    def __init__(self, loop: AbstractEventLoop) -> None:
+        self._loop = loop
+        self.has_work: list[Callable[[], bool]] = []
+        self._interval = _IDLE_INTERVAL
+        self._is_watching = False
+
+    def watch(self) -> None:
+        """On any thread, report that a thread was given work."""
+        if not self._is_watching:
+            self._is_watching = True
+            with suppress(RuntimeError):  # the loop has closed
+                self._loop.call_soon_threadsafe(self._loop.call_later, self._interval, self._check)
+
+    def _check(self) -> None:
+        self._is_watching = False  # first, so that work that arrives now is not missed
+        if any(has_work() for has_work in self.has_work):
+            self._is_watching = True
+            self._loop.call_soon(self._after_turn, time.thread_time())
+
+    def _after_turn(self, start: float) -> None:
+        is_busy = time.thread_time() - start > _BUSY_TURN
+        if is_busy:
+            time.sleep(_PAUSE)
+        self._interval = _BUSY_INTERVAL if is_busy else _IDLE_INTERVAL
+        self._loop.call_later(self._interval, self._check)
