@@ -3,18 +3,33 @@
 | module | purpose |
 |---|---|
 | driver.py | the public class: arguments, requests, startup and shutdown |
-| checks.py | refuses arguments that would fail silently |
+| checks.py, errors.py | refuse arguments that would fail silently; the exception of a request |
 | runner.py | passes inputs to the state machine, and performs its outputs |
 | commit_notices.py | lets a commit index travel with the next entries |
-| workers.py | the threads for the storage and for the application |
+| workers.py, gil.py | the threads, and their share of the GIL |
 | calls.py, reads.py | functions and reads that run on those threads |
-| snapshots.py | takes snapshots between other jobs, and retries failed ones |
-| load.py, history.py | notice overload, and a store's unlimited history |
+| snapshots.py, backups.py | take snapshots and backups in steps, between other jobs |
+| load.py, store.py | notice overload, and a store that is nearly full |
 | watches.py | follows `kvstore.Watches` across threads |
 | health.py | whether the server still follows its cluster |
 | status.py | status, problems and metrics |
 | log_messages.py | what the driver logs |
 
-The storage runs on the disk thread, and the application on its own. The state machine runs on the
-event loop, which lends it to the disk thread for each update of discovery that may block.
+| thread | owns |
+|---|---|
+| the event loop | the state machine, the futures, the timers, and the user's callbacks |
+| `Runner.worker` | the application and its `Applier`: commands, reads, snapshots, watches |
+| `Runner.disk` | the storage: loading, log writes, reading snapshot chunks, closing |
+| the writer of `Snapshotter` | the snapshot that is being stored, so that the log need not wait |
+
+The loop gives a thread a job with `Worker.run`, and gets the result through the `Mailbox`. Each
+thread runs its jobs in order. No locks are needed: a field has one writer unless its comment says
+otherwise, and other threads read only single values. The loop lends the state machine to the disk
+thread to build it, and for each update of discovery that may block.
+
+A server stops in this order: the loop fails the pending requests, the application thread ends,
+the writer ends, and the disk thread closes the storage.
+
+`commit_notices.py` is the only place where the driver delays or drops Raft's messages by their
+content. It speeds up a lone write, but `raft.testing` cannot test it, so add nothing like it.
 """

@@ -10,10 +10,11 @@ from typing import Any
 class Call(asyncio.Future[Any]):
     """A future whose result is that of a function, which a worker thread runs.
 
-    An exception in the function fails only the future.
+    An exception in the function fails only the future. The worker calls `run`, which does not
+    change the future, and the loop then passes its value to `finish`.
 
     Attributes:
-        is_counted: Whether a failure counts in the metrics, as the driver's own reads do not.
+        is_counted: Whether a failure counts in the metrics. It is false for the driver's own reads.
     """
 
     def __init__(self, function: Callable[[], Any], *, is_counted: bool = True) -> None:

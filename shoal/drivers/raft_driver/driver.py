@@ -10,6 +10,7 @@ from logging import ERROR, INFO, WARNING
 from random import Random
 from threading import get_ident
 from typing import TYPE_CHECKING, Any, Final, Generic, Self, TypeVar
+from warnings import warn
 
 from raft import Config, Configuration, ProposalDropped, Stored
 from raft.arguments import check_type
@@ -30,6 +31,7 @@ from raft.statemachine.draining import LoadableStorage, load
 from raft.statemachine.initial import first_configuration
 from raft.statemachine.settings import DEFAULT_SETTINGS
 from raft.stored import NOTHING_STORED
+from shoal.drivers.raft_driver.backups import take_backup
 from shoal.drivers.raft_driver.checks import (
     check_announcements,
     check_application,
@@ -41,7 +43,7 @@ from shoal.drivers.raft_driver.checks import (
 from shoal.drivers.raft_driver.errors import RequestError
 from shoal.drivers.raft_driver.health import has_leader
 from shoal.drivers.raft_driver.log_messages import ServerLog
-from shoal.drivers.raft_driver.reads import Read
+from shoal.drivers.raft_driver.reads import Read, barrier
 from shoal.drivers.raft_driver.runner import Runner
 from shoal.drivers.raft_driver.status import (
     ServerStatus,
@@ -56,6 +58,7 @@ from shoal.metrics.families import render
 
 if TYPE_CHECKING:
     from kvstore import WatchBatch, WatchSpec
+    from raft.wal.streaming import SnapshotFiles
 
 ApplicationT = TypeVar("ApplicationT", bound=AnyApplication)
 _T = TypeVar("_T")
@@ -109,9 +112,10 @@ class RaftDriver(Generic[ApplicationT]):
         backup: Returns the `backup` from which a new cluster starts. Pass it to all first servers.
             A server that restarts, or that discovery adds to a cluster, does not call it. With
             `initial`, pass it only once, or a server that loses its disk may restore it again.
-        config: The settings of Raft.
+        config: The settings of Raft. Reads use no lease, so `lease_reads` causes a warning.
         settings: The snapshot policy, timeouts and limits.
-        on_event: Called on the loop with each event, such as `raft.LeaderChanged`.
+        on_event: Called on the loop with each event, such as `raft.LeaderChanged`. It must ignore
+            the events that it does not know.
 
     Attributes:
         name: This server's name.
@@ -145,6 +149,10 @@ class RaftDriver(Generic[ApplicationT]):
         if backup is not None and expect is None and not members.members:
             raise ValueError("`backup` starts a new cluster, so it needs `expect` or `initial`")
         check_type(settings, Settings, "settings")
+        check_type(config, Config, "config")
+        if config.lease_reads:
+            message = "`RaftDriver` confirms every read with a quorum: remove `lease_reads`"
+            warn(message, RuntimeWarning, stacklevel=2)
         self.name = name
         self._application, self._storage, self._send = application, storage, send
         self._expect, self._announce, self._backup = expect, announce, backup
@@ -153,10 +161,12 @@ class RaftDriver(Generic[ApplicationT]):
         self._runner: Runner | None = None
         self._announcements: tuple[list[Any], list[Any]] = [], []
         self._hub: WatchHub | None = None
-        self._thread = 0
-        self._owner: asyncio.Task[Any] | None = None
-        self._supervisor: asyncio.Task[None] | None = None
-        self._is_open = self._is_leaving = self._has_cancelled = False
+        self._thread = 0  # the loop's thread, which owns every field
+        self._owner: asyncio.Task[Any] | None = None  # the task inside the `async with`
+        self._supervisor: asyncio.Task[None] | None = None  # set once the server has started
+        self._is_open = False  # whether requests are accepted
+        self._is_leaving = False  # whether `stop` was called
+        self._has_cancelled = False  # whether a failure has cancelled the owner
         self._cancelling = 0  # the owner's count of cancellations when it entered the block
         self._stopping = asyncio.Lock()
         # The value of `Runner.restores` when the application was last seen to be up to date.
@@ -173,7 +183,9 @@ class RaftDriver(Generic[ApplicationT]):
         self._runner = runner
         try:
             id_, stored = await runner.call(runner.disk, self._load)
-            applier = await runner.call(runner.worker, partial(self._new_applier, stored))
+            files = getattr(self._storage, "snapshots", None) if stored.streaming else None
+            runner.snapshots.files = files
+            applier = await runner.call(runner.worker, partial(self._new_applier, stored, files))
             machine, discovery = await runner.call(runner.disk, partial(self._build, id_, applier))
         except BaseException:
             await runner.close(self._settings.request_timeout)
@@ -198,8 +210,7 @@ class RaftDriver(Generic[ApplicationT]):
             raise ValueError("the storage belongs to a server with discovery: pass `expect`")
         return self.name, stored
 
-    def _new_applier(self, stored: Stored) -> Applier[ApplicationT]:
-        files = getattr(self._storage, "snapshots", None) if stored.streaming else None
+    def _new_applier(self, stored: Stored, files: SnapshotFiles | None) -> Applier[ApplicationT]:
         check_application(self._application)
         applier = Applier(self._application, files)
         applier.check(stored)
@@ -327,7 +338,7 @@ class RaftDriver(Generic[ApplicationT]):
                 good_at = now
             self._log.problems(unreported_problems(runner))
             runner.reads.expire()
-            runner.history.update()
+            runner.store.update()
             if self._caught_up_at != runner.restores and (probe is None or probe.done()):
                 probe = self._probe(runner)
             await asyncio.sleep(config.heartbeat_interval if reason else config.election_timeout)
@@ -343,7 +354,7 @@ class RaftDriver(Generic[ApplicationT]):
 
         if runner.machine.raft.leader is None or runner.machine.problem:
             return None
-        read = runner.read(Read(int, is_counted=False))
+        read = runner.read(barrier())
         read.add_done_callback(on_done)
         return read
 
@@ -391,7 +402,7 @@ class RaftDriver(Generic[ApplicationT]):
             runner = self._open()
             raft = runner.machine.raft
             if runner.machine.problem or raft.id in raft.configuration.witnesses:
-                await self.read(id)  # raises with the cause
+                await runner.read(barrier())  # raises with the cause
             await asyncio.sleep(raft.config.heartbeat_interval / 10)
 
     async def submit(self, command: bytes) -> bytes:
@@ -440,9 +451,8 @@ class RaftDriver(Generic[ApplicationT]):
     ) -> _T:
         runner, read = self._open(), Read(function)
         if stale:
-            if (problem := runner.machine.problem) and not is_backup:
-                code = FailureCode.DIVERGED if runner.applier.halted is None else FailureCode.HALTED
-                raise RequestError(problem, code)
+            if (failure := runner.machine.failure) and not is_backup:
+                raise RequestError(failure.reason, failure.code)
             read.is_stale = True
         try:
             return await runner.read(read)  # type: ignore[no-any-return]
@@ -490,7 +500,8 @@ class RaftDriver(Generic[ApplicationT]):
     async def backup(self, *, local: bool = False) -> bytes:
         """Return a backup with every command that was acknowledged before the call.
 
-        This server applies no commands while the application takes the snapshot.
+        This server keeps applying commands only if the application has `concurrent_snapshots`. The
+        backup begins after any snapshot or other backup that is in progress.
 
         Args:
             local: Back up what this server has, without a quorum, even if it has halted or
@@ -500,7 +511,8 @@ class RaftDriver(Generic[ApplicationT]):
             RequestError: No quorum has confirmed that this server is up to date.
             ValueError: The server has no state yet.
         """
-        return await self._read(self._open().applier.backup, stale=local, is_backup=True)
+        runner = self._open()
+        return await take_backup(runner, partial(self._read, stale=local, is_backup=True))
 
     async def add_server(self, name: str) -> None:
         """Add a running server as a learner, and return once it is a voter.
@@ -525,7 +537,7 @@ class RaftDriver(Generic[ApplicationT]):
             ValueError: The name is unknown, or two members have it.
         """
         runner = self._open()
-        await self.read(id)  # This server's configuration may be out of date.
+        await runner.read(barrier())  # This server's configuration may be out of date.
         configuration = runner.machine.raft.configuration
         members, former = configuration.members, (*configuration.removed, *runner.former_members)
         found = [each for each in members if name in (each, runner.name_of(each))]
@@ -550,6 +562,21 @@ class RaftDriver(Generic[ApplicationT]):
         if runner is not None and (runner.is_stopped or self._is_leaving):
             raise runner.stop_error()
         raise RequestError(f"{_NOT_STARTED}: use `async with`", FailureCode.STOPPED)
+
+    # --- for `DriverCoordinator`
+
+    def constructed_with(self) -> tuple[ApplicationT, Config, Settings]:
+        """Return the application, which only `read` may access, and the settings."""
+        return self._application, self._config, self._settings
+
+    def start_command(self, command: bytes) -> asyncio.Future[bytes]:
+        """Like `submit`, but return a future of the outcome, which must not be cancelled."""
+        runner = self._open()
+        return runner.request(self._loop.create_future(), runner.machine.submit, command)
+
+    def withdraw_command(self, outcome: asyncio.Future[bytes]) -> None:
+        """Drop a command of `start_command` if it has not been sent. Its future ends either way."""
+        self._started().cancel(outcome)
 
     # --- monitoring
 

@@ -14,7 +14,10 @@ _SILENCE_MAX: Final = 2
 
 
 def has_leader(raft: Raft, now: float) -> bool:
-    """A server that cannot campaign, such as a learner, never forgets a silent leader."""
+    """Return whether this server leads, or has recently heard from the leader.
+
+    `Raft.leader` alone would not do: a learner never campaigns, so it keeps a silent leader.
+    """
     if raft.leader in (None, raft.id):
         return raft.leader is not None
     return now - raft.leader_heard_at <= _SILENCE_MAX * raft.config.election_timeout
@@ -22,7 +25,6 @@ def has_leader(raft: Raft, now: float) -> bool:
 
 def state_error(runner: Runner) -> RequestError | None:
     """Return the error of a server that has halted or diverged, or was removed."""
-    if problem := runner.machine.problem:
-        is_halted = runner.applier.halted is not None
-        return RequestError(problem, FailureCode.HALTED if is_halted else FailureCode.DIVERGED)
+    if failure := runner.machine.failure:
+        return RequestError(failure.reason, failure.code)
     return RequestError(REMOVED, FailureCode.REMOVED) if runner.is_removed else None

@@ -13,7 +13,7 @@ from attrs import define, evolve
 from raft import ProgressState
 from raft.sessions.requests import OUTSTANDING_MAX
 from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine
-from shoal.drivers.raft_driver.reads import Read, Reads
+from shoal.drivers.raft_driver.reads import Read, Reads, barrier
 
 #: A follower is reported from this round on, if it has been behind for two request timeouts.
 _ROUNDS_MAX: Final = 3
@@ -47,7 +47,7 @@ class _CatchUp:
 
 
 class LoadMonitor:
-    """Follows one server. Call `update` about once per election timeout.
+    """Follows one server, on the loop. Call `update` about once per election timeout.
 
     Attributes:
         lag_problem: Why this server is too far behind to serve, or "".
@@ -76,7 +76,7 @@ class LoadMonitor:
         self.lag_problem = self._find_lag_problem()
         refusals = runner.failures[FailureCode.BUSY]
         delay = max(machine.command_delay(), machine.apply_delay())
-        queues = machine._admission.queue, runner.reads.queue  # noqa: SLF001
+        queues = machine.command_queue, runner.reads.queue
         if refusals != self._refusals or any(queue.has_excess(machine.now) for queue in queues):
             self._refusals, self._overloaded_at = refusals, now
         elif delay < timeout / 2:
@@ -124,7 +124,7 @@ class LoadMonitor:
         if raft.leader in (None, raft.id):
             self._reads_time_out = False
         elif self._probe is None and (self._reads_time_out or timeouts != self._timeouts):
-            self._probe = runner.read(Read(int, is_counted=False))
+            self._probe = runner.read(barrier())
             self._probe.add_done_callback(self._on_probed)
         self._timeouts = timeouts
 

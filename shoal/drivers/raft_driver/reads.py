@@ -3,6 +3,9 @@
 The reads that begin in one turn of the loop share a quorum check, which starts after all of them.
 When the check has passed, the commands that they must see are queued at the application's thread,
 so any later job may run them.
+
+A read passes through `unchecked`, a `QuorumCheck`, `queue` if the thread is busy with other reads,
+and one of the `_jobs`. A stale read skips the first two.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from functools import partial
 from itertools import chain
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from raft import ReadRefused
 from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine
@@ -30,14 +33,42 @@ _TOO_MANY: Final = Failure(FailureCode.BUSY, "too many queries are pending (Sett
 
 
 class Read(Call):
-    """A read of the application's state."""
+    """A read of the application's state.
+
+    Attributes:
+        since: When it was requested.
+        is_stale: Whether it skips the quorum check.
+        has_begun: Set by the application thread. `Reads.expire` spares a read that has begun.
+    """
 
     since = 0.0
     is_stale = has_begun = False
 
 
+def barrier() -> Read:
+    """Return a read without a result, which succeeds once the application has caught up."""
+    return Read(lambda: None, is_counted=False)
+
+
+class QuorumCheck(NamedTuple):
+    """The context of a quorum check, whose outcome goes to `Reads.on_checked` or `Reads.fail`."""
+
+    reads: list[Read]
+
+
+class _Outcome(NamedTuple):
+    """The results of a job's first reads, the seconds of all and of the slowest, and its start."""
+
+    results: list[object]
+    seconds: float
+    longest: float
+    admitted_at: float
+
+
 class Reads:
     """The pending reads of one server.
+
+    The loop owns the fields. Only `_run` is on the application thread, and it changes none.
 
     Attributes:
         unchecked: The linearizable reads whose quorum check has not started.
@@ -57,11 +88,12 @@ class Reads:
         self._machine, self._applier, self._worker, self._reject = machine, applier, worker, reject
         self._time = asyncio.get_running_loop().time
         self.unchecked: list[Read] = []
-        self.pending = self._admitted = 0
+        self.pending = 0
+        self._admitted = 0  # the reads in `_jobs`
         self.is_open = False
         self.queue: WaitQueue[Read] = WaitQueue(machine.settings.request_timeout)
         self._window = ReadWindow(self.queue)
-        self._jobs: deque[list[Read]] = deque()
+        self._jobs: deque[list[Read]] = deque()  # given to the application thread, in order
         self.longest = 0.0
 
     def open(self) -> None:
@@ -81,10 +113,10 @@ class Reads:
             self._reject(read, _TOO_MANY)
 
     def check(self, now: float) -> None:
-        """Start a quorum check. Its context is the argument of `on_checked` or `fail`."""
+        """Start a quorum check for the unchecked reads."""
         reads, self.unchecked = self.unchecked, []
         try:
-            self._machine.query(b"", now, context=reads)
+            self._machine.check_quorum(now, context=QuorumCheck(reads))
         except ReadRefused as error:
             self.fail(reads, Failure(FailureCode.BUSY, str(error)))
 
@@ -138,37 +170,42 @@ class Reads:
         self._jobs.append(reads)
         self._worker.run(partial(self._run, reads, now), self._on_run)
 
-    def _run(self, reads: list[Read], admitted_at: float) -> tuple[list[object], float, float]:
-        """On the application's thread, run reads until they have used up the budget."""
-        if self._admitted > 2 * self._window.size:  # Reads have proved to be much slower.
-            return [], 0.0, admitted_at
-        results, is_halted = [], self._applier.halted is not None
+    def _run(self, reads: list[Read], admitted_at: float) -> _Outcome:
+        """On the application thread, run reads until they have used up the budget.
+
+        `_admitted` and the window may change meanwhile. They only decide how many reads run now.
+        """
+        if self._admitted > 2 * self._window.size:  # The window has shrunk since the admission.
+            return _Outcome([], 0.0, 0.0, admitted_at)
+        results, longest, is_halted = [], 0.0, self._applier.halted is not None
         start = now = time.monotonic()
         end = start + 2 * self._window.budget
         for read in reads:
             read.has_begun, began = True, now
             results.append(None if is_halted and not read.is_stale else read.run())
-            if (now := time.monotonic()) - began > self.longest:
-                self.longest = now - began
+            now = time.monotonic()
+            longest = max(longest, now - began)
             if now > end:
                 break
-        return results, now - start, admitted_at
+        return _Outcome(results, now - start, longest, admitted_at)
 
-    def _on_run(self, outcome: tuple[list[object], float, float]) -> None:
+    def _on_run(self, outcome: _Outcome) -> None:
+        """Complete the reads that have run, and queue the others again."""
         if not self._jobs:
             return  # The server has stopped.
-        results, seconds, admitted_at = outcome
+        results, seconds, longest, admitted_at = outcome
         reads, now, count = self._jobs.popleft(), self._time(), len(results)
         self._admitted -= len(reads)
         self.pending -= count
-        self._machine._lag_notices.read_time += seconds  # noqa: SLF001
-        if problem := self._machine.problem:
-            code = FailureCode.DIVERGED if self._applier.halted is None else FailureCode.HALTED
-            self._reject_all((read for read in reads if not read.is_stale), Failure(code, problem))
+        self.longest = max(self.longest, longest)
+        self._machine.add_read_time(seconds)
+        if failure := self._machine.failure:
+            self._reject_all((read for read in reads if not read.is_stale), failure)
         for read, result in zip(reads, results):  # noqa: B905  # fewer if the budget ran out
             read.finish(result)
         for read in reversed(reads[count:]):
             self.queue.put_back(read)
+        # A job that ran alone, far below the window, says nothing about the window's size.
         if count and (self._admitted or self.queue.length or self._window.size < count * 2):
             self._window.on_completed(count, seconds, now - admitted_at, now)
         if self.queue.length:

@@ -1,4 +1,9 @@
-"""Passes inputs to a `ReplicatedStateMachine`, and performs its outputs."""
+"""Passes inputs to a `ReplicatedStateMachine`, and performs its outputs.
+
+An input only changes the state machine and calls `wake`. In the loop's next turn, `_collect` runs
+the callbacks of finished jobs, and `_pump` performs all outputs. The inputs of one turn therefore
+share a write and a message.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +33,6 @@ from raft.statemachine import (
     Applier,
     Apply,
     FailureCode,
-    Query,
     ReplicatedStateMachine,
     RequestCompleted,
     RequestFailed,
@@ -41,10 +45,10 @@ from shoal.drivers.raft_driver.calls import Call
 from shoal.drivers.raft_driver.checks import check_not_coroutine
 from shoal.drivers.raft_driver.commit_notices import CommitNotices
 from shoal.drivers.raft_driver.errors import RequestError, refusal
-from shoal.drivers.raft_driver.history import HistoryMonitor
 from shoal.drivers.raft_driver.load import LoadMonitor
-from shoal.drivers.raft_driver.reads import Read, Reads
+from shoal.drivers.raft_driver.reads import QuorumCheck, Read, Reads
 from shoal.drivers.raft_driver.snapshots import Snapshotter
+from shoal.drivers.raft_driver.store import StoreMonitor
 from shoal.drivers.raft_driver.workers import Mailbox, Worker
 from shoal.metrics.recording import Distribution
 
@@ -60,9 +64,18 @@ _COMMON_CODES: Final = (FailureCode.TIMEOUT, FailureCode.BUSY)
 class Runner:
     """Owns a state machine, its timer and its threads. `start` supplies the state machine.
 
+    The loop owns the fields, and runs every method but those in the section "on other threads".
+    While `_deferred` is a list, the disk thread runs `Discovery.update`, which changes the state
+    machine. The loop then queues the inputs, and only reads the state machine.
+
     Attributes:
+        applier: Belongs to the application thread. The loop reads only its immutable values.
+        disk: The thread of the storage.
+        worker: The application thread.
+        is_running: Whether `start` was called, and `stop` was not.
+        is_stopped: Whether `stop` was called. Both flags are false until `start`.
         failures: The number of failed or cancelled requests, by code.
-        syncs: The durations of the storage's writes.
+        syncs: The durations of the storage's writes, which the disk thread adds.
         restores: The number of snapshots that the application was asked to restore.
         after_task: Called on the application thread after each task that changes the state.
         is_removed: Whether this server was a member, and no longer is.
@@ -74,7 +87,7 @@ class Runner:
     machine: ReplicatedStateMachine
     applier: Applier[Any]
     reads: Reads
-    history: HistoryMonitor
+    store: StoreMonitor
     discovery: Discovery | None = None
 
     def __init__(
@@ -101,10 +114,11 @@ class Runner:
         self.load = LoadMonitor(self)
         self.after_task: Callable[[], None] | None = None
         self.failure: BaseException | None = None
-        self._calls: set[Call] = set()
-        self._requests: dict[asyncio.Future[Any], int] = {}  # with their numbers
+        self._calls: set[Call] = set()  # unfinished, so that `stop` can fail them
+        self._requests: dict[asyncio.Future[Any], int] = {}  # with the state machine's numbers
+        # Completes once the storage is closed, with the exception from closing it.
         self._closed: asyncio.Future[BaseException | None] = loop.create_future()
-        self._unwritten: list[Persist] = []
+        self._unwritten: list[Persist] = []  # the next batch, which waits for the running write
         self._notices = CommitNotices(self._transmit, self._on_notices_due)
         self._is_writing = self._is_woken = self._is_corked = False
         self._timer: asyncio.TimerHandle | None = None
@@ -118,7 +132,7 @@ class Runner:
     ) -> None:
         self.machine, self.applier, self.discovery = machine, applier, discovery
         self.reads = Reads(machine, applier, self.worker, self._fail_read)
-        self.history = HistoryMonitor(applier.application, self.worker)
+        self.store = StoreMonitor(applier.application, self.worker)
         self._discovery_due = inf if discovery is None else -inf
         own, members = machine.raft.id, machine.raft.configuration
         self.is_removed = own in members.removed and own not in members.members
@@ -283,7 +297,9 @@ class Runner:
         self._arm(min(inf if due is None else due, self._next_discovery()))
 
     def _flush_inputs(self, now: float) -> None:
+        """Pass the inputs that are collected for a whole turn: the time, commands and reads."""
         machine = self.machine
+        # Before the armed timer is due, no deadline is, and `next_timeout` can be skipped.
         may_be_due = self._timer is None or self._armed_for <= now
         if may_be_due and (due := machine.next_timeout()) is not None and due <= now:
             machine.handle_timeout(now)
@@ -314,11 +330,11 @@ class Runner:
         future = outcome.context
         if future is None:
             return
-        if type(future) is list:
+        if type(future) is QuorumCheck:
             if isinstance(outcome, RequestFailed):
-                self.reads.fail(future, Failure(outcome.code, outcome.reason))
+                self.reads.fail(future.reads, Failure(outcome.code, outcome.reason))
             else:
-                self.reads.on_checked(future)
+                self.reads.on_checked(future.reads)
             return
         del self._requests[future]
         if future.done():
@@ -344,9 +360,7 @@ class Runner:
         self.failures[code] = self.failures.get(code, 0) + 1
 
     def _perform(self, output: object) -> None:
-        if type(output) is Query:  # a quorum check of `reads`
-            self.machine.finished(output, None, self.machine.now)
-        elif isinstance(output, (Apply, Restore)):
+        if isinstance(output, (Apply, Restore)):
             self.restores += type(output) is Restore
             self.worker.run(partial(self._run_task, output), self._on_finished)
         elif type(output) is RequestFailed:
@@ -372,35 +386,16 @@ class Runner:
         elif type(event) is LeaderChanged and event.leader and own in members.members:
             self.is_removed = False
 
-    def _write(self, batch: list[Persist]) -> int:
-        start = time.monotonic()
-        self._storage.write(batch)
-        self.syncs.observe(time.monotonic() - start)
-        return batch[-1].seq
-
     def _on_written(self, seq: int) -> None:
         self._is_writing = False
         if self.is_running:
             self.machine.persisted(seq, self._loop.time())
-
-    def _run_task(self, task: Task) -> tuple[Task, object]:
-        result = self.applier.run(task)
-        if self.after_task is not None:
-            self.after_task()
-        return task, result
-
-    def _may_wait(self, callback: object) -> bool:
-        """A task's result that no caller awaits shares the wake-up of the running write."""
-        return self._is_writing and not self._requests and callback == self._on_finished
 
     def _on_finished(self, done: tuple[Task, object]) -> None:
         if self._deferred is not None:
             self._deferred.append(partial(self._on_finished, done))
         elif self.is_running:
             self.machine.finished(*done, self._loop.time())
-
-    def _read_chunk(self, request: SnapshotChunkRequested) -> tuple[SnapshotChunkRequested, bytes]:
-        return request, self._storage.snapshots.read_chunk(request)
 
     def _on_chunk(self, read: tuple[SnapshotChunkRequested, bytes]) -> None:
         if self._deferred is not None:
@@ -411,7 +406,7 @@ class Runner:
     # --- discovery
 
     def _next_discovery(self) -> float:
-        # If the update must wait for a write, the end of that write pumps.
+        # An update that waits for a write needs no timer: the write's result leads to a `_pump`.
         must_wait = self._is_writing and self.discovery is not None and self.discovery.may_block
         return inf if must_wait else self._discovery_due
 
@@ -441,6 +436,7 @@ class Runner:
                 self._on_event(output)
 
     def _resume(self) -> None:
+        """Take the state machine back from the disk thread, and pass it the deferred inputs."""
         deferred, self._deferred = self._deferred or [], None
         for each in deferred:
             each()
@@ -456,7 +452,8 @@ class Runner:
         return error
 
     def _on_worker_error(self, error: BaseException) -> None:
-        # The state machine is intact, so it can spare the cluster an election timeout.
+        # A job raised, but the state machine is intact. A leader hands over before it stops, which
+        # spares the cluster an election timeout.
         with suppress(Exception):
             if self.is_running and self.step_down():
                 self._notices.release()
@@ -492,15 +489,6 @@ class Runner:
                 self._complete(outcome)
             self.reads.stop(Failure(FailureCode.STOPPED, "the server has stopped"))
 
-    def _close_storage(self) -> None:
-        error = None
-        try:
-            if hasattr(self._storage, "close"):
-                self._storage.close()
-        except Exception as raised:  # noqa: BLE001
-            error = raised
-        self.mailbox.post(self._closed.set_result, error)
-
     async def close(self, timeout: float) -> None:
         """Stop, and wait until the storage is closed. A failure is reported, not raised.
 
@@ -525,6 +513,42 @@ class Runner:
             self.fail(error)
         if cancellation is not None:
             raise cancellation
+
+    # --- on other threads
+
+    def _write(self, batch: list[Persist]) -> int:
+        """On the disk thread, as are the next two methods."""
+        start = time.monotonic()
+        self._storage.write(batch)
+        self.syncs.observe(time.monotonic() - start)
+        return batch[-1].seq
+
+    def _read_chunk(self, request: SnapshotChunkRequested) -> tuple[SnapshotChunkRequested, bytes]:
+        return request, self._storage.snapshots.read_chunk(request)
+
+    def _close_storage(self) -> None:
+        error = None
+        try:
+            if hasattr(self._storage, "close"):
+                self._storage.close()
+        except Exception as raised:  # noqa: BLE001
+            error = raised
+        self.mailbox.post(self._closed.set_result, error)
+
+    def _run_task(self, task: Task) -> tuple[Task, object]:
+        """On the application thread."""
+        result = self.applier.run(task)
+        if self.after_task is not None:
+            self.after_task()
+        return task, result
+
+    def _may_wait(self, callback: object) -> bool:
+        """On any thread, return whether a task's result can share the running write's wake-up.
+
+        It can if no caller awaits it. The letter is already in the mailbox, so if `_is_writing` is
+        still true, the `_collect` that runs `_on_written` has yet to reach it.
+        """
+        return self._is_writing and not self._requests and callback == self._on_finished
 
 
 class SendFailed:

@@ -2,6 +2,9 @@
 
 The application's thread produces the chunks in steps. A thread of its own stores them, and asks for
 each step. Other tasks run between the steps if the application has `concurrent_snapshots`.
+
+An application has one open view of its state. A second would make it serialize the rest of the
+first in one step, so snapshots and backups take turns.
 """
 
 from __future__ import annotations
@@ -9,13 +12,14 @@ from __future__ import annotations
 import asyncio
 import queue
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine, TakeSnapshot
 from raft.statemachine.chunks import OpenSnapshot, SnapshotCancelled
-from shoal.drivers.raft_driver.workers import Callback, Worker
+from shoal.drivers.raft_driver.workers import Callback, Worker, ignore
 
 if TYPE_CHECKING:
     from raft.wal.streaming import SnapshotFiles
@@ -23,6 +27,8 @@ if TYPE_CHECKING:
 #: A step lasts this long, or a quarter of its wait, so that a backlog cannot starve the snapshot.
 _STEP_SECONDS: Final = 0.005
 _STEP_BYTES_MAX: Final = 16 << 20
+#: The interval at which a backup checks whether the snapshot before it has ended.
+_POLL_SECONDS: Final = 0.02
 #: The delay after a failure doubles within this range, but is at least ten times the failed work.
 _RETRY_MIN, _RETRY_MAX = 1.0, 60.0
 
@@ -49,13 +55,29 @@ class SnapshotFailed:
         self.error = error
 
 
+def read_step(source: Iterator[bytes], asked_at: float) -> list[bytes | None]:
+    """On the application thread, return the chunks of one step. None follows the last chunk."""
+    start, size, chunks = time.monotonic(), 0, list[bytes | None]()
+    until = start + max(_STEP_SECONDS, (start - asked_at) / 4)
+    for chunk in source:
+        chunks.append(chunk)
+        size += len(chunk)
+        if size >= _STEP_BYTES_MAX or time.monotonic() >= until:
+            return chunks
+    return [*chunks, None]
+
+
 class _Attempt:
     """One `TakeSnapshot` task, on its way from the application's thread to the writer's.
 
+    The steps travel through `_steps`. The writer asks for the next one with a new job if the
+    snapshot is concurrent, and otherwise through `_demand`, for which `begin` waits. The loop
+    calls `cancel`, which ends both waits, and reads the attributes.
+
     Attributes:
-        is_serializing: Whether a step is running.
+        is_serializing: Whether a step is running on the application thread.
+        cost: The seconds that the steps have taken there.
         writing_since: When the writer received its latest chunks, or None while it waits.
-        cost: The seconds that the steps have taken.
     """
 
     def __init__(self, runner: _Runner, task: TakeSnapshot) -> None:
@@ -101,14 +123,7 @@ class _Attempt:
 
     def _read(self, asked_at: float) -> list[bytes | None]:
         assert self._snapshot is not None
-        start, size, chunks = time.monotonic(), 0, list[bytes | None]()
-        until = start + max(_STEP_SECONDS, (start - asked_at) / 4)
-        while (chunk := self._snapshot.read()) is not None:
-            chunks.append(chunk)
-            size += len(chunk)
-            if size >= _STEP_BYTES_MAX or time.monotonic() >= until:
-                return chunks
-        return [*chunks, None]
+        return read_step(iter(self._snapshot.read, None), asked_at)
 
     def close(self) -> None:
         if self._snapshot is not None:
@@ -136,14 +151,19 @@ class _Attempt:
                 yield from filter(None, step)
                 return
             if self._is_concurrent:
-                self._worker.run(partial(self._step, partial(self._read, time.monotonic())), bool)
+                self._worker.run(partial(self._step, partial(self._read, time.monotonic())), ignore)
             else:
                 self._demand.put(True)
             yield from filter(None, step)
 
 
 class Snapshotter:
-    """The snapshots of one server. Its methods run on the loop."""
+    """The snapshots of one server. The loop owns the fields, and runs the methods.
+
+    Attributes:
+        files: Where the writer stores a streamed snapshot. Without it, the state machine gets the
+            snapshot as bytes.
+    """
 
     def __init__(
         self,
@@ -153,6 +173,7 @@ class Snapshotter:
         on_event: Callable[[object], None],
     ) -> None:
         self._runner, self._writer = runner, writer
+        self.files: SnapshotFiles | None = None
         self._on_finished, self._on_event = on_finished, on_event
         self._loop = asyncio.get_running_loop()
         self._attempt: _Attempt | None = None
@@ -160,22 +181,59 @@ class Snapshotter:
         self._failed: tuple[asyncio.TimerHandle, TakeSnapshot, Exception] | None = None
         self._delay = _RETRY_MIN
         self._problem = ""
-        self._last: asyncio.Future[Any] | None = None
+        self._last: asyncio.Future[Any] | None = None  # the request of `take_last`
+        self._turn = asyncio.Lock()  # held by the backup that runs, or that waits for `_attempt`
+        self._close_backup: Callable[[], object] | None = None  # that backup's
+        self._postponed: TakeSnapshot | None = None  # It came due during that backup's turn.
 
     def problems(self, limit: float) -> Iterator[str]:
         """Yield why the log is not being compacted. A write may take `limit` seconds."""
         if self._problem:
             yield self._problem
-        since = None if self._attempt is None else self._attempt.writing_since
-        if since is not None and time.monotonic() - since > limit:
+        if self.is_write_stalled(limit):
             yield f"a write of the snapshot has not returned for over {limit:g} s"
 
+    def is_write_stalled(self, limit: float) -> bool:
+        since = None if self._attempt is None else self._attempt.writing_since
+        return since is not None and time.monotonic() - since > limit
+
     def take(self, task: TakeSnapshot) -> None:
+        if self._close_backup is not None and self._last is None:
+            self._postponed = task
+            return
         runner = self._runner
         self._attempt = attempt = _Attempt(runner, task)
-        runner.worker.run(attempt.begin, bool)
-        write = partial(attempt.write, runner.applier._snapshots)  # noqa: SLF001
-        self._writer.run(write, partial(self._on_written, attempt))
+        runner.worker.run(attempt.begin, ignore)
+        self._writer.run(partial(attempt.write, self.files), partial(self._on_written, attempt))
+
+    @asynccontextmanager
+    async def paused(
+        self, close: Callable[[], object], is_stalled: Callable[[], bool]
+    ) -> AsyncIterator[None]:
+        """Give a backup its turn, and call `close` on the application thread afterwards.
+
+        It waits for the snapshot in progress, unless `is_stalled` says that it may never end.
+        """
+        runner = self._runner
+        async with self._turn:
+            self._close_backup = close
+            try:
+                while self._attempt and runner.is_running and not is_stalled():  # noqa: ASYNC110
+                    await asyncio.sleep(_POLL_SECONDS)
+                yield
+            finally:
+                self._close_backup = None
+                runner.worker.run(close, ignore)
+                if self._resume():
+                    await asyncio.sleep(0)  # The snapshot starts before the next backup.
+
+    def _resume(self) -> bool:
+        """Replace the postponed task, whose index has passed. Return whether there was one."""
+        task, self._postponed = self._postponed, None
+        if task is not None:
+            self._on_finished((task, SnapshotCancelled()))
+            self._runner.wake()
+        return task is not None
 
     def _on_written(self, attempt: _Attempt, result: object) -> None:
         self._attempt = None
@@ -216,6 +274,7 @@ class Snapshotter:
             return
         self._retry()
         self._last = outcome = self._loop.create_future()
+        self._resume()
         runner.request(
             outcome, lambda _, now, context: machine.take_snapshot(now, context=context), b""
         )
@@ -244,18 +303,18 @@ class Snapshotter:
             self._failed[0].cancel()
         attempt, worker = self._attempt, self._runner.worker
         stop_writer = partial(self._writer.stop, then)
-        if attempt is None:
-            worker.stop(stop_writer)
-            return
-        attempt.cancel()
-        if self._last is not None and attempt.is_serializing:
-            # The call may never return, and does not use the storage.
-            worker.stop(attempt.close)
+        closes = [] if self._close_backup is None else [self._close_backup]
+        if attempt is not None:
+            attempt.cancel()
+            closes.append(attempt.close)
+        if attempt is not None and self._last is not None and attempt.is_serializing:
+            # The last snapshot is overdue. Its call may never return, but does not use the storage.
+            worker.stop(partial(_call_all, *closes))
             stop_writer()
         else:
-            worker.stop(partial(_close, attempt, stop_writer))
+            worker.stop(partial(_call_all, *closes, stop_writer))
 
 
-def _close(attempt: _Attempt, then: Callable[[], object]) -> None:
-    attempt.close()
-    then()
+def _call_all(*functions: Callable[[], object]) -> None:
+    for function in functions:
+        function()

@@ -13,8 +13,7 @@ from shoal.drivers.raft_driver.runner import REMOVED, Runner
 from shoal.drivers.raft_driver.workers import Worker
 from shoal.metrics.families import Family, counter, gauge
 
-#: Election timeouts after which a silent peer or a running job is a problem.
-_PROBLEM_AFTER: Final = 5
+_PROBLEM_AFTER: Final = 5  # election timeouts
 
 
 @frozen(kw_only=True)
@@ -112,10 +111,10 @@ def unreported_problems(runner: Runner) -> Iterator[str]:
     yield from own_problems(runner)
     yield from _cluster_problems(runner)
     yield from runner.load.problems()
-    yield from runner.history.problems()
+    yield from runner.store.problems()
     machine, name = runner.machine, runner.applier.name
     raft, control = machine.raft, machine.control
-    limit = _PROBLEM_AFTER * raft.config.election_timeout
+    limit = problem_after(runner)
     yield from runner.snapshots.problems(limit)
     for peer in raft.status().peers:
         if peer.id in control.diverged.get(name, ()):
@@ -137,12 +136,21 @@ def _cluster_problems(runner: Runner) -> Iterator[str]:
             f"the servers differ at index {index}, and no state has a majority: make the"
             " application deterministic, and restore one server's backup"
         )
-    if control.is_held:
-        members = runner.machine.raft.configuration
-        replicas = set(members.members).difference(members.witnesses)
-        common = min((control.range_of(each, name)[1] for each in replicas), default=0)
-        if common > control.version(name):
-            yield f"version {common} is held back: call `hold_versions(False)` on the leader"
+    if held := _held_version(runner):
+        yield held
+
+
+def _held_version(runner: Runner) -> str:
+    """Return the problem of a version that all replicas support but that is held back, or ""."""
+    control, name = runner.machine.control, runner.applier.name
+    if not control.is_held:
+        return ""
+    members = runner.machine.raft.configuration
+    replicas = set(members.members).difference(members.witnesses)
+    common = min((control.range_of(each, name)[1] for each in replicas), default=0)
+    if common <= control.version(name):
+        return ""
+    return f"version {common} is held back: call `hold_versions(False)` on the leader"
 
 
 def own_problems(runner: Runner) -> Iterator[str]:
@@ -155,15 +163,20 @@ def own_problems(runner: Runner) -> Iterator[str]:
         yield f"this server has lost entries, and does not vote{remedy}"
     for worker, what in (runner.disk, "storage"), (runner.worker, "application"):
         if is_stalled(runner, worker):
-            limit = _PROBLEM_AFTER * raft.config.election_timeout
+            limit = problem_after(runner)
             yield f"a call of the {what} has not returned for over {limit:g} s"
     if runner.load.lag_problem:
         yield runner.load.lag_problem
 
 
+def problem_after(runner: Runner) -> float:
+    """Return the seconds after which a silent peer or a running job is a problem."""
+    return _PROBLEM_AFTER * runner.machine.raft.config.election_timeout
+
+
 def is_stalled(runner: Runner, worker: Worker) -> bool:
     """Return whether a worker's job has run for too long without progress."""
-    limit = _PROBLEM_AFTER * runner.machine.raft.config.election_timeout
+    limit = problem_after(runner)
     if worker is runner.worker and time.monotonic() - runner.load.progress_at <= limit:
         return False
     return (since := worker.busy_since) is not None and time.monotonic() - since > limit
@@ -174,9 +187,11 @@ def families(runner: Runner, status: ServerStatus) -> Iterator[Family]:
     stats = runner.machine.raft.stats
     control, application = runner.machine.control, runner.applier.name
     has_diverged = status.id in control.diverged.get(application, ())
+    # A hold is deliberate, so it has its own metric, whose alert allows much longer.
+    problems = len(status.problems) - (_held_version(runner) in status.problems)
     for name, text, value in (
         ("ready", "Whether this server is ready.", status.is_ready),
-        ("problems", "Conditions that an operator should correct.", len(status.problems)),
+        ("problems", "Conditions that an operator should correct.", problems),
         ("leads", "Whether this server is the leader.", status.role == "leader"),
         ("has_leader", "Whether a leader is known.", status.leader is not None),
         ("term", "The current term.", status.term),
@@ -205,6 +220,7 @@ def families(runner: Runner, status: ServerStatus) -> Iterator[Family]:
     ):
         yield gauge(f"shoal_raft_{name}_delay_seconds", text, seconds)
     yield gauge("shoal_raft_lag", "Entries that a member lacks, on the leader.", status.lag, "peer")
+    yield from runner.store.families()
     yield counter("shoal_raft_proposals_total", "Entries proposed as the leader.", stats.proposed)
     yield counter("shoal_raft_elections_total", "Elections started.", stats.elections)
     yield counter("shoal_raft_rejected_total", "Messages rejected.", stats.rejected, "reason")

@@ -10,11 +10,12 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, cast
 
 from shoal.drivers.raft_driver.health import has_leader, state_error
 from shoal.drivers.raft_driver.runner import Runner
 from shoal.drivers.raft_driver.status import own_problems
+from shoal.drivers.raft_driver.workers import ignore
 
 if TYPE_CHECKING:
     from kvstore import WatchBatch, Watches, WatchSpec
@@ -91,10 +92,10 @@ class WatchHub:
             self._open.remove(watch)
             watch.is_over = True
             watch.wake()
-            runner.worker.run(partial(self._cancel, watch), _ignore)
+            runner.worker.run(partial(self._cancel, watch), ignore)
 
     def ask(self, watch: Watch) -> None:
-        self.runner.worker.run(partial(self._ask, watch), _ignore)
+        self.runner.worker.run(partial(self._ask, watch), ignore)
 
     def is_current(self) -> bool:
         """Return whether new changes reach this server, as a progress notification implies."""
@@ -117,7 +118,7 @@ class WatchHub:
         if self._timer is not None:
             self._timer.cancel()
         if due is not None and not self.runner.is_stopped:
-            self._timer = self._loop.call_at(due, self.runner.worker.run, self._expire, _ignore)
+            self._timer = self._loop.call_at(due, self.runner.worker.run, self._expire, ignore)
 
     # --- on the application thread
 
@@ -162,7 +163,3 @@ class WatchHub:
         if (due := self._watches.next_timeout()) != self._due:
             self._due = due
             self.runner.mailbox.post(self._arm, due)
-
-
-def _ignore(_: Any) -> None:
-    pass

@@ -671,3 +671,20 @@ async def test_send_may_raise_but_not_return_a_coroutine(cluster, caplog):
             await asyncio.sleep(10)
 
     assert sum("could not send" in line for line in caplog.messages) == 1
+
+
+@virtual
+async def test_a_withdrawn_command_ends_without_a_cancellation(cluster):
+    async with alone(application := Total()) as server:
+        assert server.constructed_with()[0] is application
+        await server.submit(b"0")
+        first, unsent = server.start_command(b"1"), server.start_command(b"10")
+        server.withdraw_command(unsent)
+        assert await failure(unsent) == (FailureCode.CANCELLED, False)
+        assert await first == b"1"
+
+        application.delay = 1
+        sent = server.start_command(b"100")
+        await asyncio.sleep(0.5)
+        server.withdraw_command(sent)
+        assert await sent == b"101"

@@ -48,6 +48,7 @@ async def test_a_hold_is_a_problem_once_every_server_is_upgraded(cluster, caplog
             assert servers[name].status().versions_held
             assert "shoal_raft_versions_held 1\n" in servers[name].metrics()
         [problem] = servers["a"].status().problems
+        assert "shoal_raft_problems 0\n" in servers["a"].metrics()  # It has its own alert.
         await servers[servers["a"].leader].hold_versions(False)
         await asyncio.sleep(3)
         status = servers["a"].status()
@@ -80,7 +81,7 @@ def test_a_damaged_snapshot_is_logged(caplog):
 
 @virtual
 async def test_a_large_history_is_a_problem_until_it_has_a_limit(cluster, monkeypatch):
-    monkeypatch.setattr("shoal.drivers.raft_driver.history._SIZE_MAX", 10_000)
+    monkeypatch.setattr("shoal.drivers.raft_driver.store._HISTORY_MAX", 10_000)
     steps = [
         (kv.Put("a", b"small"), 0),
         (kv.Put("a", bytes(20_000)), 1),
@@ -93,3 +94,38 @@ async def test_a_large_history_is_a_problem_until_it_has_a_limit(cluster, monkey
                 await asyncio.sleep(3)
 
                 assert str(server.status().problems).count("`history_bytes`") == problems
+
+
+@pytest.mark.parametrize(("unit", "limit", "used"), [("bytes", 1000, 960), ("keys", 10, 10)])
+@virtual
+async def test_a_full_store_is_a_problem_of_a_ready_server(cluster, unit, limit, used):
+    async def submit(*commands):
+        for command in commands:
+            assert kv.decode_result(await server.submit(kv.encode_command(command)))
+        await asyncio.sleep(3)
+
+    for application in kv.Replica(), Extended(kv.Replica(), Digested()):
+        async with alone(application) as server:
+            await submit(*(kv.Put(str(key), bytes(95)) for key in range(9)))
+            assert "quota" not in server.metrics()
+            await submit(kv.SetQuota("", **{f"max_{unit}": limit}))
+            assert server.status().problems == ()
+
+            await submit(kv.Put("9", bytes(95)))
+            [problem] = server.status().problems
+            assert f"quota of {limit} {unit}" in problem
+            assert server.status().is_ready
+            assert [line for line in server.metrics().splitlines() if "_quota_" in line][2::3] == [
+                f'shoal_raft_quota_limit{{unit="{unit}"}} {limit}',
+                f'shoal_raft_quota_used{{unit="{unit}"}} {used}',
+            ]
+
+            await submit(kv.Delete("9"))
+            assert server.status().problems == ()
+
+
+def test_lease_reads_cause_a_warning():
+    with pytest.warns(RuntimeWarning, match="remove `lease_reads`") as caught:
+        alone(config=Config(lease_reads=True))
+
+    assert "raft_driver/driver" not in caught[0].filename
