@@ -9,6 +9,7 @@
 | workers.py, gil.py | the threads, and their share of the GIL |
 | calls.py, reads.py | functions and reads that run on those threads |
 | snapshots.py, backups.py | take snapshots and backups in steps, between other jobs |
+| extensions.py | holds back the requests for an extension that is not active |
 | load.py, store.py | notice overload, and a store that is nearly full |
 | watches.py | follows `kvstore.Watches` across threads |
 | health.py | whether the server still follows its cluster |

@@ -20,6 +20,7 @@ from raft.sessions import encode_reply
 from raft.statemachine import (
     AnyApplication,
     Applier,
+    Extended,
     FailureCode,
     Query,
     ReplicatedStateMachine,
@@ -41,6 +42,7 @@ from shoal.drivers.raft_driver.checks import (
     mark_used,
 )
 from shoal.drivers.raft_driver.errors import RequestError
+from shoal.drivers.raft_driver.extensions import await_activation, is_active
 from shoal.drivers.raft_driver.health import has_leader
 from shoal.drivers.raft_driver.log_messages import ServerLog
 from shoal.drivers.raft_driver.reads import Read, barrier
@@ -157,6 +159,7 @@ class RaftDriver(Generic[ApplicationT]):
         self._application, self._storage, self._send = application, storage, send
         self._expect, self._announce, self._backup = expect, announce, backup
         self._config, self._settings, self._user_on_event = config, settings, on_event
+        self._is_extended = isinstance(application, Extended)
         self._log = ServerLog(name)
         self._runner: Runner | None = None
         self._announcements: tuple[list[Any], list[Any]] = [], []
@@ -402,16 +405,19 @@ class RaftDriver(Generic[ApplicationT]):
             runner = self._open()
             raft = runner.machine.raft
             if runner.machine.problem or raft.id in raft.configuration.witnesses:
-                await runner.read(barrier())  # raises with the cause
+                await self._catch_up()  # raises with the cause
             await asyncio.sleep(raft.config.heartbeat_interval / 10)
 
     async def submit(self, command: bytes) -> bytes:
         """Execute a command on every server, at most once, and return the result of `apply`.
 
         Any server accepts the call, and retries for up to `Settings.request_timeout`. Concurrent
-        commands may be executed in any order.
+        commands may be executed in any order. A command or a query for the extension of an
+        `Extended` fails with `VERSION_INACTIVE`, and has no effect, until its version is active.
         """
         runner = self._open()
+        if self._is_extended and not is_active(runner, command):
+            await self._await_extension(runner, command)
         future = self._loop.create_future()
         try:
             return await runner.request(future, runner.machine.submit, command)  # type: ignore[no-any-return]
@@ -424,6 +430,8 @@ class RaftDriver(Generic[ApplicationT]):
         runner = self._open()
         if type(query) is not bytes:
             raise TypeError(f"query must be bytes, not {type(query).__name__}")
+        if self._is_extended and not is_active(runner, query):
+            await self._await_extension(runner, query)
         result = await self._read(partial(runner.applier.run, Query(0, query)), stale=False)
         if isinstance(result, Exception):
             code = FailureCode.QUERY_RAISED
@@ -431,6 +439,10 @@ class RaftDriver(Generic[ApplicationT]):
             self._log.recurring(code, "the application's query raised", self._loop.time(), result)
             raise RequestError(f"the application's query raised {result!r}", code) from result
         return result
+
+    async def _await_extension(self, runner: Runner, data: bytes) -> None:
+        await self._catch_up()  # This server may only be behind.
+        await await_activation(runner, data)
 
     async def read(self, function: Callable[[ApplicationT], _T], *, stale: bool = False) -> _T:
         """Return `function(application)`, called on the application's thread between two commands.
@@ -445,6 +457,10 @@ class RaftDriver(Generic[ApplicationT]):
         """
         check_read(function)
         return await self._read(partial(function, self._application), stale=stale)
+
+    async def _catch_up(self) -> None:
+        """Wait until the application has every acknowledged command, or raise as `read` does."""
+        await self._read(lambda: None, stale=False)
 
     async def _read(
         self, function: Callable[[], _T], *, stale: bool, is_backup: bool = False
@@ -537,7 +553,7 @@ class RaftDriver(Generic[ApplicationT]):
             ValueError: The name is unknown, or two members have it.
         """
         runner = self._open()
-        await runner.read(barrier())  # This server's configuration may be out of date.
+        await self._catch_up()  # This server's configuration may be out of date.
         configuration = runner.machine.raft.configuration
         members, former = configuration.members, (*configuration.removed, *runner.former_members)
         found = [each for each in members if name in (each, runner.name_of(each))]

@@ -25,6 +25,7 @@ from raft import (
 )
 from raft.discovery import DiscoveryProblem
 from raft.statemachine import DigestMismatch, Halted, VersionActivated
+from raft.statemachine.reasons import ROLL_BACK
 from shoal.drivers.raft_driver.runner import SendFailed
 from shoal.drivers.raft_driver.snapshots import SnapshotFailed
 
@@ -127,5 +128,5 @@ def _fault(event: object) -> tuple[int, str] | None:
             message = f"stopped applying the log at index {index}: {reason}"
         case DigestMismatch(name, index, server):
             where = "and no state has a majority" if server is None else f"on {server!r}"
-            message = f"the {name} has diverged at index {index} {where}"
+            message = f"the {name} has diverged at index {index} {where}: {ROLL_BACK}"
     return (level, message) if message else None

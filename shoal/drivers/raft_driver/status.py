@@ -9,6 +9,7 @@ from typing import Final
 from attrs import frozen
 
 from raft.statemachine import FailureCode
+from raft.statemachine.reasons import ROLL_BACK
 from shoal.drivers.raft_driver.runner import REMOVED, Runner
 from shoal.drivers.raft_driver.workers import Worker
 from shoal.metrics.families import Family, counter, gauge
@@ -118,7 +119,10 @@ def unreported_problems(runner: Runner) -> Iterator[str]:
     yield from runner.snapshots.problems(limit)
     for peer in raft.status().peers:
         if peer.id in control.diverged.get(name, ()):
-            yield f"{peer.id!r} has diverged: if the majority is right, empty its storage"
+            yield (
+                f"{peer.id!r} has diverged: {ROLL_BACK}; if it still differs and the majority is"
+                " right, empty its storage"
+            )
         elif peer.id in control.ranges and not machine.may_promote(peer.id):
             yield f"{peer.id!r} does not support version {control.version(name)}: upgrade it"
         elif peer.regressed:
@@ -133,8 +137,8 @@ def _cluster_problems(runner: Runner) -> Iterator[str]:
     control, name = runner.machine.control, runner.applier.name
     if index := control.disputed.get(name):
         yield (
-            f"the servers differ at index {index}, and no state has a majority: make the"
-            " application deterministic, and restore one server's backup"
+            f"the servers differ at index {index}, and no state has a majority: {ROLL_BACK};"
+            " otherwise, make the application deterministic, and restore one server's backup"
         )
     if held := _held_version(runner):
         yield held
