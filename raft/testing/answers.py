@@ -6,7 +6,7 @@ from contextlib import suppress
 from copy import deepcopy
 from itertools import zip_longest
 from math import inf
-from typing import Any
+from typing import Any, NamedTuple
 from warnings import warn
 
 #: Maximum length of a value in a message.
@@ -28,6 +28,16 @@ def ask_for_digest() -> None:
     )
 
 
+class Release(NamedTuple):
+    """The code that a process runs, and the highest version that it supports."""
+
+    is_new: bool = False
+    version: int = 1
+
+
+_OLD = Release()
+
+
 class Answers:
     """The first report for each log index, with which all later reports are compared.
 
@@ -35,15 +45,18 @@ class Answers:
 
     Attributes:
         restores: By server, the last restore of its running process, as a phrase.
+        releases: By server, the release of its running process.
         queries: The distinct queries so far, the latest last.
         first_command: The index of the first command that any replica has executed.
     """
 
     def __init__(self) -> None:
         self.restores: dict[str, str] = {}
+        self.releases: dict[str, Release] = {}
         self.queries: dict[bytes, None] = {}
         self.first_command = inf
-        self._first: dict[tuple[int, object], tuple[str, Any, str | None]] = {}
+        self._first: dict[tuple[int, object], tuple[str, Any, str | None, Release]] = {}
+        self._old: Release | None = None
 
     def differ(self, name: str, index: int, answer: Any) -> str:
         """Compare a command's result. Instances of a class without `__eq__` are not compared."""
@@ -69,11 +82,13 @@ class Answers:
         self._first = {key: first for key, first in self._first.items() if key[0] <= index}
 
     def _compare(self, name: str, key: tuple[int, object], value: Any) -> str:
-        first = self._first.get(key)
+        first, release = self._first.get(key), self.releases.get(name, _OLD)
+        if not release.is_new:
+            self._old = release
         if first is None:
-            self._first[key] = (name, _kept(value), self.restores.get(name))
+            self._first[key] = (name, _kept(value), self.restores.get(name), release)
             return ""
-        other, expected, restore = first
+        other, expected, restore, other_release = first
         if value is expected or value == expected or _is_incomparable(value, expected):
             return ""
         if repr(value) == repr(expected) and "nan" in repr(value):
@@ -87,10 +102,31 @@ class Answers:
             else "No restore preceded this: the application is not deterministic, or its state "
             "changes outside `apply`"
         )
+        new = max(release, other_release)
+        if new.is_new and self._old is not None:
+            what = key[1] if isinstance(key[1], str) else "result"
+            advice = _advice(what, self._old, new)
+            cause = (
+                f"{cause}. If the releases differ instead: {advice}"
+                if release.is_new == other_release.is_new
+                else f"The old and the new release differ: {advice}"
+                + (f". Before that, {before}" if before else "")
+            )
         where = "earlier" if other == name else f"on {other}"
         pairs = enumerate(zip_longest(repr(value), repr(expected)))
         at = next((position for position, (ours, theirs) in pairs if ours != theirs), 0)
         return f"{_shown(value, at)} on {name} but {_shown(expected, at)} {where}. {cause}"
+
+
+def _advice(what: str, old: Release, new: Release) -> str:
+    version = old.version + 1
+    keep = f"keep the old {what} while `version < {version}`"
+    if new.version >= version:
+        return f"the new one must {keep}"
+    return (
+        f"a changed {what} needs a new version, and the old release already supports version"
+        f" {old.version}. Extend `supported_versions` to {version}, and {keep}"
+    )
 
 
 def _shown(value: object, position: int = 0) -> str:

@@ -670,7 +670,7 @@ class Cluster(Network):
 
     def _observe(self, host: Host) -> None:
         """Compare the server's own application, unless the test has chosen another to compare."""
-        name, machine = host.name, host.machine
+        name, machine, upgraded = host.name, host.machine, host.name in self.upgraded
 
         def answers() -> Answers | None:
             return self._answers if self.invariants and name not in self._witnesses else None
@@ -679,11 +679,11 @@ class Cluster(Network):
             if self._make_application is not Journal:
                 raise TypeError("the first argument is already an application: omit `application`")
             machine.withhold_versions(self.withheld_versions, machine.now)
-            self._observers[name] = Prober(host, answers)
+            self._observers[name] = Prober(host, answers, upgraded=upgraded)
         elif isinstance(host.application, Journal | Applier) and (
             applier := find_part(machine, Applier)
         ):
-            self._observers[name] = Observer(name, applier, answers)
+            self._observers[name] = Observer(name, applier, answers, upgraded=upgraded)
         else:
             return
         self._observers[name].compare()

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 from warnings import warn
 
 from raft.statemachine.applier import Applier
+from raft.statemachine.control import UNDECLARED, Control
 from raft.statemachine.outputs import Apply, Query, Restore, Task
-from raft.testing.answers import Answers, ask_for_digest, digest_of
+from raft.testing.answers import Answers, Release, ask_for_digest, digest_of
 from raft.testing.invariants import InvariantBroken
 
 T = TypeVar("T")
@@ -39,10 +41,20 @@ class Observer:
         name: The server's name.
         applier: The server's applier.
         answers: Returns the record that the replicas share; None if this one is not compared.
+        upgraded: Whether the process runs the new release.
     """
 
-    def __init__(self, name: str, applier: Applier, answers: Callable[[], Answers | None]) -> None:
+    def __init__(
+        self,
+        name: str,
+        applier: Applier,
+        answers: Callable[[], Answers | None],
+        *,
+        upgraded: bool = False,
+    ) -> None:
         self.name, self.applier, self._answers = name, applier, answers
+        versions = getattr(applier.application, "supported_versions", None) or UNDECLARED
+        self._release = Release(upgraded, versions[1])
         self._restore = f"restored a checkpoint at index {applier.index}" if applier.index else ""
         self._failure: InvariantBroken | None = None
         # The driver may hold references to the applier, so it cannot be replaced by a wrapper.
@@ -57,6 +69,7 @@ class Observer:
         if answers is None or applier.halted is not None or applier.index < answers.first_command:
             return None
         answers.restores[self.name] = self._restore
+        answers.releases[self.name] = self._release
         return answers
 
     def fail(self, difference: str) -> None:
@@ -65,6 +78,10 @@ class Observer:
             self._failure = InvariantBroken("state-machine-safety", difference)
         if self._failure is not None:
             raise self._failure
+
+    def running(self, task: Task) -> AbstractContextManager[None]:  # noqa: ARG002
+        """Return the context in which the applier runs a task."""
+        return nullcontext()
 
     def executing(self, index: int) -> None:
         if answers := self._answers():
@@ -91,24 +108,34 @@ class Observer:
     def compare(self, when: str = "") -> None:
         if answers := self.answers():
             index = self.applier.index
-            values = {"digest": self._digest()} if self.has_digest else {}
+            values = {"digest": self.digest(self.applier.control)} if self.has_digest else {}
             values["next deadline"] = self.applier._next_deadline()  # noqa: SLF001
             for what, value in values.items():
                 found = answers.state_differs(self.name, index, value, what)
                 self.fail(found and when + found)
 
-    def _digest(self) -> object:
+    def digest(self, control: Control) -> object:
         if self.applier.digested:
-            return self.applier._call("state_digest", self.applier.control)  # noqa: SLF001
+            return self.applier._call("state_digest", control)  # noqa: SLF001
         return digest_of(self.applier.application)
 
     @property
     def has_digest(self) -> bool:
         return bool(self.applier.digested) or self.applier.digest is not None
 
-    def snapshot(self) -> bytes:
-        """Return the application's own part of a snapshot."""
-        return b"".join(self.applier._application_chunks(self.applier.control))  # noqa: SLF001
+    def snapshot(self, control: Control | None = None) -> bytes:
+        """Return the application's own part of a snapshot, by default at the version in force."""
+        applier = self.applier
+        return b"".join(applier._application_chunks(control or applier.control))  # noqa: SLF001
+
+    def replace_state(self, snapshot: bytes) -> None:
+        """Restore a `snapshot` of the applied index, and save a checkpoint as after any restore."""
+        applier = self.applier
+        applier._restore_application(iter([snapshot]), applier.control)  # noqa: SLF001
+        self._restore = f"restored a snapshot at index {applier.index}"
+        if applier._checkpoints is not None:  # noqa: SLF001
+            applier._checkpoints._room = 0  # noqa: SLF001
+        applier._advance(applier.index)  # noqa: SLF001
 
     def chunks(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
         """Return what the application restores."""
@@ -144,7 +171,8 @@ def _observed(base: Any, observer: Observer) -> Any:
 
         def run(self, task: Task) -> Any:
             before = self.index
-            result = super().run(task)
+            with observer.running(task):
+                result = super().run(task)
             observer.ran(task, result, before)
             return result
 

@@ -3,19 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from gc import collect
 from inspect import signature
 from random import Random
 from typing import Any
 
+from raft.statemachine.clock import STAMP
 from raft.statemachine.inline import InlineStateMachine
 from raft.statemachine.outputs import Apply, Output, Query, Task
+from raft.statemachine.state import is_command
 from raft.testing.answers import Answers
 from raft.testing.host import Birth, Host
 from raft.testing.observer import Observer
+from raft.testing.views import View
 
 #: The number of recent queries that are repeated on every replica.
 _QUERIES_MAX = 8
+#: A process's nth task with commands runs during a snapshot with a probability of this / n.
+_VIEWS = 1.0
 
 
 class PowerCut(BaseException):
@@ -54,6 +60,10 @@ def _accepts(make: Callable[..., Any], *arguments: object) -> bool:
     except ValueError:  # a subclass of a built-in type may have no signature
         pass
     return True
+
+
+def _may_change_state(entry: bytes) -> bool:
+    return entry[:1] == STAMP or is_command(entry)
 
 
 class Service(InlineStateMachine):
@@ -104,13 +114,34 @@ class Service(InlineStateMachine):
 
 
 class Prober(Observer):
-    """An observer that also repeats queries, splits chunks and interrupts transactions."""
+    """An observer that repeats queries, splits chunks, and interrupts snapshots and commits."""
 
-    def __init__(self, host: Host, answers: Callable[[], Answers | None]) -> None:
-        super().__init__(host.name, host.machine.applier, answers)
+    def __init__(
+        self, host: Host, answers: Callable[[], Answers | None], *, upgraded: bool
+    ) -> None:
+        super().__init__(host.name, host.machine.applier, answers, upgraded=upgraded)
         self._host = host
         self._rng = Random(host.life)
         self._has_changes = False
+        self._tasks = 0
+
+    @contextmanager
+    def running(self, task: Task) -> Iterator[None]:
+        if not self._interrupts_snapshot(task):
+            yield
+            return
+        with closing(View(self)) as view:
+            yield
+            self.fail(view.problem())
+
+    def _interrupts_snapshot(self, task: Task) -> bool:
+        applier = self.applier
+        if not (applier._is_concurrent and isinstance(task, Apply) and self._answers()):  # noqa: SLF001
+            return False
+        if not (applier.index and applier._has_state_at(applier.index)):  # noqa: SLF001
+            return False
+        self._tasks += (has_commands := any(map(_may_change_state, task.entries.payloads)))
+        return has_commands and self._rng.random() * self._tasks < _VIEWS
 
     def executing(self, index: int) -> None:
         super().executing(index)

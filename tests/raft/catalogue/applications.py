@@ -1,5 +1,7 @@
 """Applications. Their tests have no model, so only a comparison of replicas finds the bugs."""
 
+import copy
+import io
 import json
 import pickle
 import sqlite3
@@ -162,6 +164,41 @@ class TrustsChunkBoundaries(Queue):
 class SnapshotLosesOrder(Queue):
     def snapshot_chunks(self):
         return sorted(super().snapshot_chunks())
+
+
+@correct(in_memory)
+class Carts:
+    """Pickles a copy of its carts in chunks, between which commands may run."""
+
+    concurrent_snapshots = True
+
+    def __init__(self):
+        self.carts = {user: [] for user in (1, 2, 3)}
+
+    def apply(self, index, command):
+        self.carts[int(command)].append(index)
+
+    def query(self, query):
+        return len(self.carts[int(query)])
+
+    def view(self):
+        return copy.deepcopy(self.carts)
+
+    def snapshot_chunks(self):
+        yield from map(pickle.dumps, self.view().items())
+
+    def restore_chunks(self, chunks):
+        file = io.BytesIO(b"".join(chunks))
+        self.carts = dict(pickle.load(file) for _ in range(3))
+
+    def state_digest(self):
+        return repr(sorted(self.carts.items())).encode()
+
+
+@bug()
+class ViewSharesLists(Carts):
+    def view(self):
+        return dict(self.carts)
 
 
 @correct(in_memory)
