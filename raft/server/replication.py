@@ -270,8 +270,7 @@ class Replication:
         The heartbeat's commit index is at most the follower's match index.
         """
         core = self._core
-        if peer.window.position:
-            peer.window.heartbeat_sent(round_due, core.now)
+        peer.window.heartbeat_sent(round_due, core.now)
         commit = core.commit
         if commit > peer.match:  # noqa: PLR1730  # hot path
             commit = peer.match
@@ -621,8 +620,7 @@ class Replication:
         """
         if round_heard > peer.round:  # noqa: PLR1730  # hot path
             peer.round = round_heard
-        if peer.window.position:
-            peer.window.heartbeat_answered(round_heard, self._core.now)
+        peer.window.heartbeat_answered(round_heard, self._core.now)
         if 0 < round_heard <= peer.round_before_data:
             return
         if peer.state is SNAPSHOT:
