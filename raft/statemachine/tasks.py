@@ -50,7 +50,7 @@ class Tasks:
         task: Apply | Restore,
     ) -> None:
         self._emit = emit  # This also frees the stored log.
-        emit(evolve(task, stored=stored, tail=tail))
+        emit(evolve(task, stored=stored, tail=tail, server=self._raft.id))
 
     def apply(self, entries: Entries) -> None:
         self.dispatched += len(entries.payloads)
