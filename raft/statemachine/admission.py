@@ -16,7 +16,6 @@ from itertools import accumulate, groupby
 from math import inf
 from operator import attrgetter
 from typing import Any, Final, Protocol
-from zlib import crc32
 
 from raft.sessions.requests import OUTSTANDING_MAX
 from raft.statemachine.outputs import FailureCode
@@ -29,7 +28,12 @@ CANCELLED: Final = Failure(FailureCode.CANCELLED, "the request was cancelled")
 _COUNT_MIN: Final = 2
 _SIZE_MIN: Final = 16 << 10
 _SIZE_FIRST: Final = 256 << 10
-_REFUSALS_MAX: Final = 1 << 14
+#: Bytes. A larger command is never urgent, because it would bypass the limit on bytes.
+URGENT_SIZE_MAX: Final = 1024
+#: Urgent commands that may bypass the window at once. Sessions often renew at the same time.
+_URGENT_BURST: Final = 128
+#: Urgent commands that may bypass the window for each ordinary command that it admits.
+_URGENT_RATIO: Final = 8
 #: Fewer entries, as in a new cluster, show only the application's fixed cost.
 _SAMPLE_MIN: Final = 16
 #: A limit grows to at most this multiple of the load that was measured.
@@ -51,7 +55,8 @@ class Request:
 
     Attributes:
         entry: The entry's payload while the command is in flight; otherwise empty.
-        first_at: When the command was first requested, if this is a retry.
+        is_urgent: Whether the command bypasses the queue and the window.
+        credit: How many urgent commands its admission pays for.
         load: The bytes in flight just after the command was sent.
         before: The number of commands that had completed by then.
         size_before: The bytes that had been applied by then, from all servers.
@@ -63,11 +68,11 @@ class Request:
 
     entry = b""
     sent_at = 0.0
-    first_at = inf
+    credit = _URGENT_RATIO
     load = before = size_before = serial = 0
     session: Any = None
     position = (0, 0)
-    maybe_skipped = False
+    maybe_skipped = is_urgent = False
 
     def __init__(
         self,
@@ -110,6 +115,8 @@ class Admission:
     Attributes:
         count: The number of commands in flight.
         size: Their size in bytes.
+        urgent_prefixes: The application's attribute.
+        urgent: The urgent commands that wait for a session, or for room in it.
         committed: The last index that was passed to `on_committed`.
         due: When `resume` must be called; infinite unless admission is paused.
         timed_write: The `seq` after which `on_persisted` must be called; infinite if there is none.
@@ -134,43 +141,50 @@ class Admission:
         self._write_start = self._write_time = 0.0
         self._bandwidth = 0.0  # the highest rate of commits, in bytes a second
         self.due, self._resumed_at = inf, -inf
-        # By a command's checksum: the times for `WaitQueue.add_retry`.
-        self.refusals: OrderedDict[int, tuple[float, float]] = OrderedDict()
+        self.urgent_prefixes: tuple[bytes, ...] = ()
+        self.urgent: OrderedDict[Request, None] = OrderedDict()
+        self._urgent_count = 0  # in flight
+        self._credit = _URGENT_BURST
 
     def is_open(self) -> bool:
         """Return whether a new command may bypass the queue."""
         has_room = self.count < self.count_max and self.size < self.size_max
         return has_room and not self.queue.length and self.due == inf
 
-    def enqueue(self, request: Request, now: float) -> None:
-        queue, refusals = self.queue, self.refusals
-        if refusals and not (queue.length or queue.is_overloaded):
-            refusals.clear()
-        if refusals:
-            request.first_at, last_at = refusals.pop(crc32(request.payload), (now, now))
-            queue.add_retry(request, request.first_at, last_at)
+    def try_bypass(self, request: Request, command: bytes) -> bool:
+        """Return whether a command that would have to wait is urgent, and mark its request."""
+        if len(command) > URGENT_SIZE_MAX or not command.startswith(self.urgent_prefixes):
+            return False
+        # A denied command is charged too and earns nothing, so a flood stays without credit.
+        credit, request.credit = min(self._credit, _URGENT_BURST), 0
+        self._credit = max(credit - 1, -_URGENT_BURST)
+        request.is_urgent = credit > 0
+        return request.is_urgent
+
+    def add(self, request: Request) -> None:
+        """Queue a command without admitting or refusing any."""
+        if request.is_urgent:
+            self.urgent[request] = None
         else:
-            queue.add(request)
+            self.queue.add(request)
+
+    def enqueue(self, request: Request, now: float) -> None:
+        queue = self.queue
+        queue.add(request)
         if queue.is_overloaded:
             for refused in queue.shed(now):
                 refused.sender.refuse(refused, BUSY)
-                self._remember(refused, now)
             self._send(1, now)
 
     def on_cancelled(self, request: Request, now: float) -> None:
         self.queue.on_loss(request, now)
-        if not request.entry:
-            self._remember(request, request.since)
-        elif self.queue.patience != inf:  # During a stall, no result would close the window.
+        # During a stall, no result would close the window.
+        if request.entry and self.queue.patience != inf:
             self.count_max = min(self.count_max, self.count)
 
-    def _remember(self, request: Request, last_at: float) -> None:
-        """`last_at` begins the wait that the caller chose: its pause, or its timeout and pause."""
-        key = crc32(request.payload)
-        earlier, _ = self.refusals.get(key, (inf, inf))  # Renewals overlap, and have equal bytes.
-        self.refusals[key] = min(earlier, request.first_at, request.since), last_at
-        if len(self.refusals) > _REFUSALS_MAX:
-            self.refusals.popitem(last=False)
+    def send_urgent(self, now: float) -> None:
+        while self.urgent and (request := next(iter(self.urgent))).sender.try_send(request, now):
+            del self.urgent[request]
 
     def send(self, now: float) -> None:
         """Admit queued commands while the window has room."""
@@ -204,8 +218,12 @@ class Admission:
     def on_sent(self, request: Request, entry: bytes, now: float) -> None:
         request.entry, request.sent_at, request.before = entry, now, self._completed
         request.size_before = self._applied_size
-        self.count += 1
-        self.size = request.load = self.size + len(entry)
+        if request.is_urgent:
+            self._urgent_count += 1
+        else:
+            self._credit += request.credit
+            self.count += 1
+            self.size = request.load = self.size + len(entry)
 
     def next_run(self, sender: Sender, limit: int, overhead: int) -> list[Request]:
         """Return the next requests of `sender` that fit, with `overhead` bytes for each."""
@@ -225,17 +243,29 @@ class Admission:
             request.size_before = self._applied_size
             request.load = size = size + len(entry)
         self.count, self.size = self.count + len(run), size
+        self._credit += sum(map(attrgetter("credit"), run))
 
-    def release_completed(self, entries: list[bytes]) -> None:
+    def release_completed(self, requests: list[Request], entries: list[bytes]) -> Request | None:
+        """Like `release` for each request, and return the last one that was in the window."""
+        if self._urgent_count:
+            for request in requests:
+                self.release(request)
+            return next((each for each in reversed(requests) if not each.is_urgent), None)
         self.count -= len(entries)
         self.size -= sum(map(len, entries))
+        return requests[-1]
 
     def release(self, request: Request) -> None:
-        """Take a command out of the window or the queue."""
-        if request.entry:
+        """Forget a command that is in flight or queued."""
+        entry, request.entry = request.entry, b""
+        if request.is_urgent:
+            if entry:
+                self._urgent_count -= 1
+            else:
+                del self.urgent[request]
+        elif entry:
             self.count -= 1
-            self.size -= len(request.entry)
-            request.entry = b""
+            self.size -= len(entry)
         else:
             self.queue.remove(request)
 

@@ -77,23 +77,23 @@ class Commands:
         """Send the command `payload` under the request number `number`, or queue it."""
         command = self.pending[number] = Request(self, number, payload, context, now, timeout)
         admission = self._admission
-        if self.is_corked and not admission.queue.is_overloaded:
-            if admission.refusals:  # The command may be a retry.
-                admission.enqueue(command, now)
-            else:
-                admission.queue.add(command)
-        elif (  # `is_open`, without the call
-            admission.queue.length
-            or admission.count >= admission.count_max
-            or admission.size >= admission.size_max
-            or admission.due != inf
-            or not self.try_send(command, now)
+        if (
+            payload.startswith(admission.urgent_prefixes)
+            and (self._outbox.is_congested or not admission.is_open())
+            and admission.try_bypass(command, payload)
         ):
+            admission.add(command)
+            admission.send_urgent(now)
+        elif self.is_corked and not admission.queue.is_overloaded:
+            admission.queue.add(command)
+        elif not (admission.is_open() and self.try_send(command, now)):
             admission.enqueue(command, now)
 
     def send(self, now: float) -> None:
         """Admit the queued requests that fit the window, as a run if possible."""
         admission, session = self._admission, self._session
+        if admission.urgent:
+            admission.send_urgent(now)
         if (
             admission.queue.length >= RUN_MIN
             and session is not None
@@ -126,11 +126,14 @@ class Commands:
         entry = request_entry(request, milliseconds(now))
         self._admission.on_sent(command, entry, now)
         self._sent[entry] = command
-        self._outbox.add_command(entry, now)
+        if command.is_urgent:
+            self._outbox.add(entry, now)
+        else:
+            self._outbox.add_command(entry, now)
         return True
 
     def on_applied(self, entries: Entries, results: Iterable[object]) -> Request | None:
-        """Handle the results of this server's entries, and return the last completed command."""
+        """Handle the results of this server's entries, and return the last one of the window."""
         sent, pending, emit, done = self._sent, self.pending, self._emit, []
         for (_, entry), result in zip(entries.commands(), results):  # noqa: B905  # fewer if halted
             command = sent.get(entry) or sent.get(unstamped(entry))
@@ -149,8 +152,7 @@ class Commands:
         for session, run in groupby(done, _SESSION):
             session.end_run(map(_SERIAL, run))
         self._outbox.discard_commands(payloads := list(map(_ENTRY, done)))
-        self._admission.release_completed(payloads)
-        return done[-1]
+        return self._admission.release_completed(done, payloads)
 
     def cancel(self, command: Request, now: float) -> None:
         """Drop a command, unless it is on its way to the log."""
@@ -203,7 +205,7 @@ class Commands:
             self._fail(command, Failure(FailureCode.SESSION_EXPIRED, reason))
         else:
             self._withdraw(command)
-            self._admission.queue.add(command)
+            self._admission.add(command)
 
     def _fail(self, command: Request, failure: Failure) -> None:
         was_sent = command.session is not None

@@ -160,7 +160,8 @@ class ReplicatedStateMachine(NoShallowCopy):
             given, the function is called instead of `Settings.is_snapshot_due`, with the same
             arguments.
         status: The result of `Applier.status()`. Required if the application has
-            `supported_versions`, `time_from_version`, `state_digest` or `backup_restored`.
+            `supported_versions`, `time_from_version`, `state_digest`, `backup_restored` or
+            `urgent_prefixes`.
 
     Raises:
         ValueError: Both `storage` and `stored` are given.
@@ -396,6 +397,8 @@ class ReplicatedStateMachine(NoShallowCopy):
             outbox.handle_timeout(now)
         if self._admission.due <= now:
             self._admission.resume(now)
+        if self._admission.urgent:
+            self._admission.send_urgent(now)
         if self._admission.queue.length:
             self._admission.send(now)
 
@@ -536,6 +539,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         if self._origin is not None:
             self._origin.update(status, now)
         self._commands.is_paused = monitor.is_early
+        self._admission.urgent_prefixes = status.urgent_prefixes
         if monitor.problem:
             self._commands.fail_all(monitor.problem)
             self._proposals.fail_all(monitor.problem)
@@ -703,7 +707,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         proposals, core, number = self._proposals, self._raft_core, self._number + 1
         entry = request_entry(request, milliseconds(now))
         pending = Request(proposals, number, request, context, now, self.settings.request_timeout)
-        if not self._queues_proposals or self._admission.is_open() or core.leader != core.id:
+        may_wait = self._queues_proposals and core.leader == core.id
+        if not may_wait or self._admission.is_open() or proposals.try_bypass(pending):
             proposals.propose(pending, entry, now)
         else:
             check_payload(entry, core.config.payload_size_max)
@@ -713,19 +718,25 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._number = number
         return number
 
-    def cancel(self, request: int, now: float) -> None:
+    def cancel(self, request: int, now: float) -> bool:
         """Report that nobody waits for a `submit`, `execute` or `query` request any more.
 
         A command that waits to be sent, or a query that has no task yet, fails with
         `FailureCode.CANCELLED`. Any other request ends as usual. From these calls, an overloaded
         server learns how long its callers wait.
+
+        Returns:
+            Whether the request was a command that had not been sent, and so has no effect.
         """
         check_type(request, int, "request")
         now = self._clock(now)
         for owner in self._commands, self._proposals:
             if (pending := owner.pending.get(request)) is not None:
+                is_unsent = not pending.entry
                 owner.cancel(pending, now)
+                return is_unsent
         self._queries.cancel(request, now)
+        return False
 
     def propose_internal(self, command: bytes, now: float) -> LogId:
         """Propose a command that the leader itself generates, such as a clock tick.
@@ -1058,7 +1069,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         if last is not None and self._queues_proposals:
             unapplied = self._raft_core.log.last_index - self._log_tasks.applied
             admission.on_completed(in_flight - admission.count, last, unapplied, now)
-        if admission.queue.length:
+        if admission.queue.length or admission.urgent:
             self._commands.send(now)
         if max(entries.payloads) >= MEMBERSHIP:  # The first byte is the entry's kind.
             self._membership.on_applied(entries, self._log_tasks.applied, now)

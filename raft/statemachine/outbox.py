@@ -44,8 +44,13 @@ class Outbox:
         if batches:
             self._server.forwarding.on_response = self._on_response
 
+    @property
+    def is_congested(self) -> bool:
+        """Whether commands wait for room on the link to the leader."""
+        return self._pipeline is not None and bool(self._pipeline.queued)
+
     def add(self, entry: bytes, now: float) -> None:
-        """Propose a control entry, which a follower repeats even if the leader has accepted it."""
+        """Propose a small entry, which a follower sends at once and repeats until `discard`."""
         self._repeated.add(entry)
         self.add_command(entry, now)
 
@@ -129,10 +134,12 @@ class Outbox:
             self.due = self._retry_due = inf
 
     def discard_commands(self, entries: list[bytes]) -> None:
-        """Like `discard`, for pending entries that did not come from `add`."""
+        """Like `discard` for each of these entries, which must be pending."""
         retry_at = self._retry_at
         for entry in entries:
             del retry_at[entry]
+        if self._repeated:
+            self._repeated.difference_update(entries)
         if self._pipeline is not None and (queued := self._pipeline.queued):
             for entry in entries:
                 queued.pop(entry, None)

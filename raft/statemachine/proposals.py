@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from math import inf
 from typing import Final
 
 from raft.entries import Entries, LogIds
 from raft.errors import Drop, ProposalDropped
 from raft.raft import Raft
+from raft.sessions.requests import Command, decode_request
 from raft.statemachine.admission import BUSY, CANCELLED, Admission, Request
 from raft.statemachine.origin import Origin
 from raft.statemachine.outputs import FailureCode, Output, RequestCompleted
@@ -49,8 +51,16 @@ class Proposals:
         request.position = position = log_id.term, log_id.index
         self._sent[position] = self.pending[request.number] = request
         self._admission.on_sent(request, entry, now)
-        if request.deadline < self.due:  # noqa: PLR1730  # hot path
-            self.due = request.deadline
+        self.due = min(self.due, request.deadline)
+
+    def try_bypass(self, request: Request) -> bool:
+        """Return whether a client's request is an urgent command, which need not wait."""
+        # The test for a substring spares most requests the decoding.
+        if any(prefix in request.payload for prefix in self._admission.urgent_prefixes):
+            with suppress(ValueError):
+                if isinstance(decoded := decode_request(request.payload), Command):
+                    return self._admission.try_bypass(request, decoded.payload)
+        return False
 
     def enqueue(self, request: Request, now: float) -> None:
         self.pending[request.number] = request
@@ -85,11 +95,12 @@ class Proposals:
             self._fail(request, BUSY if self._admission.on_timeout(request, now) else _TIMED_OUT)
 
     def on_applied(self, entries: Entries, results: Iterable[object]) -> Request | None:
-        """Complete the requests of these entries, and return the last one."""
+        """Complete the requests of these entries, and return the last one of the window."""
         only_term, last = entries.runs[0][1] if len(entries.runs) == 1 else 0, None
         for (index, _), result in zip(entries.commands(), results):  # noqa: B905  # fewer if halted
             if request := self._sent.pop((only_term or entries.term_at(index), index), None):
-                last = self.pending.pop(request.number)
+                del self.pending[request.number]
+                last = last if request.is_urgent else request
                 self._admission.release(request)
                 origin = None if type(result) is bytes else self._origin
                 outcome = result if origin is None else origin.to_client(result)

@@ -8,8 +8,7 @@ The queue is FIFO, so that a burst completes if it can. Two things change that:
   Shedding pauses now and then, because a fixed number of callers that retry looks like a flood
   until they are allowed to wait.
 
-No caller starves. A request that has outlasted the impatient callers gets its turn, and one that
-has been retried for a while goes first.
+No caller starves. A request that has outlasted the impatient callers gets its turn.
 
 Source: Maurer, "Fail at Scale" (controlled delay and adaptive LIFO).
 """
@@ -27,11 +26,12 @@ _LOSSES: Final = 8
 _SHED_MAX: Final = 8
 #: A queue that has grown in this many periods holds neither a burst nor a fixed number of callers.
 _GROWING_PERIODS: Final = 7
+#: Seconds. Callers that give up sooner do not shorten the queue further.
+_PATIENCE_MIN: Final = 0.25
 
 # Durations, as fractions of the request timeout.
 _TARGET: Final = 0.4
 _TARGET_SHEDDING: Final = 0.05
-_PATIENCE_MIN: Final = 0.025
 _WAIT_SHEDDING: Final = 0.025
 _WAIT_MIN: Final = 0.002  # Callers that retry at once must not spin.
 _SHED_ABOVE: Final = 1.1
@@ -39,7 +39,6 @@ _SHED_FOR: Final = 1.0
 _RESUME_ABOVE: Final = 0.6
 _PERIOD: Final = 0.1
 _CALM: Final = 0.2
-_RETRIED_FOR: Final = 0.075
 
 
 class Waiter(Protocol):
@@ -73,7 +72,7 @@ class _Growth:
             self._peak, self._has_grown = length, True
         if (elapsed := now - self._period_start) < _PERIOD * timeout:
             return False
-        is_busy = self._arrivals > rate * elapsed / 2 and length > rate * _PERIOD * timeout
+        is_busy = self._arrivals > rate * elapsed / 2 and length > rate * _RESUME_ABOVE * timeout
         self._periods = self._periods + 1 if self._has_grown else max(0.0, self._periods - 0.25)
         self._period_start, self._arrivals, self._has_grown = now, 0, False
         return is_busy and self._periods >= _GROWING_PERIODS and now - self._since > timeout
@@ -98,7 +97,6 @@ class WaitQueue(Generic[_W]):
         self.is_overloaded = False
         self._timely: OrderedDict[_W, None] = OrderedDict()
         self._late: OrderedDict[_W, None] = OrderedDict()
-        self._retried: OrderedDict[_W, float] = OrderedDict()  # with their retry intervals
         self._rate = self._delay = self._losses = self._patience_max = 0.0
         self.patience = inf
         self.progress_at = self._impatient_until = self._shed_at = self._added_at = -inf
@@ -109,7 +107,7 @@ class WaitQueue(Generic[_W]):
         self._empty_at = -inf
 
     def __contains__(self, request: _W) -> bool:
-        return request in self._timely or request in self._late or request in self._retried
+        return request in self._timely or request in self._late
 
     def add(self, request: _W) -> None:
         now = request.since
@@ -127,37 +125,17 @@ class WaitQueue(Generic[_W]):
         self.length += 1
         self._added_at = max(self._added_at, now)
 
-    def add_retry(self, request: _W, first_at: float, last_at: float) -> None:
-        """Add a request that was first made at `first_at`, and retried after `last_at`."""
-        self.add(request)
-        retried, wait = self._retried, _RETRIED_FOR * self.timeout
-        if request.since - first_at < wait:
-            return
-        # A flood can retry too, so the callers that retry soonest get the room.
-        interval = request.since - last_at
-        if len(retried) > self._rate * min(wait, self.patience / 8):
-            if interval >= next(reversed(retried.values())):
-                return
-            self._timely[retried.popitem()[0]] = None
-        is_first = interval < next(iter(retried.values()), inf)
-        del self._timely[request]
-        retried[request] = interval
-        retried.move_to_end(request, last=not is_first)
-
     def put_back(self, request: _W) -> None:
         self.add(request)
         self._timely.move_to_end(request, last=False)
 
     def remove(self, request: _W) -> None:
-        if request in self._timely:
-            del self._timely[request]
-        else:
-            del (self._late if request in self._late else self._retried)[request]
+        del (self._timely if request in self._timely else self._late)[request]
         self.length -= 1
 
     def front(self, count: int) -> list[_W]:
         """Return up to `count` requests to admit next; none if each needs its own `peek`."""
-        return [] if self.is_overloaded or self._retried else list(islice(self._timely, count))
+        return [] if self.is_overloaded else list(islice(self._timely, count))
 
     def remove_front(self, requests: list[_W]) -> None:
         self.length -= len(list(map(self._timely.pop, requests)))
@@ -167,8 +145,8 @@ class WaitQueue(Generic[_W]):
 
     def peek(self, now: float) -> _W:
         """Return the request to admit next. The queue must not be empty."""
-        if self._retried or not self.is_overloaded:
-            return next(iter(self._retried or self._timely or self._late))
+        if not self.is_overloaded:
+            return next(iter(self._timely or self._late))
         request = self._oldest()
         if 1.25 * self._patience_max < now - request.since < 0.75 * self.timeout - self._delay:
             return request
@@ -184,7 +162,7 @@ class WaitQueue(Generic[_W]):
         return request
 
     def clear(self) -> list[_W]:
-        requests = [*self._retried, *self._late, *self._timely]
+        requests = [*self._late, *self._timely]
         for request in requests:
             self.remove(request)
         return requests
@@ -208,7 +186,7 @@ class WaitQueue(Generic[_W]):
             if self.length <= self._rate * _RESUME_ABOVE * timeout:
                 return refused
             self._shed_until = now + _SHED_FOR * timeout
-        excess = self.length - len(self._retried) - 1 - int(self._rate * _WAIT_SHEDDING * timeout)
+        excess = self.length - 1 - int(self._rate * _WAIT_SHEDDING * timeout)
         for _ in range(min(excess, _SHED_MAX) if self.is_moving(now) else 0):
             if now - (request := self._oldest()).since < _WAIT_MIN * timeout:
                 break
@@ -230,7 +208,7 @@ class WaitQueue(Generic[_W]):
         self._losses = min(self._losses + 1, 2 * _LOSSES)
         is_impatient = now < self._impatient_until
         if self._losses >= _LOSSES or (is_impatient and request in self._late):
-            waited = max(now - request.since, _PATIENCE_MIN * self.timeout)
+            waited = max(now - request.since, _PATIENCE_MIN)
             self.patience = min(waited, 1.05 * self.patience) if is_impatient else waited
             longest = self._patience_max if is_impatient else 0.0
             self._patience_max = max(longest, waited) if waited < self.timeout else longest

@@ -22,16 +22,19 @@ from raft.statemachine import (
 )
 
 NAMES = ("a", "b", "c")
+URGENT = b"!"
 
 
 class Tally:
     """Counts how often each command was applied."""
 
+    urgent_prefixes = (URGENT,)
+
     def __init__(self):
         self.applied, self.total = Counter(), 0
 
     def apply(self, index, command):
-        self.applied[int(command[:9])] += 1
+        self.applied[int(command[:9].removeprefix(URGENT))] += 1
         self.total += 1
         return b"ok"
 
@@ -169,9 +172,18 @@ class Callers:
     """
 
     def __init__(
-        self, targets, method="submit", *, size=200, patience=None, tries=1, pause=0.1, cancels=True
+        self,
+        targets,
+        method="submit",
+        *,
+        size=200,
+        prefix=b"",
+        patience=None,
+        tries=1,
+        pause=0.1,
+        cancels=True,
     ):
-        self.pause, self.cancels = pause, cancels
+        self.prefix, self.pause, self.cancels = prefix, pause, cancels
         self.cluster, self.targets = targets[0].cluster, cycle(targets)
         self.method, self.size, self.patience, self.tries = method, size, patience, tries
         self.calls, self.codes, self.without_effect = [], Counter(), set()
@@ -213,8 +225,9 @@ class Callers:
                     cluster.now + self.pause, self._try, target, number, start, tries - 1, then
                 )
 
+        data = (self.prefix + b"%d" % number).ljust(self.size)
         try:
-            request = target.call(self.method, (b"%d" % number).ljust(self.size), context=end)
+            request = target.call(self.method, data, context=end)
         except (ProposalDropped, ReadRefused):
             end("busy")
         if self.patience:

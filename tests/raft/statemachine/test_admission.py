@@ -4,8 +4,8 @@ import pytest
 from attrs import evolve
 
 from raft import Drop, ProposalDropped
-from raft.statemachine import FailureCode, RequestCompleted, admission
-from raft.statemachine.admission import Admission, Request
+from raft.statemachine import FailureCode, RequestCompleted
+from raft.statemachine.admission import Admission
 from tests.raft.statemachine.loads import Callers, Cluster
 
 pytestmark = pytest.mark.slow
@@ -36,8 +36,8 @@ def test_a_queued_request_is_cancelled(method, wait):
     request, outcomes = start(leader, method)
     cluster.run(wait)
 
-    leader.call("cancel", request)
-    leader.call("cancel", request)
+    assert leader.call("cancel", request) == (method != "query")
+    assert not leader.call("cancel", request)
     cluster.run(11)
 
     assert failure(outcomes) == (FailureCode.CANCELLED, False)
@@ -49,7 +49,7 @@ def test_a_command_in_the_log_ends_as_usual(method):
     cluster, leader = busy(count=1)
     request, outcomes = start(leader, method)
 
-    leader.call("cancel", request)
+    assert not leader.call("cancel", request)
     cluster.run(1)
 
     assert list(map(type, outcomes)) == [RequestCompleted]
@@ -107,33 +107,6 @@ def test_the_excess_of_a_burst_is_refused(method):
     assert callers.codes["busy"] > 250
 
 
-@pytest.mark.parametrize("in_run", [False, True])
-def test_the_retry_of_a_cancelled_command_does_not_start_at_the_back(in_run):
-    cluster, leader = busy(count=900)
-    cluster.run(3)
-    request, _ = start(leader, "submit")
-    cluster.run(1)
-    leader.call("cancel", request)
-
-    if in_run:
-        leader.machine.cork()
-    _, outcomes = start(leader, "submit")
-    leader.call("uncork")
-    cluster.run(2.5)
-
-    assert list(map(type, outcomes)) == [RequestCompleted]
-
-
-def test_the_record_of_refusals_is_bounded(monkeypatch):
-    monkeypatch.setattr(admission, "_REFUSALS_MAX", 3)
-    _, leader = busy()
-
-    for number in range(5):
-        leader.call("cancel", start(leader, "submit", b"%d" % number)[0])
-
-    assert len(leader.machine._admission.refusals) == 3
-
-
 @pytest.mark.parametrize(
     ("costs", "backlog", "window"),
     [({"apply": 0.05}, 40, 10), ({"checkpoint": 2}, 10, 256), ({"apply": 0.001}, 40, 256)],
@@ -168,23 +141,6 @@ def test_a_command_waits_while_its_session_is_full():
     cluster.run(3)
 
     assert callers.codes == {"ok": 600}
-
-
-def test_equal_commands_that_are_retried_together_keep_their_age():
-    admission = Admission(10.0, 0)
-    admission.enqueue(Request(None, 0, b"other", None, 0.0, 10.0), 0.0)
-    firsts = []
-
-    for now in 0.0, 0.5, 1.0:
-        requests = [Request(None, 0, b"renew", None, now, 10.0) for _ in range(2)]
-        for request in requests:
-            admission.enqueue(request, now)
-        firsts.append(admission.queue.peek(now).payload)
-        for request in requests:
-            admission.on_cancelled(request, now + 0.5)
-            admission.release(request)
-
-    assert firsts == [b"other", b"other", b"renew"]
 
 
 def test_a_server_that_is_not_overloaded_does_not_pause():

@@ -41,9 +41,10 @@ class Three(dict):
 
 @pytest.mark.parametrize(
     ("name", "count", "messages", "calls_max"),
-    [("a", 1, 6, 850), ("b", 1, 8, 1010), ("a", 200, 6, 114), ("b", 200, 8, 104)],
+    [("a", 1, 6, 1060), ("b", 1, 8, 1270), ("a", 200, 6, 92), ("b", 200, 8, 88)],
 )
 def test_the_cost_of_a_command(name, count, messages, calls_max):
+    """Each limit is a quarter above the measured number of calls."""
     servers = Three()
 
     assert len(servers.burst(name, count)) == messages

@@ -48,14 +48,3 @@ def test_only_a_growing_queue_sheds_load(is_growing):
     queue.on_progress(1, 4.0, 0.2, 2.0)
 
     assert queue.is_overloaded == is_growing
-
-
-def test_retries_with_short_pauses_displace_the_others():
-    queue = WaitQueue(10.0)
-    queue.on_progress(1, 2.0, 0.1, 0.0)  # room for two
-    queue.add(Request(1.0))
-
-    for since, pause in (2.0, 0.1), (3.0, 0.8), (4.0, 0.9), (5.0, 0.01):
-        queue.add_retry(Request(since), 0.0, since - pause)
-
-    assert [queue.pop(5.0).since for _ in range(3)] == [5.0, 2.0, 1.0]
