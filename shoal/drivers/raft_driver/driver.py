@@ -590,9 +590,12 @@ class RaftDriver(Generic[ApplicationT]):
         runner = self._open()
         return runner.request(self._loop.create_future(), runner.machine.submit, command)
 
-    def withdraw_command(self, outcome: asyncio.Future[bytes]) -> None:
-        """Drop a command of `start_command` if it has not been sent. Its future ends either way."""
-        self._started().cancel(outcome)
+    def withdraw_command(self, outcome: asyncio.Future[bytes]) -> bool:
+        """Drop an unsent command of `start_command`, and return whether it was dropped.
+
+        Its future ends either way.
+        """
+        return self._started().cancel(outcome)
 
     # --- monitoring
 

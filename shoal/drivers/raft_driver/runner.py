@@ -195,15 +195,16 @@ class Runner:
                     self.wake()
         return future
 
-    def cancel(self, future: asyncio.Future[Any]) -> None:
-        """Report that the caller of `request` has left."""
+    def cancel(self, future: asyncio.Future[Any]) -> bool:
+        """Report that the caller of `request` has left, and return whether it was dropped."""
         if self._deferred is not None:
             self._deferred.append(partial(self.cancel, future))
         elif (number := self._requests.get(future)) is not None:
             if future.cancelled():
                 self.count_failure(FailureCode.CANCELLED)
-            self.machine.cancel(number, self._loop.time())
             self.wake()
+            return self.machine.cancel(number, self._loop.time())
+        return False
 
     def read(self, read: Read) -> Read:
         """Start a read, and return it."""

@@ -679,12 +679,12 @@ async def test_a_withdrawn_command_ends_without_a_cancellation(cluster):
         assert server.constructed_with()[0] is application
         await server.submit(b"0")
         first, unsent = server.start_command(b"1"), server.start_command(b"10")
-        server.withdraw_command(unsent)
+        assert server.withdraw_command(unsent)
         assert await failure(unsent) == (FailureCode.CANCELLED, False)
         assert await first == b"1"
 
         application.delay = 1
         sent = server.start_command(b"100")
         await asyncio.sleep(0.5)
-        server.withdraw_command(sent)
+        assert not server.withdraw_command(sent)
         assert await sent == b"101"
