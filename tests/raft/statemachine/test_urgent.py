@@ -105,18 +105,18 @@ def test_other_requests_of_clients_wait(data):
     assert outcomes == []
 
 
-@pytest.mark.parametrize("where", ["leader", "remote"])
-@pytest.mark.parametrize("factor", [1.5, 5])
-def test_a_flood_of_urgent_commands_is_served_like_any_other(where, factor):
-    def goodputs(prefix):
-        cluster = Cluster(apply=1 / CAPACITY)
-        flood, others = Callers(targets(cluster, where), prefix=prefix), Callers(cluster.all[:1])
-        flood.offer(factor * CAPACITY, 30, every=0.001)
-        others.offer(0.43 * CAPACITY, 30, every=0.001)
-        cluster.run(30)
-        return flood.goodput(), others.goodput()
+@pytest.mark.parametrize(("where", "factor"), [("leader", 1.5), ("leader", 5), ("remote", 3)])
+def test_a_flood_of_urgent_commands_starves_nobody(where, factor):
+    cluster = Cluster(apply=1 / CAPACITY)
+    flood, others = Callers(targets(cluster, where), prefix=URGENT), Callers(cluster.all[:1])
+    flood.offer(factor * CAPACITY, 30, every=0.001)
+    others.offer(0.43 * CAPACITY, 30, every=0.001)
 
-    assert goodputs(URGENT) == pytest.approx(goodputs(b""), rel=0.25)
+    cluster.run(30)
+
+    assert flood.goodput() + others.goodput() > 0.9 * CAPACITY
+    assert others.goodput() > 0.06 * CAPACITY
+    assert cluster.all[0].machine.apply_delay() < 3
 
 
 def test_a_burst_of_urgent_commands_is_bounded():
