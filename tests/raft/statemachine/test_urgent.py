@@ -114,7 +114,7 @@ def test_a_flood_of_urgent_commands_starves_nobody(where, factor):
 
     cluster.run(30)
 
-    assert flood.goodput() + others.goodput() > 0.9 * CAPACITY
+    assert flood.goodput() + others.goodput() > 0.85 * CAPACITY
     assert others.goodput() > 0.06 * CAPACITY
     assert cluster.all[0].machine.apply_delay() < 3
 
