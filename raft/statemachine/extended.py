@@ -123,7 +123,7 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
     def apply(self, index: int, command: bytes, version: int, now: float = 0.0) -> Any:
         """Execute a command of either application."""
         part, command = self._route(command, version)
-        if self._note_entry is not None and part is self._extension:
+        if part is self._extension and self._note_entry is not None:
             self._note_entry(index, now)
         return part.call("apply", version, now, index, command)
 

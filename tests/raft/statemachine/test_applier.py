@@ -7,7 +7,7 @@ import pytest
 from raft import Entries, Snapshot
 from raft.sessions import Command, Register, RequestMalformed, encode_request
 from raft.statemachine import Applier, Apply, Restore, TakeSnapshot
-from raft.statemachine.state import entry_time, request_entry
+from raft.statemachine.state import INTERNAL, entry_time, request_entry
 from tests.raft.statemachine.support import Ledger
 from tests.raft.vocabulary import voters
 
@@ -110,3 +110,12 @@ def test_misuse_raises():
             applier.run(task)
     with pytest.raises(ValueError, match=r"not a raft\.statemachine snapshot"):
         applier.run(restore(1, b"the snapshot of another program"))
+
+
+def test_an_assigned_application_replaces_the_first():
+    applier, other = Applier(Ledger()), Ledger()
+    applier.application = other
+    applier.apply(1, INTERNAL + b"x")
+
+    assert other.commands == [b"x"]
+    assert applier.snapshot().endswith(other.snapshot())

@@ -124,6 +124,15 @@ def test_a_restored_backup_reaches_both(make):
     assert make is Notes or server.application.extension.calls == [2, "restored"]
 
 
+def test_a_base_that_is_no_replica_expires_and_is_restored_too():
+    both = Extended(Alarm(), Alarm())
+    both.apply(1, b"3", 1)
+    both.expire(2, 3.0, 1)
+    both.backup_restored(3, 1)
+
+    assert (both.base.calls, both.extension.calls) == (["expire", "restored"], ["restored"])
+
+
 def test_the_digest_covers_both():
     both = Extended(kv.Replica(), Notes())
     digests = {both.state_digest(1)}
