@@ -10,7 +10,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import TypeAlias
 
-from attrs import frozen
+from attrs import field, frozen
 
 from serfevents.members import Member
 from serfevents.records import Address, Record
@@ -43,7 +43,7 @@ class Broadcast:
     """
 
     number: int
-    payload: bytes
+    payload: bytes = field(repr=False)  # may contain an encryption key
     kind: Kind
     key: str | None = None
 
@@ -71,7 +71,7 @@ class SendReply:
 
     to: Address
     name: str
-    payload: bytes
+    payload: bytes = field(repr=False)  # may contain an encryption key
 
 
 @frozen
@@ -105,7 +105,7 @@ class ChangeKeyring:
 
     number: int
     change: KeyChange
-    key: bytes
+    key: bytes = field(repr=False)
 
 
 @frozen
@@ -347,8 +347,8 @@ class KeysAnswered:
     responses: int
     errors: int
     messages: tuple[tuple[str, str], ...]
-    keys: tuple[tuple[str, int], ...]
-    primary_keys: tuple[tuple[str, int], ...]
+    keys: tuple[tuple[str, int], ...] = field(repr=False)
+    primary_keys: tuple[tuple[str, int], ...] = field(repr=False)
 
     @property
     def error(self) -> str:
@@ -385,9 +385,9 @@ class Rotation:
             stage `VERIFY_INSTALLED` has completed.
     """
 
-    key: bytes
+    key: bytes = field(repr=False)
     stage: Stage = Stage.INSTALL
-    old_keys: tuple[bytes, ...] = ()
+    old_keys: tuple[bytes, ...] = field(default=(), repr=False)
 
 
 @frozen

@@ -216,7 +216,7 @@ class KeyRequest:
     `key` is empty in a request to list the keys.
     """
 
-    key: bytes
+    key: bytes = field(repr=False)
 
 
 @frozen
@@ -232,8 +232,8 @@ class KeyResponse:
 
     result: bool
     message: str = ""
-    keys: tuple[str, ...] = ()
-    primary_key: str = ""
+    keys: tuple[str, ...] = field(default=(), repr=False)
+    primary_key: str = field(default="", repr=False)
 
 
 @define

@@ -10,7 +10,7 @@ from contextlib import suppress
 from math import isfinite
 from typing import Final, Protocol, TypeAlias
 
-from attrs import frozen
+from attrs import field, frozen
 
 import memberlist
 import serfevents
@@ -81,7 +81,7 @@ class StoreKeys:
     """
 
     number: int
-    keys: tuple[bytes, ...]
+    keys: tuple[bytes, ...] = field(repr=False)
 
 
 @frozen
@@ -93,7 +93,7 @@ class NotSent:
         reason: The reason for the rejection.
     """
 
-    payload: bytes
+    payload: bytes = field(repr=False)  # may contain an encryption key
     reason: str
 
 
