@@ -35,8 +35,8 @@ class Member:
         times = self.layer.next_timeout(), self.serf.next_timeout()
         return min((time for time in times if time is not None), default=None)
 
-    def pump(self, now: float) -> Iterator[ml.SendMessage | se.Event]:
-        """Yield the messages to send and the events for the application."""
+    def pump(self, now: float) -> Iterator[ml.Output | se.Event]:
+        """Yield the messages to send, Serf's events, and the layer's joins and rejections."""
         self.layer.handle_timeout(now)
         self.serf.handle_timeout(now)
         while True:
@@ -49,6 +49,8 @@ class Member:
                     self.carry_out(output, now)
             elif output is not None:
                 self.report(output, now)
+                if isinstance(output, ml.JoinFinished | ml.PacketRejected | ml.StreamRejected):
+                    yield output
             elif obsolete := self.serf.obsolete_broadcasts:
                 for number, serfs in self.broadcasts.items():
                     if serfs in obsolete:
@@ -100,7 +102,7 @@ class Member:
                 self.layer.leave(now, timeout=self.serf.config.broadcast_timeout)
 
 
-def run(members: dict[str, Member], start: float, end: float) -> Iterator[tuple[str, se.Event]]:
+def run(members: dict[str, Member], start: float, end: float) -> Iterator[tuple[str, object]]:
     """Connect the members in virtual time, and yield their events."""
     for tick in range(round(start * 50), round(end * 50)):
         for name, member in members.items():

@@ -8,6 +8,7 @@ import pytest
 import serf_wiring
 from serf_wiring import Member, run
 
+import memberlist as ml
 import serfevents as se
 
 pytestmark = pytest.mark.slow
@@ -56,6 +57,15 @@ def test_a_response_after_the_layer_has_stopped_is_dropped():
         list(run(members, now, now := now + 0.02))
     leaving.serf.respond(query, b"0.3", now)
     assert receivers(run(members, now, now + 3), se.Left | se.QueryAnswered) == ["c"]
+
+
+def test_a_join_and_rejected_messages_are_reported():
+    members = cluster()
+    members["a"].join(["absent"], 2.0)
+    members["b"].layer.receive_message(b"encrypted with another key", 2.0)
+    events = list(run(members, 2, 15))
+    assert [each.contacted for _, each in events if isinstance(each, ml.JoinFinished)] == [0]
+    assert "b" in receivers(events, ml.PacketRejected)
 
 
 def test_a_new_member_gets_no_old_event():
