@@ -111,4 +111,4 @@ def _number(value: float) -> str:
         return "NaN"
     if value in {inf, -inf}:
         return "+Inf" if value > 0 else "-Inf"
-    return str(value)
+    return str(int(value) if isinstance(value, bool) else value)

@@ -171,3 +171,9 @@ def test_the_readiness_endpoint_reports_what_is_missing() -> None:
         server.close()
 
     asyncio.run(story())
+
+
+def test_a_boolean_is_rendered_as_a_number():
+    page = render([gauge("up", "Up.", True), gauge("on", "On.", {"a": False}, "name")])
+
+    assert page.splitlines()[2::3] == ["up 1", 'on{name="a"} 0']
