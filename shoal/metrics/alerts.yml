@@ -148,6 +148,13 @@ groups:
         annotations:
           summary: "{{ $labels.job }}: the cluster will lose its quorum if one more server fails"
 
+      - alert: RaftTwoClusters
+        expr: sum by (job) (shoal_raft_leads) > 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: several servers are leaders, so the job contains more than one cluster"
+
       - alert: RaftServerNotReady
         expr: shoal_raft_ready == 0
         for: 5m
@@ -174,6 +181,20 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the application's state differs between servers"
+          description: "After a deploy, roll back first: a changed result, snapshot or digest needs a new version. Otherwise, make the application deterministic."
+
+      - alert: RaftQuotaNearlyFull
+        expr: max by (job, unit) (shoal_raft_quota_used / shoal_raft_quota_limit) > 0.8
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }}: the store uses more than 80% of its quota of {{ $labels.unit }}"
+
+      - alert: RaftQuotaFull
+        expr: max by (job, unit) (shoal_raft_quota_used >= 0.95 * shoal_raft_quota_limit)
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }}: the store uses at least 95% of its quota of {{ $labels.unit }}; at the quota, writes that add data fail"
 
       - alert: RaftVersionsHeld
         expr: max by (job) (shoal_raft_versions_held) > 0

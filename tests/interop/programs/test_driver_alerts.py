@@ -8,9 +8,11 @@ from pathlib import Path
 
 import pytest
 
+import kvstore as kv
 import shoal.metrics
+from raft.statemachine import MemoryStorage
+from shoal.drivers import RaftDriver
 from tests.interop.programs.running import find
-from tests.support.raft_drivers import alone
 
 pytestmark = pytest.mark.interop
 RULES = Path(shoal.metrics.__file__).with_name("alerts.yml")
@@ -23,6 +25,11 @@ CASES = [
     ('failures_total{code="busy"}', "0x4 900x20", ""),
     ("leads", "1 0x20", "RaftNoLeader"),
     ("leads", "1x7 stale", "RaftNoServerScraped"),
+    ("leads", "1x20", "RaftTwoClusters"),
+    ('quota_used{unit="bytes"}', "800x20", ""),
+    ('quota_used{unit="bytes"}', "900x20", "RaftQuotaNearlyFull"),
+    ('quota_used{unit="bytes"}', "0x9 950x10", "RaftQuotaFull"),
+    ('quota_limit{unit="keys"}', "0x20", "RaftQuotaFull"),
     ("voters", "4x20", "RaftNoServerMayFail"),
     ("ready", "0x20", "RaftServerNotReady RaftNoServerMayFail"),
     ("problems", "1x20", "RaftServerHasProblems"),
@@ -42,12 +49,15 @@ CASES = [
 @pytest.fixture(scope="module")
 def healthy():
     async def scrape():
-        async with alone() as server:
-            await server.ready()
+        server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
+        async with server, asyncio.timeout(30):
+            await server.submit(kv.encode_command(kv.SetQuota("", 10, 1000)))
+            while "shoal_raft_quota_limit{" not in server.metrics():  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
             return server.metrics()
 
     samples = re.findall(r"(?m)^shoal_raft_(\S+) (\S+)$", asyncio.run(scrape()))
-    fixed = {"voters": "3x20", "apply_delay_seconds": "0.1x20"}
+    fixed = {"voters": "3x20", "apply_delay_seconds": "0.1x20", "command_delay_seconds": "0.1x20"}
     return {name: f"{float(value):f}x20" for name, value in samples} | fixed
 
 
@@ -57,10 +67,10 @@ def test_exactly_the_expected_alerts_fire(healthy, changed, values, expected, tm
     step, inputs = 180 if changed == "versions_held" else 1, []
     for series, each in (healthy | {changed: values}).items():
         name, _, labels = series.rstrip("}").partition("{")
-        inputs += [
-            {"series": f'shoal_raft_{name}{{job="j", instance="{it}", {labels}}}', "values": each}
-            for it in "abc"
-        ]
+        for it in "abc":
+            is_follower = series == "leads" != changed and it != "a"
+            full = f'shoal_raft_{name}{{job="j", instance="{it}", {labels}}}'
+            inputs.append({"series": full, "values": "0x20" if is_follower else each})
     firing = {
         "expr": 'group by (alertname) (ALERTS{alertstate="firing"})',
         "eval_time": f"{10 * step}m",
