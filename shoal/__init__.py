@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from shoal.coordination.barrier import Barrier
     from shoal.coordination.coordinator import Coordinator
     from shoal.coordination.driver_coordinator import DriverCoordinator
+    from shoal.coordination.driver_limits import StoreLimits
     from shoal.coordination.election import Election, Leader
     from shoal.coordination.errors import (
         Conflict,
@@ -113,6 +114,7 @@ _HOMES = {
     "Leader": "shoal.coordination.election",
     "Coordinator": "shoal.coordination.coordinator",
     "DriverCoordinator": "shoal.coordination.driver_coordinator",
+    "StoreLimits": "shoal.coordination.driver_limits",
     "DeadJob": "shoal.coordination.queue",
     "RetryPolicy": "shoal.coordination.retry",
     "Job": "shoal.coordination.queue",
@@ -180,6 +182,7 @@ __all__ = [
     "ShoalError",
     "States",
     "Status",
+    "StoreLimits",
     "StoreRefused",
     "Unreachable",
     "UserEventReceived",

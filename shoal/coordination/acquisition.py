@@ -21,6 +21,7 @@ from shoal.coordination.claim import Claim, TicketLost
 from shoal.coordination.errors import LockLost, LockTimeout
 from shoal.coordination.lease import Lease
 from shoal.engine.latch import Latch
+from shoal.errors import NotRunning
 
 LOGGER = logging.getLogger("shoal.node")
 
@@ -248,7 +249,7 @@ class Acquisition:
                 LOGGER.info("%s: waiting for the %s%s", resource.store.name, resource.label, holder)
 
         try:
-            async with limit.scope:
+            async with limit.scope, resource.store.drain.acquiring():
                 wait = None if timeout == 0 else on_wait
                 while (granted := await self._contend(wait, limit)) is None:
                     pass
@@ -256,6 +257,9 @@ class Acquisition:
             if not limit.scope.expired():
                 raise
             granted = False
+        except NotRunning:
+            self._end()  # It may have been granted at the last moment.
+            raise
         finally:
             resource.store.metrics.waited(resource.kind, now() - started)
             if self.claim is None and self._cleanup is not None and not self._cleanup.done():
@@ -301,6 +305,8 @@ class Acquisition:
         if claim.session.is_alive:
             self._cleanup = self.resource.store.spawn(claim.release())
             self._cleanup.add_done_callback(lambda _: claim.close())
+            self.resource.store.drain.add(self._cleanup)
+            self._cleanup.add_done_callback(self.resource.store.drain.discard)
         else:  # the store deletes the claim's keys when the session expires
             for session in claim.sessions:
                 session.remove_user()

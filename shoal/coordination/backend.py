@@ -42,6 +42,7 @@ from kvstore.keys import prefix_end
 from kvstore.refusals import CasMismatch, Refusal, TxnFailed, VersionMismatch
 from kvstore.refusals import QuotaExceeded as OverQuota
 from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
+from shoal.coordination.drain import Drain
 from shoal.coordination.errors import Conflict, QuotaExceeded, StoreRefused, WatchLost
 from shoal.coordination.free_keys import FreeKeys
 from shoal.coordination.idle import IdleWorkers
@@ -124,6 +125,7 @@ class Backend(ABC):
         small_value_max: The size in bytes up to which a value leaves room for other operations in
             the same request.
         sessions: The client's sessions.
+        drain: The waiters, holders and releases that delay the client's stop.
         idle_workers: The client's callers that wait for a job.
         isolation: Decides which jobs the client's workers may run together.
         metrics: The metrics of the client's recipes.
@@ -141,6 +143,7 @@ class Backend(ABC):
     def __init__(self, name: str) -> None:
         self.name = name
         self.sessions = LeasePool(self, name)
+        self.drain = Drain()
         self.idle_workers = IdleWorkers(self)
         self.isolation = Isolation()
         self.metrics = RecipeMetrics()

@@ -19,11 +19,13 @@ from kvstore.errors import TooManyWatches
 from kvstore.keys import HIDDEN
 from kvstore.replica import Replica
 from kvstore.results import AnswerTooLarge, CountOk, GetOk, KeysOk, RangeOk, RenewOk, Result
+from kvstore.store import Store
 from kvstore.watches.values import UNRESTRICTED, WatchSpec, check_whole
 from kvstore.watches.wait import selected_by
 from raft.statemachine import Extended, FailureCode
 from shoal.coordination.backend import Position, expect
 from shoal.coordination.barrier import sweep_barriers
+from shoal.coordination.driver_drain import STOPPED, DriverDrain
 from shoal.coordination.errors import (
     NoAnswer,
     OutcomeUnknown,
@@ -48,7 +50,6 @@ _PATIENCE: Final = 0.08
 #: Writes that are retried at a time. More would take the room that a server has for retries.
 _RETRIES_MAX: Final = 4
 
-_STOPPED: Final = "the coordinator has stopped"
 _NOT_SERVING: Final = (
     FailureCode.STOPPED,
     FailureCode.REMOVED,
@@ -67,15 +68,19 @@ class DriverBackend(KvstoreBackend):
     # Under overload, each renewal waits behind a few seconds of the log.
     overlaps_renewals = True
 
+    drain: DriverDrain
+
     def __init__(self, server: RaftDriver[Any], actor: str | None) -> None:
         super().__init__(server.name)
-        self._server, self._actor = server, actor
-        self._replica = _replica_of(server._application)  # noqa: SLF001
-        self._timeout = server._settings.request_timeout  # noqa: SLF001
-        payload_max = server._config.payload_size_max  # noqa: SLF001
-        self.small_value_max = min(self.small_value_max, payload_max // 2)
+        self.server, self._actor = server, actor
+        application, config, settings = server.constructed_with()
+        self._replica, self.timeout = _replica_of(application), settings.request_timeout
+        self.small_value_max = min(self.small_value_max, config.payload_size_max // 2)
         self._loop: asyncio.AbstractEventLoop | None = None
+        self.drain = DriverDrain()
         self._stopped = Latch()
+        self._writes = 0  # in flight, without renewals
+        self._abandoned: asyncio.Future[bytes] | None = None
         self._write_retries = asyncio.Semaphore(_RETRIES_MAX)
 
     # --- start and end
@@ -90,15 +95,18 @@ class DriverBackend(KvstoreBackend):
         if self._loop is None or self._stopped.is_set:
             return
         self._check_running()
-        self._stopped.set()
-        self.end(_STOPPED)
+        try:
+            await self.drain.run()
+        finally:
+            self._stopped.set()
+            self.end(STOPPED)
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def _check_running(self) -> asyncio.AbstractEventLoop:
         if self._loop is None:
             raise NotRunning("the coordinator has not started: use `async with`")
         if self._stopped.is_set:
-            raise NotRunning(_STOPPED)
+            raise NotRunning(STOPPED)
         if self._loop is not asyncio.get_running_loop():
             raise RuntimeError(
                 "call the coordinator on its driver's event loop, for example with"
@@ -120,7 +128,7 @@ class DriverBackend(KvstoreBackend):
         swept = None
         while True:
             await asyncio.sleep(SWEEP_INTERVAL)
-            if self._server.why_not_ready():
+            if self.server.why_not_ready():
                 continue
             with suppress(ShoalError):
                 index = expect(await self.read(RECIPE_KEYS, stale=True), CountOk).index
@@ -148,20 +156,44 @@ class DriverBackend(KvstoreBackend):
         def query(_: object) -> bytes:
             return Replica.query(self._replica, data)
 
-        result = decode_result(await self._retry(lambda: self._server.read(query, stale=stale)))
+        result = decode_result(await self._retry(lambda: self.server.read(query, stale=stale)))
         if isinstance(result, AnswerTooLarge):
             raise StoreRefused("the response is too large: read fewer keys")
         return result
 
+    async def inspect(self, function: Callable[[Store], _T]) -> _T:
+        """Return `function(store)`, by a linearizable read."""
+        return await self._retry(lambda: self.server.read(lambda _: function(self._replica.store)))
+
     async def write_as(self, actor: str | None, command: Command) -> Result:
         data = encode_command(command, actor=actor)
-        response = await self._retry(lambda: self._server.submit(data), slots=self._write_retries)
+        response = await self._retry(lambda: self._submit(data), slots=self._write_retries)
         result = decode_result(response)
         if isinstance(result, AnswerTooLarge):
             raise ResponseTooLarge(
                 "the command was applied, but its response is too large: read the keys separately"
             )
         return result
+
+    async def _submit(self, command: bytes) -> bytes:
+        """Submit a command. If the only write in flight is cancelled, the next ones wait for it.
+
+        The server keeps resending a cancelled command, which could overwrite its caller's next one.
+        """
+        if self._abandoned is not None and not self._abandoned.done():
+            await asyncio.wait([self._abandoned])
+        future = self.server.start_command(command)
+        self._writes += 1
+        try:
+            return await asyncio.shield(future)
+        except asyncio.CancelledError:
+            future.add_done_callback(asyncio.Future.exception)
+            self.server.withdraw_command(future)
+            if self._writes == 1:
+                self._abandoned = future
+            raise
+        finally:
+            self._writes -= 1
 
     async def renew_session(self, session: str) -> bool:
         """Retry without backing off: renewals are few, and a late one costs its locks."""
@@ -174,10 +206,10 @@ class DriverBackend(KvstoreBackend):
 
         Unlike a cancelled `submit`, a command that was sent still returns its result.
         """
-        runner, future = self._server._open(), asyncio.Future[bytes]()  # noqa: SLF001
+        runner, future = self.server._open(), asyncio.Future[bytes]()  # noqa: SLF001
         runner.request(future, runner.machine.submit, command)
         try:
-            await asyncio.wait([future], timeout=_PATIENCE * self._timeout)
+            await asyncio.wait([future], timeout=_PATIENCE * self.timeout)
             if runner.pending > 1:
                 runner.cancel(future)
             return await future
@@ -194,7 +226,7 @@ class DriverBackend(KvstoreBackend):
         slots: asyncio.Semaphore | None = None,
     ) -> _T:
         """Repeat a request that had no effect, until the request timeout."""
-        deadline, pause = self._check_running().time() + self._timeout, _PAUSE_MIN
+        deadline, pause = self._check_running().time() + self.timeout, _PAUSE_MIN
         async with AsyncExitStack() as stack:
             while True:
                 try:
@@ -215,7 +247,7 @@ class DriverBackend(KvstoreBackend):
 
     @property
     def has_current_watches(self) -> bool:
-        return self._server.leader is not None
+        return self.server.leader is not None
 
     async def changes(
         self, selection: Range, after: Position, timeout: float
@@ -235,11 +267,11 @@ class DriverBackend(KvstoreBackend):
                 return await self._retry(lambda: self._next_changes(spec, after.revision))
         except (ValueError, TooManyWatches) as error:
             raise StoreRefused(str(error)) from error
-        raise NotRunning(_STOPPED)
+        raise NotRunning(STOPPED)
 
     async def _next_changes(self, spec: WatchSpec, after: int) -> tuple[list[Event], Position]:
         events: list[Event] = []
-        async with self._server.watch(spec) as batches:
+        async with self.server.watch(spec) as batches:
             while not (batch := await anext(batches)).final:
                 events += batch.events
                 if not (batch.fragment if batch.events else batch.more):

@@ -5,10 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 from kvstore.applying.mistakes import check_actor
-from kvstore.commands import Command, Operation
+from kvstore.commands import Command, Configure, DropQuota, Operation, SetQuota
 from kvstore.results import Result
 from shoal.coordination.coordinator import Coordinator
 from shoal.coordination.driver_backend import DriverBackend
+from shoal.coordination.driver_limits import LimitSetter, StoreLimits
 from shoal.drivers import RaftDriver
 
 
@@ -37,18 +38,30 @@ class DriverCoordinator(Coordinator):
             `raft.statemachine.Extended` whose base is one.
         actor: With access control, the accessor ID of the token for all methods but `execute` and
             `read`. Locks need write permission on their key, on sessions and on `operator`.
+        limits: Once the cluster serves, the coordinator sets each of these limits that the store
+            lacks. It logs a refusal. With access control, `actor` needs write permission on
+            sessions and on `operator`.
 
     Raises:
-        TypeError: `server` is not such a driver.
+        TypeError: `server` is not such a driver, or `limits` is not a `StoreLimits`.
     """
 
     _backend: DriverBackend
 
-    def __init__(self, server: RaftDriver[Any], *, actor: str | None = None) -> None:
+    def __init__(
+        self,
+        server: RaftDriver[Any],
+        *,
+        actor: str | None = None,
+        limits: StoreLimits | None = None,
+    ) -> None:
         if not isinstance(server, RaftDriver):
             raise TypeError(f"server must be a RaftDriver, not {type(server).__name__}")
+        if limits is not None and not isinstance(limits, StoreLimits):
+            raise TypeError(f"limits must be a shoal.StoreLimits, not {limits!r}")
         check_actor(actor)
         self._backend = DriverBackend(server, actor)
+        self._limits = None if limits is None else LimitSetter(self._backend, limits)
 
     def __repr__(self) -> str:
         return f"<DriverCoordinator of {self.name!r}>"
@@ -56,13 +69,22 @@ class DriverCoordinator(Coordinator):
     async def start(self) -> None:
         """Start without waiting for the cluster, as entering an `async with` block does."""
         self._backend.start()
+        if self._limits is not None:
+            self._limits.start()
 
     async def stop(self) -> None:
-        """End the watches, and leave the held locks to expire. The driver keeps running."""
+        """Release the holds of `async with` blocks, and end the watches. The driver keeps running.
+
+        Waiters raise `NotRunning`. The blocks of locks, semaphores, elections and jobs in other
+        tasks are cancelled, and raise `LockLost`. Each hold is released once its block has exited,
+        which this call awaits for up to 5 seconds. Other holds, and registrations, expire.
+        """
         await self._backend.stop()
 
     async def execute(self, command: Command, *, actor: str | None = None) -> Result:
         """See `Coordinator.execute`. Without `actor`, the command is anonymous."""
+        if self._limits is not None and isinstance(command, Configure | SetQuota | DropQuota):
+            return await self._limits.execute(actor, command)
         return await self._backend.write_as(actor, command)
 
     async def read(

@@ -9,6 +9,7 @@ from typing import Any, Generic, TypeVar
 
 from shoal.coordination.acquisition import RELEASE_TIMEOUT, Acquisition, Resource
 from shoal.coordination.arguments import check_timeout
+from shoal.coordination.errors import LockLost
 from shoal.engine.public import PublicObject, add_aliases, renamed_argument
 
 
@@ -61,29 +62,47 @@ _Handle = TypeVar("_Handle", bound=Hold)
 
 
 class _Block:
-    """Cancels the task that runs an `async with` block if the lock, permit or job is lost."""
+    """Cancels the task that runs an `async with` block if the lock, permit or job is lost.
+
+    Attributes:
+        interruption: Why the task was cancelled although it still held the resource, or None.
+    """
 
     def __init__(self, acquisition: Acquisition, task: asyncio.Task[object]) -> None:
+        self.interruption: str | None = None
         self._acquisition = acquisition
         self._task: asyncio.Task[object] | None = task
         self._cancelling = task.cancelling()
-        self._has_cancelled = False
+        self._cancellations = 0
         acquisition.ended.subscribe(self._cancel)
+        acquisition.resource.store.drain.add(self, self._interrupt)
 
     def _cancel(self) -> None:
         if self._task is not None:
-            self._has_cancelled = self._task.cancel()
+            self._cancellations += self._task.cancel()
+
+    def _interrupt(self, reason: str) -> bool:
+        """Cancel the task once; return whether the caller can wait for it to release the hold."""
+        if self._acquisition.ended.is_set or self._task is _current_task():
+            return False
+        if self.interruption is None:
+            self.interruption = reason
+            self._cancel()
+        return self._cancellations > 0
 
     def leave(self) -> bool:
         """Record that the `async with` block is exiting.
 
-        From now on, losing the lock does not cancel the task. Return True if the task was cancelled
-        only because the lock was lost.
+        From now on, losing the lock does not cancel the task. Return True if only this object has
+        cancelled the task.
         """
         task, self._task = self._task, None
         assert task is not None
         self._acquisition.ended.unsubscribe(self._cancel)
-        return self._has_cancelled and task.uncancel() <= self._cancelling
+        self._acquisition.resource.store.drain.discard(self)
+        for _ in range(self._cancellations):
+            task.uncancel()
+        return self._cancellations > 0 and task.cancelling() <= self._cancelling
 
 
 class Acquirable(PublicObject, Generic[_Handle]):
@@ -114,7 +133,8 @@ class Acquirable(PublicObject, Generic[_Handle]):
         trace: TracebackType | None,
     ) -> None:
         acquisition = self._resource.remove(_current_task(), is_block=True)
-        is_our_cancellation = self._blocks.pop(acquisition).leave()
+        block = self._blocks.pop(acquisition)
+        is_our_cancellation = block.leave()
         if kind is GeneratorExit and _current_task() is not acquisition.owner:
             # The garbage collector is closing the coroutine, so it cannot await.
             acquisition.abandon()
@@ -124,6 +144,8 @@ class Acquirable(PublicObject, Generic[_Handle]):
         await self._release(acquisition, timeout, has_succeeded=kind is None, error=error)
         if acquisition.loss and (kind is None or (is_cancelled and is_our_cancellation)):
             raise acquisition.error() from error
+        if block.interruption and is_cancelled and is_our_cancellation:
+            raise LockLost(f"{self._resource.label}: {block.interruption}") from error
 
     async def _acquire(self, acquisition: Acquisition, timeout: float | None) -> bool:
         try:

@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager
+from inspect import signature
 from itertools import cycle
 from math import inf
 
@@ -34,6 +35,29 @@ def run_virtually(main):
             await main()
 
     play(run, 1, ("n1",))
+
+
+def on_followers(**options):
+    """Pass a test any of `rig`, and `one` and `two`, the followers' coordinators."""
+
+    def decorate(test):
+        async def main():
+            async with Rig(**options) as rig, rig.connect() as one, rig.connect() as two:
+                given = {"rig": rig, "one": one, "two": two}
+                await test(*(given[name] for name in signature(test).parameters))
+
+        return lambda: run_virtually(main)
+
+    return decorate
+
+
+async def hold(store, name="job"):
+    async with store.lock(name):
+        await asyncio.Event().wait()
+
+
+async def errors(*calls):
+    return [type(each) for each in await asyncio.gather(*calls, return_exceptions=True)]
 
 
 class Rig(AsyncExitStack):

@@ -260,6 +260,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "SupportsRestores",
         "SupportsTime",
         "SupportsUpgrade",
+        "SupportsUrgency",
         "SupportsVersions",
         "TakeSnapshot",
         "Task",

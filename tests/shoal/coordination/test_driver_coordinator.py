@@ -3,7 +3,6 @@
 import asyncio
 import time
 from functools import partial
-from inspect import signature
 from unittest import mock
 
 import pytest
@@ -14,33 +13,10 @@ import shoal
 from raft.statemachine import Extended, FailureCode, MemoryStorage, Settings, for_extension
 from shoal.drivers import RaftDriver, RequestError
 from tests.shoal.remote.conformance import SCENARIOS, the_largest_job_is_retried_and_dead_lettered
-from tests.support.driver_recipes import Rig, run_virtually
+from tests.support.driver_recipes import Rig, errors, hold, on_followers, run_virtually
 from tests.support.recipes import started
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
-
-
-def on_followers(**options):
-    """Pass a test any of `rig`, and `one` and `two`, the followers' coordinators."""
-
-    def decorate(test):
-        async def main():
-            async with Rig(**options) as rig, rig.connect() as one, rig.connect() as two:
-                given = {"rig": rig, "one": one, "two": two}
-                await test(*(given[name] for name in signature(test).parameters))
-
-        return lambda: run_virtually(main)
-
-    return decorate
-
-
-async def hold(store, name="job"):
-    async with store.lock(name):
-        await asyncio.Event().wait()
-
-
-async def errors(*calls):
-    return [type(each) for each in await asyncio.gather(*calls, return_exceptions=True)]
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
@@ -71,6 +47,36 @@ async def test_a_write_whose_outcome_is_unknown_is_not_repeated(rig, one, two):
     assert await two.increment("n") == 3
 
 
+@pytest.mark.parametrize("outage", [0.1, 15])
+def test_a_cancelled_write_is_not_applied_after_the_next(outage):
+    @on_followers()
+    async def test(rig, one):
+        await one.put("k", b"initial")
+        rig.mute.add(one.name)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(one.put("k", b"cancelled"), 0.05)
+        asyncio.get_running_loop().call_later(outage - 0.1, rig.heal)
+        await asyncio.sleep(0.001)
+        await one.put("k", b"acknowledged")
+        await asyncio.sleep(15)
+        assert (await one.get("k")).value == b"acknowledged"
+
+    test()
+
+
+@on_followers()
+async def test_a_cancellation_among_concurrent_writes_delays_no_other(rig, one):
+    await one.put("k", b"")
+    rig.mute.add(one.name)
+    lost = [asyncio.create_task(one.put(key, b"")) for key in "ab"]
+    await asyncio.sleep(0.01)
+    lost[0].cancel()
+    rig.heal()
+    async with asyncio.timeout(0.05):
+        await one.put("k", b"next")
+    assert await errors(*lost) == [asyncio.CancelledError, kv.Entry]
+
+
 @on_followers(settings=Settings(request_timeout=3))
 async def test_an_acquisition_recovers_from_an_unknown_outcome(rig, one, two):
     async with one.lock("other", ttl=600):  # keeps the session alive
@@ -98,7 +104,7 @@ async def test_busy_requests_are_retried_until_the_timeout(rig, one):
     assert sorted(counts) == [*range(1, 21)]
 
     busy, start = RequestError("too much work", FailureCode.BUSY), time.monotonic()
-    with mock.patch.object(rig.servers[one.name], "submit", side_effect=busy) as submit:
+    with mock.patch.object(rig.servers[one.name], "start_command", side_effect=busy) as submit:
         assert await errors(one.put("k", b"")) == [shoal.NoAnswer]
     assert time.monotonic() - start == pytest.approx(10, abs=0.1)
     assert submit.call_count < 30
@@ -377,6 +383,7 @@ def test_misuse_is_explained():
 
     async def main():
         store = shoal.DriverCoordinator(server := driver(kv.Replica()))
+        assert repr(store) == "<DriverCoordinator of 'a'>"
         with pytest.raises(shoal.NotRunning, match="coordinator has not started"):
             await hold(store)
         async with store:

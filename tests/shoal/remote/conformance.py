@@ -539,24 +539,16 @@ async def every_hold_has_a_safety_margin(rig, p):
         shared, writer = (store.lock(f"{p}shared", ttl=ttl, shared=it) for it in (True, False))
         return (*alike, shared), (*alike, writer)
 
-    async def hold(recipe):
-        with suppress(shoal.ShoalError):
-            async with recipe:
-                held.append(recipe)
-                await asyncio.Event().wait()
-
     async def succeed(recipe):
         async with recipe:
             return now() - started
 
     async with rig.connect() as second:
         await second.queue(f"{p}queue").put(b"")
-        async with rig.connect() as first:  # a closed client releases nothing
-            held, started = [], now()
-            holders = [asyncio.create_task(hold(each)) for each in recipes(first)[0]]
-            await until(lambda: len(held) == len(holders))
+        async with rig.connect() as first:  # The blocks never exit, so the holds must expire.
+            started = now()
+            await asyncio.gather(*(each.__aenter__() for each in recipes(first)[0]))
         gaps = await asyncio.gather(*map(succeed, recipes(second)[1]))
-        await asyncio.gather(*holders)
     assert min(gaps) >= 1.25 * ttl - 0.05, gaps
 
 

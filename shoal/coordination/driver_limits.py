@@ -1,0 +1,135 @@
+"""The limits that a `DriverCoordinator` sets in a store that lacks them."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from typing import TYPE_CHECKING, Any, Final
+
+from attrs import asdict, evolve, frozen
+
+from kvstore.commands import Command, Configure, SetQuota
+from kvstore.config import INTEGER_MAX, Config
+from kvstore.results import ConfigureOk, Ok, Result
+from shoal.coordination.backend import expect
+from shoal.coordination.election import Election
+from shoal.coordination.errors import NoAnswer
+from shoal.errors import Refused, ShoalError
+
+if TYPE_CHECKING:
+    from kvstore.store import Store
+    from shoal.coordination.driver_backend import DriverBackend
+
+LOGGER: Final = logging.getLogger("shoal.raft")
+
+_ELECTION: Final = "shoal.limits"
+_TTL: Final = 5.0
+_RETRY_PAUSE: Final = 0.5
+
+
+@frozen(kw_only=True)
+class StoreLimits:
+    """The limits that `DriverCoordinator` sets if the store lacks them. None sets no limit.
+
+    Attributes:
+        quota: The maximum size of all keys and values, in bytes. Setting it also turns on
+            `kvstore.Config.soft_quotas`, so that locks work in a full store.
+        history_size: The maximum size of the changes kept for watches, in bytes.
+
+    Raises:
+        TypeError: A limit is not an integer.
+        ValueError: A limit is not positive, or exceeds 2**63 - 1.
+    """
+
+    quota: int | None = 256 << 20
+    history_size: int | None = 16 << 20
+
+    def __attrs_post_init__(self) -> None:
+        for name, size in asdict(self).items():
+            if size is not None and type(size) is not int:
+                raise TypeError(f"{name} must be a whole number of bytes or None, not {size!r}")
+            if size is not None and not 0 < size <= INTEGER_MAX:
+                raise ValueError(f"{name} must be from 1 to 2**63 - 1 bytes, or None, not {size}")
+
+
+class LimitSetter:
+    """Sets the absent limits once.
+
+    `Configure` and `SetQuota` take no condition, so a late one would replace an operator's value.
+    The coordinators therefore take turns through an election, and each reads again in its turn.
+    """
+
+    def __init__(self, backend: DriverBackend, limits: StoreLimits) -> None:
+        self._backend, self._limits = backend, limits
+        self._task: asyncio.Task[None] | None = None
+
+    def start(self) -> None:
+        self._task = self._backend.spawn(self._run())
+
+    async def execute(self, actor: str | None, command: Command) -> Result:
+        """Apply an operator's change of the limits after the coordinators' own commands."""
+        backend, task = self._backend, self._task
+        if task is None or task.done():
+            return await backend.write_as(actor, command)
+        await backend.revision()  # raises if the cluster does not serve
+        await asyncio.wait([task], timeout=backend.timeout)
+        if not task.done():
+            raise NoAnswer("the store's limits are still being set", sent=False)
+        if isinstance(command, Configure):  # The caller's copy predates the limits.
+            current, config = await backend.inspect(lambda store: store.config), command.config
+            config = evolve(config, feature_level=max(config.feature_level, current.feature_level))
+            if config.history_bytes is None:
+                config = evolve(config, history_bytes=current.history_bytes)
+            command = Configure(
+                evolve(config, soft_quotas=config.soft_quotas or current.soft_quotas)
+            )
+        return await backend.write_as(actor, command)
+
+    async def _run(self) -> None:
+        backend = self._backend
+        while True:
+            try:
+                await backend.server.ready()
+                if await backend.inspect(self._missing):
+                    async with Election(backend, _ELECTION, _TTL).lead():
+                        await self._set()
+            except Refused as error:
+                LOGGER.error("%s: cannot set the store's limits: %s", backend.name, error)  # noqa: TRY400
+            except ShoalError:
+                await asyncio.sleep(_RETRY_PAUSE)
+                continue
+            return
+
+    def _missing(self, store: Store) -> Command | None:
+        """Return the next command that the store needs."""
+        max_keys, max_bytes = store.quota() or (None, None)
+        needs_quota = max_bytes is None and self._limits.quota is not None
+        config = store.config
+        if config.history_bytes is None:
+            config = evolve(config, history_bytes=self._limits.history_size)
+        if needs_quota:
+            config = evolve(config, soft_quotas=True)
+        if config != store.config:
+            return Configure(config)
+        return SetQuota("", max_keys, self._limits.quota) if needs_quota else None
+
+    async def _set(self) -> None:
+        backend = self._backend
+        while True:
+            command, read = await backend.inspect(lambda it: (self._missing(it), it.config))
+            if command is None:
+                return
+            if isinstance(command, Configure):
+                await self._configure(read, command.config)
+            else:
+                expect(await backend.write(command), Ok)
+
+    async def _configure(self, expected: Config, new: Config) -> None:
+        """Replace the configuration, and restore what another client changed since the read."""
+        while True:
+            old = expect(await self._backend.write(Configure(new)), ConfigureOk).old
+            if old == expected:
+                return
+            before = asdict(expected)
+            theirs: dict[str, Any] = {k: v for k, v in asdict(old).items() if v != before[k]}
+            expected, new = new, evolve(new, **theirs)

@@ -1,0 +1,150 @@
+"""A `DriverCoordinator` that stops releases the holds whose blocks have exited."""
+
+import asyncio
+import time
+
+import pytest
+
+import shoal
+from tests.support.driver_recipes import errors, hold, on_followers
+from tests.support.recipes import started
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+
+RECIPES = {
+    "lock": lambda store: store.lock("it", ttl=20),
+    "semaphore": lambda store: store.semaphore("it", 1, ttl=20),
+    "election": lambda store: store.election("it", ttl=20).lead(),
+    "job": lambda store: store.queue("it", ttl=20).take(),
+}
+
+
+async def inside(recipe, cleanup=None):
+    async with recipe as held:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            if cleanup:
+                await cleanup(held)
+
+
+async def seconds(call):
+    start = time.monotonic()
+    await call
+    return time.monotonic() - start
+
+
+@pytest.mark.parametrize("kind", RECIPES)
+def test_a_hold_is_released_after_its_block_and_a_waiter_leaves_the_queue(kind):
+    @on_followers()
+    async def test(one, two):
+        async def cleanup(held):
+            await asyncio.sleep(1)
+            assert held.is_held
+            await one.put("cleaned up", b"")
+
+        async def succeed():
+            async with RECIPES[kind](two):
+                assert await two.get("cleaned up")
+
+        await two.queue("it").put(b"")
+        holder = await started(inside(RECIPES[kind](one), cleanup))
+        waiter = await started(inside(RECIPES[kind](one)))
+        successor = await started(succeed())
+
+        assert await seconds(asyncio.gather(one.stop(), one.stop(), successor)) < 1.5
+        assert await errors(holder, waiter) == [shoal.LockLost, shoal.NotRunning]
+        assert holder.cancelling() == 0
+
+    test()
+
+
+@pytest.mark.parametrize("step", range(12))
+def test_a_stop_during_an_acquisition_leaves_nothing_behind(step):
+    @on_followers()
+    async def test(one, two):
+        task = asyncio.create_task(hold(one))
+        await asyncio.sleep(step * 0.001)
+        await one.stop()
+        assert await errors(task) in ([shoal.NotRunning], [shoal.LockLost])
+        await asyncio.sleep(0.1)
+        assert await two.lock("job").acquire(timeout=0)
+
+    test()
+
+
+@on_followers()
+async def test_nested_blocks_and_a_task_that_was_just_cancelled_release_their_holds(one, two):
+    async def nested():
+        async with one.lock("outer"):
+            await hold(one, "inner")
+
+    tasks = [await started(nested()), await started(hold(one))]
+    tasks[1].cancel()
+    await one.stop()
+
+    assert await errors(*tasks) == [shoal.LockLost, asyncio.CancelledError]
+    for name in "outer", "inner", "job":
+        assert await two.lock(name).acquire(timeout=0)
+
+
+@on_followers()
+async def test_a_worker_hands_its_job_back(one, two):
+    policy = shoal.RetryPolicy(max_attempts=1)
+    await two.queue("q").put(b"")
+    queue = one.queue("q", ttl=20, retry=policy)
+    worker = await started(queue.work(lambda _: asyncio.sleep(60), concurrency=2))
+    await one.stop()
+
+    async with two.queue("q", retry=policy).take(timeout=1) as job:
+        assert job.attempt == 1
+    assert await errors(worker) == [shoal.NotRunning]
+
+
+@on_followers()
+async def test_a_block_that_outlasts_the_wait_loses_its_hold_which_expires(one, two):
+    holder = await started(inside(one.lock("job"), lambda _: asyncio.sleep(60)))
+
+    assert await seconds(one.stop()) == pytest.approx(5)
+    assert await errors(holder) == [shoal.LockLost]
+    assert 3 < await seconds(two.lock("job").acquire()) < 7
+
+
+@on_followers()
+async def test_the_callers_own_block_and_an_acquired_lock_expire(one, two):
+    async def stop_inside():
+        async with one.lock("job"):
+            await one.stop()
+            await asyncio.sleep(60)
+
+    await one.lock("acquired").acquire()
+
+    async with asyncio.timeout(1):
+        assert await errors(stop_inside()) == [shoal.LockLost]
+    for name in "job", "acquired":
+        assert not await two.lock(name).acquire(timeout=1)
+
+
+@pytest.mark.parametrize(("fault", "longest"), [("partition", 5.01), ("stop", 0.01)])
+def test_a_stop_is_bounded_if_the_server_cannot_release(fault, longest):
+    @on_followers()
+    async def test(rig, one):
+        holder = await started(inside(one.lock("job", ttl=60)))
+        if fault == "stop":
+            await rig.stop(one.name)
+        rig.cut(one.name)
+
+        assert await seconds(one.stop()) < longest
+        assert await errors(holder) == [shoal.LockLost]
+
+    test()
+
+
+@on_followers()
+async def test_a_refused_acquisition_yields_so_that_a_retry_loop_cannot_block_the_loop(one):
+    await one.stop()
+    other = asyncio.Event()
+    asyncio.get_running_loop().call_soon(other.set)
+    with pytest.raises(shoal.NotRunning):
+        await hold(one)
+    assert other.is_set()

@@ -1,0 +1,175 @@
+"""`DriverCoordinator(limits=...)` in virtual time."""
+
+import asyncio
+from contextlib import AsyncExitStack
+from unittest import mock
+
+import pytest
+from attrs import evolve
+
+import kvstore as kv
+import shoal
+from raft.statemachine import Extended, MemoryStorage
+from shoal.drivers import RaftDriver
+from tests.support.driver_recipes import errors, on_followers, run_virtually
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+LIMITS = shoal.StoreLimits(quota=2000, history_size=3000)
+
+
+def limits_of(server):
+    def read(application):
+        store = getattr(application, "base", application).store
+        return store.quota(), store.config.history_bytes, store.config.soft_quotas
+
+    return server.read(read)
+
+
+def config_of(server):
+    return server.read(lambda replica: replica.store.config)
+
+
+async def run_with(server, limits=LIMITS, **options):
+    async with shoal.DriverCoordinator(server, limits=limits, **options):
+        await asyncio.sleep(1)
+    return await limits_of(server)
+
+
+@pytest.mark.parametrize(
+    ("before", "limits", "expected"),
+    [
+        ([], shoal.StoreLimits(), ((None, 256 << 20), 16 << 20, True)),
+        ([], shoal.StoreLimits(quota=None), (None, 16 << 20, False)),
+        ([], shoal.StoreLimits(history_size=None), ((None, 256 << 20), None, True)),
+        ([kv.SetQuota("", max_bytes=77)], LIMITS, ((None, 77), 3000, False)),
+        ([kv.SetQuota("", max_keys=9)], LIMITS, ((9, 2000), 3000, True)),
+        ([kv.Put("large", bytes(5000))], LIMITS, ((None, 2000), 3000, True)),
+        (
+            [kv.Configure(kv.Config(feature_level=4, history_bytes=5000))],
+            LIMITS,
+            ((None, 2000), 5000, True),
+        ),
+    ],
+)
+def test_only_absent_limits_are_set(before, limits, expected):
+    @on_followers()
+    async def test(rig, one):
+        for command in before:
+            assert await one.execute(command)
+        assert await run_with(rig.servers["a"], limits) == expected
+
+    test()
+
+
+@on_followers()
+async def test_a_later_start_writes_nothing(rig, one):
+    await run_with(server := rig.servers["a"])
+    assert await one.execute(kv.SetQuota("", max_bytes=77))
+    with mock.patch.object(server, "start_command") as start:
+        assert await run_with(server) == ((None, 77), 3000, True)
+    start.assert_not_called()
+
+
+def test_the_limits_wait_for_a_server_that_starts_later():
+    async def main():
+        application = Extended(kv.Replica(), kv.Replica())
+        server = RaftDriver(application, "a", MemoryStorage(), send=print, initial=["a"])
+        async with shoal.DriverCoordinator(server, limits=LIMITS) as store:
+            assert await errors(store.execute(kv.DropQuota(""))) == [shoal.NotRunning]
+            await asyncio.sleep(30)
+            async with server:
+                await asyncio.sleep(3)
+                assert await limits_of(server) == ((None, 2000), 3000, True)
+                assert await store.keys() == []
+
+    run_virtually(main)
+
+
+@pytest.mark.parametrize("step", range(0, 40, 3))
+def test_a_slow_server_does_not_overwrite_what_an_operator_sets_at_the_start(step):
+    @on_followers()
+    async def test(rig, one, two):
+        async with AsyncExitStack() as stack:
+            stores = {
+                name: await stack.enter_async_context(shoal.DriverCoordinator(it, limits=LIMITS))
+                for name, it in rig.servers.items()
+            }
+            loop = asyncio.get_running_loop()
+            loop.call_later(step * 0.001, rig.mute.add, one.name)
+            loop.call_later(0.5, rig.heal)
+            assert await stores[two.name].execute(kv.SetQuota("", max_bytes=77))
+            await asyncio.sleep(15)
+        assert await limits_of(rig.servers["a"]) == ((None, 77), 3000, True)
+
+    test()
+
+
+@pytest.mark.parametrize("step", range(0, 24, 2))
+def test_a_concurrent_configuration_is_kept(step):
+    @on_followers()
+    async def test(rig, one, two):
+        config = evolve(await config_of(rig.servers["a"]), history_bytes=77, key_size_max=500)
+        await two.put("its session", b"")
+        async with shoal.DriverCoordinator(rig.servers[one.name], limits=LIMITS):
+            await asyncio.sleep(step * 0.001)
+            assert await two.execute(kv.Configure(config))
+            await asyncio.sleep(1)
+        found = await config_of(rig.servers["a"])
+        assert (found.history_bytes, found.key_size_max) == (77, 500)
+
+    test()
+
+
+@on_followers()
+async def test_a_configuration_that_was_read_before_the_limits_does_not_remove_them(rig):
+    config = evolve(await config_of(server := rig.servers["a"]), key_size_max=500)
+    async with shoal.DriverCoordinator(server, limits=LIMITS) as store:
+        assert await store.execute(kv.Configure(config))
+        await asyncio.sleep(1)
+        assert await config_of(server) == evolve(config, history_bytes=3000, soft_quotas=True)
+        assert await store.execute(kv.DropQuota(""))
+        await asyncio.sleep(30)
+        assert await limits_of(server) == (None, 3000, True)
+
+
+@on_followers()
+async def test_an_early_configuration_keeps_its_own_history_size(rig):
+    async with shoal.DriverCoordinator(rig.servers["a"], limits=LIMITS) as store:
+        assert await store.execute(kv.Configure(kv.Config(feature_level=4, history_bytes=77)))
+    assert await limits_of(rig.servers["a"]) == ((None, 2000), 77, True)
+
+
+@on_followers()
+async def test_an_operator_gets_no_answer_while_another_server_sets_the_limits(rig, one):
+    store = shoal.DriverCoordinator(rig.servers["a"], limits=LIMITS)
+    async with one.election("shoal.limits").lead(), store:
+        assert await errors(store.execute(kv.SetQuota("", 1))) == [shoal.NoAnswer]
+        assert await store.execute(kv.Put("k"))
+        assert await limits_of(rig.servers["a"]) == (None, None, False)
+
+
+def test_a_refusal_is_logged_once():
+    @on_followers()
+    async def test(rig, one):
+        assert await one.execute(kv.SetToken(kv.Token("root", management=True)))
+        assert await one.execute(kv.Configure(kv.Config(acl=kv.AclMode.DENY)))
+        with mock.patch("shoal.coordination.driver_limits.LOGGER") as logger:
+            assert await run_with(rig.servers["a"]) == (None, None, False)
+            assert await run_with(rig.servers["a"], actor="root") == ((None, 2000), 3000, True)
+        [call] = logger.error.call_args_list
+        assert isinstance(call.args[-1], shoal.StoreRefused)
+
+    test()
+
+
+def test_invalid_limits_are_refused_at_once():
+    server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
+    with pytest.raises(TypeError, match=r"must be a shoal\.StoreLimits, not True"):
+        shoal.DriverCoordinator(server, limits=True)
+    for name in "quota", "history_size":
+        for value in "1 MiB", 1e6, True:
+            with pytest.raises(TypeError, match=f"{name} must be a whole number"):
+                shoal.StoreLimits(**{name: value})
+        for value in 0, -1, 2**63:
+            with pytest.raises(ValueError, match=f"{name} must be from 1"):
+                shoal.StoreLimits(**{name: value})
