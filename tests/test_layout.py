@@ -406,7 +406,10 @@ def upward_imports(graph):
 
 
 def test_a_folder_of_the_runtime_imports_only_lower_folders():
-    assert upward_imports(dependencies(runtime())) == []
+    # `SerfAgent` is a pure state machine, although it shares a folder with its runtime.
+    allowed = ["shoal.drivers.gossip_discovery imports shoal.serf.agent"]
+
+    assert upward_imports(dependencies(runtime())) == allowed
 
 
 def test_an_upward_import_is_found():

@@ -1,0 +1,257 @@
+"""`GossipDiscovery`: finds the servers of a `RaftDriver` through a Serf gossip pool."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import asynccontextmanager, suppress
+from inspect import signature
+from logging import ERROR, INFO, WARNING
+from random import Random
+from typing import Any, ClassVar, Final, Self, TypeVar
+
+import memberlist
+from memberlist import Address
+from memberlist.arguments import check_address, check_seed, check_seeds, check_type
+from memberlist.node import is_resolved
+from serfevents import Member, MembersChanged, NameConflictDecided, Status
+from shoal.drivers.asyncio_driver import Driver
+from shoal.drivers.raft_driver.checks import check_functions, check_not_coroutine
+from shoal.drivers.raft_driver.driver import RaftDriver
+from shoal.drivers.raft_driver.log_messages import ServerLog
+from shoal.errors import NameTaken, NotRunning
+from shoal.serf.agent import DEFAULT_CONFIG, SerfAgent, SnapshotFailed
+
+_T = TypeVar("_T")
+
+_TAG: Final = "raft"
+_NAME_TAKEN: Final = "another member of the gossip pool has this name"
+
+
+class GossipDiscovery:
+    """Runs a `shoal.SerfAgent` on UDP and TCP, and connects it to a `RaftDriver`'s discovery.
+
+    It publishes the server's announcement in the tag `raft`, and passes the members' announcements
+    to `RaftDriver.discover`. Raft's messages still use your transport. Call the methods on the
+    server's event loop.
+
+    Examples:
+        >>> import asyncio, kvstore as kv
+        >>> from raft.statemachine import MemoryStorage
+        >>> async def main():
+        ...     gossip, storage = GossipDiscovery(("127.0.0.1", 0)), MemoryStorage()
+        ...     server = RaftDriver(
+        ...         kv.Replica(), "a", storage, send=print, expect=1, announce=gossip.announce
+        ...     )
+        ...     async with gossip.run(server), server:
+        ...         await server.ready()
+        ...         return server.leader
+        >>> asyncio.run(main())
+        'a'
+
+    Args:
+        address: The host and port to bind.
+        seeds: The gossip addresses of some servers, which may include this one. A host name may
+            have several IP addresses. A seed that is down is retried.
+        advertise: The IP address and port at which the others reach this member; by default the
+            bound address. It is required for the host `0.0.0.0` or `::`.
+        tags: This member's other tags, such as the port of your transport.
+        keyring: The encryption keys. Without them, any host can join the pool.
+        config: The settings of `memberlist`. Derive them with `GossipDiscovery.CONFIG.changed`.
+        on_members: Called with all members, each a `serfevents.Member`, whenever one changes. They
+            include this member, and those that have failed or left, which Raft may still address.
+        on_event: Called with each event of the agent, such as `serfevents.UserEventReceived`.
+        **options: Further arguments of `SerfAgent`, such as `snapshot` and `stores_keys`.
+
+    Attributes:
+        CONFIG: The default `config`: the LAN preset, except that seeds are retried every 2 seconds,
+            and a failed member may return at another address after a second.
+    """
+
+    CONFIG: ClassVar[memberlist.Config] = DEFAULT_CONFIG.changed(
+        heal_interval=2.0, dead_reclaim_time=1.0
+    )
+
+    def __init__(
+        self,
+        address: Address,
+        seeds: Iterable[Address] = (),
+        *,
+        advertise: Address | None = None,
+        tags: Mapping[str, str] | None = None,
+        keyring: memberlist.Keyring | None = None,
+        config: memberlist.Config = CONFIG,
+        on_members: Callable[[tuple[Member, ...]], object] | None = None,
+        on_event: Callable[[Any], object] | None = None,
+        **options: Any,
+    ) -> None:
+        match address:
+            case [str(host), int(port)] if 0 <= port < 65536:
+                self._address = host, port
+            case _:
+                raise ValueError(f"address must be (host, port), not {address!r}")
+        check_functions(on_members=on_members, on_event=on_event)
+        check_type(config, memberlist.Config, "config")
+        if keyring is not None:
+            check_type(keyring, memberlist.Keyring, "keyring")
+        if _TAG in (tags or ()):
+            raise ValueError(f"the tag {_TAG!r} is reserved for the announcement")
+        if advertise is None and host in ("", "0.0.0.0", "::"):  # noqa: S104
+            raise ValueError(f"the others cannot reach the host {host!r}: pass `advertise`")
+        signature(SerfAgent).bind("", None, config, rng=None, now=None, **options)
+        listed: Any = seeds if isinstance(seeds, str) else list(seeds)
+        self._seeds = check_seeds(listed, check_seed) if listed else []
+        self._advertise = None if advertise is None else check_address(advertise)
+        self._options = {"tags": dict(tags or {}), "keyring": keyring, "config": config, **options}
+        self._on_members, self._user_on_event = on_members, on_event
+        self._announcement = ""
+        self._agent: SerfAgent | None = None
+        self._driver: Driver[SerfAgent] | None = None
+        self._block: asyncio.Timeout | None = None
+        self._has_run = False
+
+    @asynccontextmanager
+    async def run(self, server: RaftDriver[Any]) -> AsyncIterator[Self]:
+        """Gossip under the server's name during an `async with` block, without waiting for a seed.
+
+        Leaving the block does not leave the pool, so the server stays a voter.
+
+        Raises:
+            OSError: The address can't be bound.
+            ValueError: The server has no `expect`.
+            shoal.NameTaken: Another member has won the name. The block is cancelled.
+        """
+        check_type(server, RaftDriver, "server")
+        if self._has_run:
+            raise RuntimeError("a GossipDiscovery runs once: create a new one")
+        server.discover(())
+        self._server, self._log, self._has_run = server, ServerLog(server.name), True
+        early: list[object] = []  # The callbacks may use `call`, which needs the driver.
+
+        def on_event(event: object) -> None:
+            (self._on_event if self._driver else early.append)(event)
+
+        driver = await _Driver.start(self._make_agent, on_event, *self._address)
+        try:
+            async with asyncio.timeout(None) as self._block:
+                self._driver = driver
+                for event in early:
+                    self._on_event(event)
+                own = self.agent.membership.node.address
+                if seeds := [seed for seed in self._seeds if seed != own]:
+                    self.call(self.agent.join, seeds)
+                yield self
+        except TimeoutError:
+            if self._block is not None and self._block.expired():
+                raise NameTaken(f"{server.name}: {_NAME_TAKEN}") from None
+            raise
+        finally:
+            self._driver = None
+            await driver.close()
+
+    def _make_agent(self, bound: Address, now: float) -> SerfAgent:
+        address = self._advertise or bound
+        self._agent = SerfAgent(self._server.name, address, rng=Random(), now=now, **self._options)
+        return self._agent
+
+    @property
+    def agent(self) -> SerfAgent:
+        """The Serf agent, for reading. Pass its commands to `call`."""
+        if self._agent is None:
+            raise NotRunning("the gossip has not started: use `async with gossip.run(server)`")
+        return self._agent
+
+    def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
+        """Call a method of `agent` with the argument `now` added, and handle the outputs.
+
+        For example, `gossip.call(gossip.agent.fire, "deploy", b"v2")`. The tag `raft` survives
+        `set_tags`.
+        """
+        if self._driver is None:
+            raise NotRunning("the gossip is not running: use `async with gossip.run(server)`")
+        return self._driver.call(method, *args, **options)
+
+    def announce(self, text: str) -> None:
+        """Publish the server's announcement. Pass this method as the driver's `announce`."""
+        self._announcement = text
+        self._publish()
+
+    def retire(self) -> None:
+        """Leave the pool, so that the leader removes this server from the cluster.
+
+        Keep the server running until the leader's status omits it. If it restarts, it rejoins.
+        """
+        if not self._has_left:
+            self.call(self.agent.leave)
+
+    @property
+    def _has_left(self) -> bool:
+        return self.agent.is_over or self.agent.events.is_leaving
+
+    def _publish(self) -> None:
+        if self._driver is not None and self._announcement and not self._has_left:
+            tags = self.agent.events.own.tags
+            if tags.get(_TAG) != self._announcement:
+                self.call(self.agent.set_tags, {**tags, _TAG: self._announcement})
+
+    def _on_event(self, event: object) -> None:
+        try:
+            if isinstance(event, MembersChanged):
+                self._on_members_changed()
+            else:
+                self._report(event)
+        finally:
+            if self._user_on_event is not None:
+                check_not_coroutine(self._user_on_event(event), "on_event")
+
+    def _on_members_changed(self) -> None:
+        self._publish()
+        members = self.agent.events.members
+        self._server.discover(
+            [each.tags.get(_TAG) for each in members if each.status is Status.ALIVE],
+            [each.tags.get(_TAG) for each in members if each.status is Status.LEFT],
+        )
+        if self._on_members is not None:
+            check_not_coroutine(self._on_members(members), "on_members")
+
+    def _report(self, event: object) -> None:
+        warning = ""
+        match event:
+            case memberlist.JoinFinished(contacted=0):
+                reasons = ", ".join("{}:{} ({})".format(*it.seed, it.reason) for it in event.seeds)
+                self._log.write(WARNING, f"found no gossip seed, and keeps trying: {reasons}")
+            case memberlist.JoinFinished():
+                self._log.write(INFO, "joined the gossip pool")
+            case memberlist.PacketRejected() | memberlist.StreamRejected():
+                warning = f"gossip with {event.source[0]} failed: {event.detail[:200]}"
+            case memberlist.NameConflict(existing, other):
+                warning = f"{existing.address} and {other.address} both use the name {other.name!r}"
+            case SnapshotFailed(reason):
+                warning = f"could not write the gossip snapshot: {reason}"
+            case NameConflictDecided(kept=False):
+                self._log.write(ERROR, f"stopping, because {_NAME_TAKEN}")
+                assert self._block is not None
+                self._block.reschedule(0)
+        if warning:
+            self._log.recurring(type(event), warning, asyncio.get_running_loop().time())
+
+
+class _Driver(Driver[SerfAgent]):
+    """Connects to a random address of a host name, preferring one that is not yet a member.
+
+    `open_connection` would always pick the first, which may be this member's own.
+    """
+
+    async def _open(self, stream: int, to: Address, limit: float) -> None:
+        if not is_resolved(to):
+            with suppress(OSError, UnicodeError):  # The attempt to connect reports it.
+                async with asyncio.timeout(limit):
+                    found = await self._loop.getaddrinfo(*to, type=socket.SOCK_STREAM)
+                known, random = {each.address for each in self.machine.members}, Random().random
+                is_ipv6 = ":" in self.machine.membership.node.address[0]
+                to = min(
+                    ((str(each[4][0]), to[1]) for each in found),
+                    key=lambda it: ((":" in it[0]) != is_ipv6, it in known, random()),
+                )
+        await super()._open(stream, to, limit)

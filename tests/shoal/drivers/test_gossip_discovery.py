@@ -1,0 +1,246 @@
+"""`GossipDiscovery` on simulated sockets, with Raft's messages in memory."""
+
+import asyncio
+import socket
+from contextlib import AsyncExitStack
+from unittest import mock
+
+import pytest
+
+import kvstore as kv
+import memberlist
+import serfevents
+import shoal
+from raft.statemachine import MemoryStorage
+from shoal.drivers import GossipDiscovery, RaftDriver
+from tests.support.driver_recipes import run_virtually
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+HOST = "127.0.0.1"
+PORTS = {"a": 7001, "b": 7002, "c": 7003, "d": 7004}
+SEEDS = [(HOST, PORTS[name]) for name in "abc"]
+
+
+def driver(gossip, name="a", storage=None, send=print, expect=1):
+    storage = storage or MemoryStorage()
+    return RaftDriver(
+        kv.Replica(), name, storage, send=send, expect=expect, announce=gossip.announce
+    )
+
+
+class Pool(AsyncExitStack):
+    """A server reaches only the members that `on_members` has given it."""
+
+    def __init__(self):
+        super().__init__()
+        self.servers, self.gossips, self.members, self.events = {}, {}, {}, []
+        self._stacks, self._disks = {}, {}
+
+    async def start(self, name, seeds=SEEDS, *, address=None, expect=3, **options):
+        def send(to, data):
+            if to in self.members[name]:
+                asyncio.get_running_loop().call_later(0.001, self.servers[to].receive, data)
+
+        self.gossips[name] = gossip = GossipDiscovery(
+            address or (HOST, PORTS[name]),
+            seeds,
+            on_members=lambda members: self.members.update({name: {m.name: m for m in members}}),
+            on_event=lambda event: self.events.append((name, event)),
+            **options,
+        )
+        storage = self._disks.setdefault(name, MemoryStorage())
+        self.servers[name] = server = driver(gossip, name, storage, send, expect)
+        self._stacks[name] = stack = await self.enter_async_context(AsyncExitStack())
+        await stack.enter_async_context(gossip.run(server))
+        await stack.enter_async_context(server)
+
+    async def stop(self, name):
+        await self._stacks[name].aclose()
+
+    async def form(self, seeds=SEEDS, **options):
+        for name in "abc":
+            await self.start(name, seeds, **options)
+        await self.has_voters("abc")
+
+    async def has_voters(self, names):
+        async with asyncio.timeout(30):
+            while True:
+                found = [self.servers[name].status() for name in names]
+                if all(it.is_ready and sorted(it.voters) == [*names] for it in found):
+                    return
+                await asyncio.sleep(0.1)
+
+
+def in_pool(test):
+    async def main():
+        async with Pool() as pool:
+            with mock.patch("shoal.drivers.raft_driver.log_messages.logger") as logger:
+                pool.log = lambda: "\n".join(call.args[-1] for call in logger.log.call_args_list)
+                await test(pool)
+
+    return lambda: run_virtually(main)
+
+
+@in_pool
+async def test_a_cluster_forms_although_its_seed_starts_last(pool):
+    for name in "bc":
+        await pool.start(name, SEEDS[:1])
+    await asyncio.sleep(120)
+    assert pool.log().count("found no gossip seed, and keeps trying: 127.0.0.1:7001") == 2
+    await pool.start("a", SEEDS[:1])
+    async with asyncio.timeout(10):
+        await pool.has_voters("abc")
+
+
+@in_pool
+async def test_a_restart_keeps_the_vote_and_may_change_the_address(pool):
+    await pool.form()
+    await pool.stop("c")
+    await asyncio.sleep(60)
+    assert pool.members["a"]["c"].status is serfevents.Status.FAILED
+    assert sorted(pool.servers["a"].status().voters) == [*"abc"]
+    await pool.start("c", address=(HOST, 7100))
+    await pool.has_voters("abc")
+    assert pool.members["a"]["c"].address == (HOST, 7100)
+
+
+@in_pool
+async def test_a_new_server_joins_and_the_leader_retires(pool):
+    await pool.form()
+    await pool.start("d", expect=0)
+    await pool.has_voters("abcd")
+    gossip = pool.gossips[leader := pool.servers["a"].leader]
+    gossip.retire()
+    gossip.retire()
+    await pool.has_voters("abcd".replace(leader, ""))
+    await asyncio.sleep(10)
+    gossip.retire()
+    gossip.announce("too late")
+
+
+@in_pool
+async def test_own_tags_and_events_do_not_disturb_the_announcement(pool):
+    await pool.form(tags={"http": "80"}, keyring=memberlist.Keyring([bytes(32)]))
+    await asyncio.sleep(5)
+    gossip, before = pool.gossips["a"], pool.members["b"]["a"].tags
+    assert before.keys() == {"http", "raft"}
+    gossip.call(gossip.agent.set_tags, {"role": "db"})
+    gossip.call(gossip.agent.fire, "deploy", b"v2")
+    await asyncio.sleep(2)
+    assert pool.members["b"]["a"].tags == {"role": "db", "raft": before["raft"]}
+    kind = serfevents.UserEventReceived
+    assert sorted(name for name, event in pool.events if isinstance(event, kind)) == [*"abc"]
+
+
+@in_pool
+async def test_a_wrong_key_is_logged_at_a_limited_rate(pool):
+    for name in "ab":
+        await pool.start(name, SEEDS[:1], keyring=memberlist.Keyring([name.encode() * 32]))
+    await asyncio.sleep(30)
+    assert [*pool.members["a"]] == ["a"]
+    assert 1 <= pool.log().count("gossip with 127.0.0.1 failed") <= 2
+    assert "decrypt" in pool.log()
+
+
+@in_pool
+async def test_a_member_that_binds_all_interfaces_advertises_another_address(pool):
+    await pool.start("a", address=("0.0.0.0", 7001), advertise=SEEDS[0])
+    await pool.start("b")
+    await asyncio.sleep(1)
+    assert pool.members["b"]["a"].address == SEEDS[0]
+
+
+@in_pool
+async def test_a_seed_may_be_a_name_of_all_servers_that_resolves_late(pool):
+    loop, hosts = asyncio.get_running_loop(), [f"127.0.0.{number}" for number in (1, 2, 3)]
+    resolve, records = loop.getaddrinfo, []
+
+    async def getaddrinfo(host, port, **options):
+        if host != "servers.test":
+            return await resolve(host, port, **options)
+        if not records:
+            raise socket.gaierror(socket.EAI_NONAME, "not known")
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (each, port)) for each in records]
+
+    with mock.patch.object(loop, "getaddrinfo", getaddrinfo):
+        for name, host in zip("abc", hosts, strict=True):
+            await pool.start(name, [("servers.test", 7000)], address=(host, 7000))
+        await asyncio.sleep(5)
+        records += ["::1", *hosts]
+        await pool.has_voters("abc")
+    kind = memberlist.JoinFinished
+    assert {event.contacted for _, event in pool.events if isinstance(event, kind)} == {0}
+
+
+@in_pool
+async def test_the_loser_of_a_name_conflict_raises(pool):
+    await pool.form()
+    gossip = GossipDiscovery((HOST, 7100), SEEDS)
+    with pytest.raises(shoal.NameTaken, match="a: another member"):
+        async with gossip.run(server := driver(gossip, expect=0)), server:
+            await asyncio.sleep(120)
+    assert "both use the name 'a'" in pool.log()
+    await pool.has_voters("abc")
+
+
+@in_pool
+async def test_further_options_reach_the_agent(pool):
+    snapshot = mock.Mock(recovered=serfevents.Recovered())
+    snapshot.append.side_effect = OSError("the disk is full")
+    await pool.start("a", snapshot=snapshot)
+    await pool.start("b")
+    await asyncio.sleep(1)
+    assert "could not write the gossip snapshot: the disk is full" in pool.log()
+
+
+@in_pool
+async def test_the_gossip_may_start_after_the_server_and_a_callback_may_call_it(pool):
+    def on_members(_):
+        if "role" not in (tags := gossip.agent.events.own.tags):
+            gossip.call(gossip.agent.set_tags, {**tags, "role": "db"})
+
+    gossip = GossipDiscovery((HOST, 0), on_members=on_members)
+    async with driver(gossip) as server:
+        await asyncio.sleep(1)
+        async with gossip.run(server):
+            await server.ready()
+            assert gossip.agent.events.own.tags.keys() == {"raft", "role"}
+
+
+@in_pool
+async def test_misuse_is_explained(pool):
+    gossip = GossipDiscovery((HOST, 0))
+    with pytest.raises(shoal.NotRunning, match="has not started"):
+        gossip.retire()
+    with pytest.raises(ValueError, match="pass `expect`"):
+        async with gossip.run(RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print)):
+            pass
+    with pytest.raises(TimeoutError, match="the caller's"):
+        async with gossip.run(driver(gossip)):
+            raise TimeoutError("the caller's")
+    with pytest.raises(shoal.NotRunning, match="is not running"):
+        gossip.retire()
+    with pytest.raises(RuntimeError, match="runs once"):
+        async with gossip.run(driver(gossip)):
+            pass
+
+
+@pytest.mark.parametrize(
+    ("options", "error", "message"),
+    [
+        ({"address": "127.0.0.1:7946"}, ValueError, r"address must be \(host, port\)"),
+        ({"address": ("0.0.0.0", 7946)}, ValueError, "pass `advertise`"),
+        ({"advertise": ("db1", 7946)}, ValueError, "must contain an IP address"),
+        ({"seeds": "db1:7946"}, TypeError, "must be a list"),
+        ({"seeds": ("db1", 7946)}, TypeError, "not a single address"),
+        ({"seeds": ["db1:7946"]}, ValueError, "expected an address"),
+        ({"tags": {"raft": "7000"}}, ValueError, "'raft' is reserved"),
+        ({"keyring": bytes(32)}, TypeError, "must be a Keyring"),
+        ({"config": {}}, TypeError, "must be a Config"),
+        ({"on_members": asyncio.sleep}, TypeError, "plain function"),
+        ({"key": bytes(32)}, TypeError, "unexpected keyword argument 'key'"),
+    ],
+)
+def test_invalid_arguments_are_refused_at_once(options, error, message):
+    with pytest.raises(error, match=message):
+        GossipDiscovery(**{"address": (HOST, 0), **options})
