@@ -15,10 +15,9 @@ from contextlib import suppress
 from hmac import compare_digest
 from typing import Any
 
-import attrs
 import uvicorn
 import websockets
-from fastapi import Depends, FastAPI, HTTPException, Request, Response, WebSocket
+from fastapi import FastAPI, Request, Response, WebSocket
 from fastapi.responses import StreamingResponse
 
 import kvstore as kv
@@ -84,21 +83,7 @@ class Peers:
         self.heard.pop(socket, None)
 
 
-class Drain:
-    """Lets the requests that depend on `admit` finish before the driver stops."""
-
-    def __init__(self) -> None:
-        self.requests: set[asyncio.Task[Any]] = set()
-        self.is_closed = False
-
-    async def admit(self) -> None:
-        if self.is_closed or not (task := asyncio.current_task()):
-            raise HTTPException(503, "the server is stopping")
-        self.requests.add(task)
-        task.add_done_callback(self.requests.discard)
-
-
-def make_app(server: RaftDriver[kv.Replica], store: shoal.Coordinator, drain: Drain) -> FastAPI:
+def make_app(server: RaftDriver[kv.Replica], store: shoal.Coordinator) -> FastAPI:
     """Return the HTTP API. Its endpoints are `async`, so they run on the driver's thread."""
     app = FastAPI()
 
@@ -126,7 +111,7 @@ def make_app(server: RaftDriver[kv.Replica], store: shoal.Coordinator, drain: Dr
         result: Any = kv.decode_result(response)
         return int(result.entry.value)
 
-    @app.post("/reports", dependencies=[Depends(drain.admit)])
+    @app.post("/reports")
     async def report() -> int:
         async with asyncio.timeout(CLIENT_TIMEOUT), store.lock("report") as hold:
             await asyncio.sleep(1)  # the work
@@ -147,17 +132,11 @@ async def counts(server: RaftDriver[kv.Replica]) -> AsyncIterator[bytes]:
                 yield b"\n".join(each.entry.value for each in batch.events if each.entry) + b"\n"
 
 
-async def run_background(server: RaftDriver[kv.Replica], store: shoal.Coordinator) -> None:
-    """Set the store's limits, and then stand for election."""
+async def run_background(store: shoal.Coordinator) -> None:
+    """Stand for election."""
     while True:
         try:
-            await server.ready()
-            config = await server.read(lambda replica: replica.store.config)
-            config = attrs.evolve(config, history_bytes=16 << 20, soft_quotas=True)
-            for command in kv.Configure(config), kv.SetQuota("", max_bytes=256 << 20):
-                if not (result := await store.execute(command)):
-                    raise RuntimeError(result)
-            async with store.election("scheduler").lead(server.name.encode()):
+            async with store.election("scheduler").lead():
                 await asyncio.Event().wait()  # the leader's work
         except shoal.ShoalError as error:
             logging.getLogger(__name__).warning("restarting the background task: %s", error)
@@ -175,22 +154,21 @@ async def main(name: str, directory: str, *servers: str) -> None:
     server = peers.server = RaftDriver(
         kv.Replica(), name, log, send=peers.send, announce=peers.announce, expect=expect
     )
-    store, drain = shoal.DriverCoordinator(server), Drain()
-    app = make_app(server, store, drain)
+    store = shoal.DriverCoordinator(server, limits=shoal.StoreLimits())
+    app = make_app(server, store)
     app.add_api_websocket_route("/raft", peers.accept)
     config = uvicorn.Config(app, host, int(port), ws_ping_interval=1, ws_ping_timeout=3)
 
     class WebServer(uvicorn.Server):
         async def shutdown(self, sockets: Any = None) -> None:
-            drain.is_closed = True
             background.cancel()
-            await asyncio.wait([background, *drain.requests], timeout=15)
+            await store.stop()  # releases the locks
             await server.stop()  # while the sockets are open
             await super().shutdown(sockets)
 
     async with asyncio.TaskGroup() as tasks, server, store:
         transport = tasks.create_task(peers.run())
-        background = tasks.create_task(run_background(server, store))
+        background = tasks.create_task(run_background(store))
         await WebServer(config).serve()
         transport.cancel()
 

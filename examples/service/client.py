@@ -1,4 +1,4 @@
-"""A remote client, whose commands take effect exactly once although servers fail.
+"""A remote client, whose commands take effect at most once although servers fail.
 
 python -m examples.service.client KEY NAME=URL...     increment a counter
 """

@@ -4,19 +4,19 @@ import argparse
 import asyncio
 import logging
 import signal
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 from aiohttp import web
-from attrs import evolve
 
 import kvstore as kv
-from shoal import DriverCoordinator
+from memberlist import Keyring
+from serfevents import Member
+from shoal import DriverCoordinator, StoreLimits
 from shoal.disk import LogDirectory
-from shoal.drivers import RaftDriver, RequestError
+from shoal.drivers import GossipDiscovery, RaftDriver
 
 from .front import lock_routes, operator_routes, report_failures, store_routes
-from .gossip import Gossip
 from .tls import context
 from .transport import Address, Transport
 
@@ -26,7 +26,12 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
     (host, port), secrets = options.address, options.secrets
     peers = [context(secrets, "server", "server", listens=listens) for listens in (True, False)]
     transport = Transport((host, port + 1), *peers)
-    gossip = Gossip(transport, on_conflict=stop.set)
+
+    def on_members(members: tuple[Member, ...]) -> None:
+        transport.addresses |= {m.name: (m.address[0], m.address[1] + 1) for m in members}
+
+    keyring = Keyring([(secrets / "gossip").read_bytes()])
+    gossip = GossipDiscovery((host, port), options.seeds, keyring=keyring, on_members=on_members)
     server = RaftDriver(
         kv.Replica(),
         options.name,
@@ -37,40 +42,22 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
         backup=options.restore and options.restore.read_bytes,
     )
     transport.on_message = server.receive
-    store = DriverCoordinator(server)
+    store = DriverCoordinator(server, limits=StoreLimits())
     front = web.Application(middlewares=[report_failures])
     front.add_routes([*store_routes(server), *lock_routes(store)])
-    front.add_routes(operator_routes(server, gossip.leave))
+    front.add_routes(operator_routes(server, gossip.retire))
     # Without the cancellation, an overloaded server would work for clients that have left.
     site = web.AppRunner(front, access_log=None, shutdown_timeout=1, handler_cancellation=True)
     async with AsyncExitStack() as stack:  # The server stops first, while its peers can hear it.
         await stack.enter_async_context(transport)
-        await gossip.start(server, (host, port), options.seeds, (secrets / "gossip").read_bytes())
-        stack.push_async_callback(gossip.driver.close)
+        await stack.enter_async_context(gossip.run(server))
         await site.setup()
         stack.push_async_callback(site.cleanup)
         await stack.enter_async_context(server)
         await stack.enter_async_context(store)
-        stack.callback(asyncio.create_task(set_limits(server)).cancel)
         tls = context(secrets, "server", "client", listens=True)
         await web.TCPSite(site, host, port + 2, ssl_context=tls).start()
         await stop.wait()
-
-
-async def set_limits(server: RaftDriver[kv.Replica]) -> None:
-    """Limit the bytes of the history and of the keys, once the cluster has formed."""
-    while True:
-        with suppress(RequestError):
-            await server.ready()
-            config = await server.read(lambda replica: replica.store.config)
-            config = evolve(config, history_bytes=16 << 20, soft_quotas=True)
-            for command in kv.Configure(config), kv.SetQuota("", max_bytes=256 << 20):
-                if not (
-                    result := kv.decode_result(await server.submit(kv.encode_command(command)))
-                ):
-                    logging.getLogger("service").error("cannot limit the store: %s", result)
-            return
-        await asyncio.sleep(1)
 
 
 def address(text: str) -> Address:

@@ -72,16 +72,19 @@ def test_a_leader_with_an_open_stream_hands_over_and_a_lost_disk_is_replaced(tmp
         assert servers.http.post(servers.url(leader)).json() == 3
 
 
-def test_a_clean_stop_lets_the_holders_finish(tmp_path, capfd):
+def test_a_clean_stop_releases_the_holds(tmp_path, capfd):
     with Servers(tmp_path, "a") as servers, ThreadPoolExecutor() as pool:
         servers.start("a")
-        reports = [pool.submit(servers.http.post, servers.url("a", "reports")) for _ in range(2)]
+        reports = [pool.submit(servers.http.post, servers.url("a", "reports")) for _ in range(3)]
         next(as_completed(reports))
         servers.processes["a"].terminate()
         servers.processes["a"].wait(30)
 
-    assert [each.result().status_code for each in reports] == [200, 200]
-    assert "gave up the leadership" in capfd.readouterr().err
+    assert {each.result().status_code for each in reports} == {200, 504}
+    log = capfd.readouterr().err
+    assert "gave up the leadership" in log
+    assert "lost the" not in log
+    assert "has not acknowledged" not in log
 
 
 def test_a_failure_of_the_application_ends_the_process_with_an_error(tmp_path):

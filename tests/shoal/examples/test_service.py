@@ -9,6 +9,7 @@ import subprocess
 import sys
 from contextlib import ExitStack, aclosing, suppress
 from pathlib import Path
+from unittest.mock import AsyncMock
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import pytest
@@ -17,8 +18,11 @@ import kvstore as kv
 from examples.service.client import Client
 from examples.service.tls import context
 from raft.sessions import CommandFailed
+from raft.statemachine import MemoryStorage
 from raft.statemachine.backups import read_backup
+from shoal.drivers import RaftClient, RaftDriver
 from tests.manual import ROOT, blocks
+from tests.support.driver_recipes import run_virtually
 from tests.support.ports import free_port
 from tests.support.releases import unpack
 from tests.support.waiting import wait_until
@@ -42,11 +46,32 @@ def three_ports():
 def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
     [total, *_] = blocks("../raft/README.md", "python")
     (tmp_path / "total.py").write_text(total, encoding="utf-8")
-    command = [sys.executable, "-W", "error", "-c", blocks(GUIDE, "python")[number]]
+    script, port = blocks(GUIDE, "python")[number], three_ports()
+    script = re.sub(r"794(\d)", lambda found: str(port - 1 + int(found[1])), script)
+    command = [sys.executable, "-W", "error", "-c", script]
 
     output = subprocess.check_output(command, cwd=tmp_path, env=ENVIRONMENT, text=True, timeout=60)
 
     assert output == blocks(GUIDE, "text")[number]
+
+
+def test_the_guide_keeps_the_list_of_a_client_current():
+    async def main():
+        scope, urls = {"asyncio": asyncio, "suppress": suppress}, {"gone": "url"}
+        exec(blocks(GUIDE, "python")[3], scope)
+        fetch = AsyncMock(side_effect=[OSError, {}, {"a": "url"}])
+        server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
+
+        async def call(name, data):
+            return await {"a": server}[name].execute(data)
+
+        async with server, RaftClient(urls, call, request_timeout=14) as client:
+            task = asyncio.create_task(scope["refresh"](urls, fetch))
+            assert kv.decode_result(await client.submit(kv.encode_command(kv.Put("k"))))
+            task.cancel()
+        assert urls == {"a": "url"}
+
+    run_virtually(main)
 
 
 def test_the_commands_of_the_guide_run(tmp_path):
