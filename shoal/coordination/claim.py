@@ -92,9 +92,15 @@ class Ticket:
 
         `txn` must write the ticket's key whether or not the transaction's conditions are met.
         """
+        before = self.is_written, self.is_in_doubt
         self.is_written = self.is_in_doubt = True
         try:
             result = await self.store.write(txn)
+        except asyncio.CancelledError as error:
+            # Under overload, cleaning up after writes that were never sent would fill the log.
+            if getattr(error, "is_unsent", False):
+                self.is_written, self.is_in_doubt = before
+            raise
         except OutcomeUnknown as error:
             if self.store.resolves_writes or isinstance(error, NoSpace):
                 raise

@@ -7,8 +7,8 @@ outlives the restore of a backup. The replica loses a watch that resumes from be
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
-from contextlib import AsyncExitStack, suppress
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from random import SystemRandom
 from typing import Any, Final, TypeVar
 
@@ -44,12 +44,6 @@ _T = TypeVar("_T")
 #: The seconds between two attempts of a request double from the first value to the second.
 _PAUSE_MIN, _PAUSE_MAX = 0.01, 1.0
 
-#: The fraction of the request timeout for which a renewal waits for admission.
-_PATIENCE: Final = 0.08
-
-#: Writes that are retried at a time. More would take the room that a server has for retries.
-_RETRIES_MAX: Final = 4
-
 _NOT_SERVING: Final = (
     FailureCode.STOPPED,
     FailureCode.REMOVED,
@@ -81,7 +75,6 @@ class DriverBackend(KvstoreBackend):
         self._stopped = Latch()
         self._writes = 0  # in flight, without renewals
         self._abandoned: asyncio.Future[bytes] | None = None
-        self._write_retries = asyncio.Semaphore(_RETRIES_MAX)
 
     # --- start and end
 
@@ -167,8 +160,7 @@ class DriverBackend(KvstoreBackend):
 
     async def write_as(self, actor: str | None, command: Command) -> Result:
         data = encode_command(command, actor=actor)
-        response = await self._retry(lambda: self._submit(data), slots=self._write_retries)
-        result = decode_result(response)
+        result = decode_result(await self._retry(lambda: self._submit(data)))
         if isinstance(result, AnswerTooLarge):
             raise ResponseTooLarge(
                 "the command was applied, but its response is too large: read the keys separately"
@@ -181,67 +173,44 @@ class DriverBackend(KvstoreBackend):
         The server keeps resending a cancelled command, which could overwrite its caller's next one.
         """
         if self._abandoned is not None and not self._abandoned.done():
-            await asyncio.wait([self._abandoned])
+            with _before_sending():
+                await asyncio.wait([self._abandoned])
         future = self.server.start_command(command)
         self._writes += 1
         try:
             return await asyncio.shield(future)
-        except asyncio.CancelledError:
+        except asyncio.CancelledError as error:
             future.add_done_callback(asyncio.Future.exception)
-            self.server.withdraw_command(future)
-            if self._writes == 1:
+            if self.server.withdraw_command(future):
+                vars(error)["is_unsent"] = True
+            elif self._writes == 1:
                 self._abandoned = future
             raise
         finally:
             self._writes -= 1
 
     async def renew_session(self, session: str) -> bool:
-        """Retry without backing off: renewals are few, and a late one costs its locks."""
+        """Renew without waiting for a cancelled write."""
         data = encode_command(SessionRenew((session,)), actor=self._actor)
-        response = await self._retry(lambda: self._submit_impatiently(data), pause_max=_PAUSE_MIN)
+        response = await self._retry(lambda: self.server.submit(data))
         return not expect(decode_result(response), RenewOk).missing
 
-    async def _submit_impatiently(self, command: bytes) -> bytes:
-        """Withdraw a command that waits behind others, because a server admits its retry first.
-
-        Unlike a cancelled `submit`, a command that was sent still returns its result.
-        """
-        runner, future = self.server._open(), asyncio.Future[bytes]()  # noqa: SLF001
-        runner.request(future, runner.machine.submit, command)
-        try:
-            await asyncio.wait([future], timeout=_PATIENCE * self.timeout)
-            if runner.pending > 1:
-                runner.cancel(future)
-            return await future
-        except asyncio.CancelledError:
-            future.cancel()
-            runner.cancel(future)
-            raise
-
-    async def _retry(
-        self,
-        request: Callable[[], Awaitable[_T]],
-        *,
-        pause_max: float = _PAUSE_MAX,
-        slots: asyncio.Semaphore | None = None,
-    ) -> _T:
+    async def _retry(self, request: Callable[[], Awaitable[_T]]) -> _T:
         """Repeat a request that had no effect, until the request timeout."""
-        deadline, pause = self._check_running().time() + self.timeout, _PAUSE_MIN
-        async with AsyncExitStack() as stack:
-            while True:
-                try:
-                    return await request()
-                except RequestError as error:
-                    _check_transient(error)
-                    try:
-                        async with asyncio.timeout_at(deadline):
-                            await asyncio.sleep(SystemRandom().uniform(pause / 2, pause))
-                            if slots is not None:
-                                await stack.enter_async_context(slots)
-                    except TimeoutError:
-                        raise NoAnswer(error.reason, sent=True) from error
-                slots, pause = None, min(2 * pause, pause_max)
-                self._check_running()
+        now = self._check_running().time
+        deadline, pause = now() + self.timeout, _PAUSE_MIN
+        while True:
+            try:
+                return await request()
+            except RequestError as error:
+                _check_transient(error)
+                seconds = min(SystemRandom().uniform(pause / 2, pause), deadline - now())
+                with _before_sending():
+                    await asyncio.sleep(seconds)
+                if now() >= deadline:
+                    raise NoAnswer(error.reason, sent=True) from error
+            pause = min(2 * pause, _PAUSE_MAX)
+            self._check_running()
 
     # --- watches
 
@@ -291,6 +260,16 @@ class DriverBackend(KvstoreBackend):
             return found
         await self.wait_for_change(Range(start=start, end=end), max(index, found.revision), timeout)
         return await self.read(command)
+
+
+@contextmanager
+def _before_sending() -> Iterator[None]:
+    """Mark a cancellation as `is_unsent`, so that a `Ticket` writes no cleanup."""
+    try:
+        yield
+    except asyncio.CancelledError as error:
+        vars(error)["is_unsent"] = True
+        raise
 
 
 def _check_transient(error: RequestError) -> None:

@@ -64,6 +64,31 @@ def test_a_cancelled_write_is_not_applied_after_the_next(outage):
     test()
 
 
+@pytest.mark.parametrize("place", ["queue", "pause", "behind a cancelled write"])
+def test_an_acquisition_that_is_cancelled_before_it_is_sent_writes_no_cleanup(place):
+    @on_followers()
+    async def test(rig, one):
+        server, written = rig.servers[one.name], []
+
+        def start(data):
+            written.append(data)
+            if place == "pause":
+                raise RequestError("busy", FailureCode.BUSY)
+            return asyncio.Future()
+
+        await one.lock("other").acquire()  # opens the session
+        if place.startswith("behind"):
+            rig.mute.add(one.name)
+            await errors(asyncio.wait_for(one.put("k", b""), 0.01))
+        with mock.patch.multiple(server, start_command=start, withdraw_command=lambda _: True):
+            await errors(asyncio.wait_for(hold(one), 0.1))
+            rig.heal()
+            await asyncio.sleep(1)
+        assert len(set(written)) == (0 if place.startswith("behind") else 1)
+
+    test()
+
+
 @on_followers()
 async def test_a_cancellation_among_concurrent_writes_delays_no_other(rig, one):
     await one.put("k", b"")
