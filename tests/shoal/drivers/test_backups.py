@@ -169,9 +169,9 @@ async def test_a_failure_ends_a_backup_on_the_application_thread(cluster):
 
 
 @virtual
-async def test_a_backup_does_not_wait_for_a_stalled_snapshot(cluster, monkeypatch):
+async def test_a_backup_does_not_wait_for_a_stalled_snapshot(cluster, monkeypatch, tmp_path):
     storage, release = (
-        StreamingStorage(LogDirectory("log"), Directory("snapshots")),
+        StreamingStorage(LogDirectory(tmp_path / "log"), Directory(tmp_path / "files")),
         threading.Event(),
     )
     write = type(storage.snapshots).write
