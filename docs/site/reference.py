@@ -54,7 +54,7 @@ MODULES = {
     "vivaldi": "Client Config Coordinate",
     "vivaldi.testing": "Simulation",
     "vivaldi.measured": "",
-    "shoal.drivers": "RaftDriver RaftClient RequestError ServerStatus",
+    "shoal.drivers": "RaftDriver RaftClient GossipDiscovery RequestError ServerStatus",
     "shoal.drivers.asyncio_driver": "Driver",
     "shoal.drivers.selectors_driver": "",
     "shoal.drivers.threads_driver": "",
@@ -136,7 +136,7 @@ RUNTIME = {
         ("shoal.member", "shoal.serf", "serfevents", "types"),
     ),
     "connect": ("connect", "connect Client Coordinator", ("shoal.remote",)),
-    "coordinator": ("DriverCoordinator", "DriverCoordinator", ()),
+    "coordinator": ("DriverCoordinator", "DriverCoordinator StoreLimits", ()),
     "recipes": ("Recipes", "Lock Hold Semaphore Election Queue Job View", ("shoal.coordination",)),
     "objects": ("Replicated objects", "Replicated writes reads", ("shoal.node.objects",)),
     "errors": ("Errors", "ShoalError", ()),
@@ -153,7 +153,7 @@ SHADOWED = {
 #: The runtime's classes that programs construct, apart from records and exceptions. Shoal creates
 #: the instances of all others, so the reference omits their constructors.
 CONSTRUCTED = (
-    *("DriverCoordinator", "RaftClient"),
+    *("DriverCoordinator", "GossipDiscovery", "RaftClient", "StoreLimits"),
     *("Node", "Member", "SerfAgent", "RaftDriver", "Driver", "Directory", "LogDirectory"),
     *("Distribution", "Recorder", "SerfSnapshot"),
 )
