@@ -44,11 +44,14 @@ stage_clients() {
   $pytest -n 3 --dist loadfile -m essential --durations=5 tests/interop tests/shoal
 }
 
-stage_released() {
+# released PART...: check what earlier releases promised; without a part, all of it.
+released() {
   [[ -x ../shared/released/check ]] || skip "the earlier releases are not in ../shared/released"
   debian "${main_peers[@]}"
-  .ci/released ../shared/released/check . "$python"
+  .ci/released ../shared/released/check . "$python" "$@"
 }
+
+stage_released_api() { released api commands new-data; }
 
 stage_demo() {
   copy "$work/demo"
@@ -57,6 +60,8 @@ stage_demo() {
 }
 
 # --- `--full`
+
+stage_released() { released; }
 
 # The slow tests of the node, the recipes and the simulator. `runtime-coverage` runs all of the
 # runtime's tests, but on another Python.
