@@ -216,14 +216,15 @@ class GossipDiscovery:
             check_not_coroutine(self._on_members(members), "on_members")
 
     def _report(self, event: object) -> None:
-        warning = ""
+        key, warning = type(event).__name__, ""
         match event:
             case memberlist.JoinFinished(contacted=0):
                 reasons = ", ".join("{}:{} ({})".format(*it.seed, it.reason) for it in event.seeds)
                 self._log.write(WARNING, f"found no gossip seed, and keeps trying: {reasons}")
             case memberlist.JoinFinished():
                 self._log.write(INFO, "joined the gossip pool")
-            case memberlist.PacketRejected() | memberlist.StreamRejected():
+            case memberlist.PacketRejected() | memberlist.StreamRejected() if event.detail:
+                key = event.reason  # Without a detail, the peer is only down.
                 warning = f"gossip with {event.source[0]} failed: {event.detail[:200]}"
             case memberlist.NameConflict(existing, other):
                 warning = f"{existing.address} and {other.address} both use the name {other.name!r}"
@@ -234,7 +235,7 @@ class GossipDiscovery:
                 assert self._block is not None
                 self._block.reschedule(0)
         if warning:
-            self._log.recurring(type(event), warning, asyncio.get_running_loop().time())
+            self._log.recurring(key, warning, asyncio.get_running_loop().time())
 
 
 class _Driver(Driver[SerfAgent]):

@@ -87,6 +87,7 @@ async def test_a_cluster_forms_although_its_seed_starts_last(pool):
         await pool.start(name, SEEDS[:1])
     await asyncio.sleep(120)
     assert pool.log().count("found no gossip seed, and keeps trying: 127.0.0.1:7001") == 2
+    assert "failed" not in pool.log()
     await pool.start("a", SEEDS[:1])
     async with asyncio.timeout(10):
         await pool.has_voters("abc")
