@@ -1,4 +1,4 @@
-"""Throttled links, in each copy of the simulators' network kernel."""
+"""Throttled and delayed links, in each copy of the simulators' network kernel."""
 
 from math import inf
 
@@ -51,6 +51,28 @@ def test_peers_share_one_queue_in_each_direction(network):
         "c": [0.1, 2.1],
     }
     assert [link.bytes for link in network.links["a"]] == [2000, 2000]
+
+
+def test_delayed_packets_arrive_together_despite_a_later_partition(network):
+    network.delay("a", 2.0)
+    network.delay("a", 1.0)
+    network.send("b", "a", "hear", (b"",))
+    network.run(0.5)
+    network.send("c", "a", "hear", (b"",))
+    network.partition(["a"])
+
+    assert arrivals(network, "ba", "bc") == {"a": [1.5, 1.5], "c": [0.1]}
+    network.heal()
+    assert arrivals(network, "ba") == {"a": [0.1]}
+    with pytest.raises(ValueError, match="finite"):
+        network.delay("a", inf)
+
+
+def test_the_end_of_faults_awaits_delayed_packets(network):
+    network.delay("a", 2.0)
+    for _ in range(2):
+        network._end_delays()
+        assert network.now == 2.0
 
 
 def test_the_slower_end_decides(network):

@@ -109,6 +109,17 @@ def test_the_shared_steps_take_effect_and_recover_ends_them(s):
 
 
 @both
+def test_recover_awaits_delayed_packets(s):
+    cluster = new_cluster(s)
+    s.play([], cluster, heals=False)
+    began = cluster.now
+
+    s.play([s.Delay("n1", 3.0), s.Recover(0.0)], cluster, heals=False)
+
+    assert cluster.now == pytest.approx(began + 3.0)
+
+
+@both
 @pytest.mark.parametrize("clocks", [(), (7.0,)])
 def test_fast_forward_delays_timers_by_at_most_the_slack(s, clocks):
     cluster = new_cluster(s)
@@ -452,6 +463,16 @@ def test_calls_surround_a_fault_of_five_minutes(s, monkeypatch):
     limits = settings(max_examples=500, database=None, phases=[Phase.generate])
     find(s.scenarios(s.calls("ask")), completes_the_kinds, settings=limits, random=Random(1))
     assert not missing
+
+
+@both
+@pytest.mark.slow
+def test_calls_follow_late_packets_and_a_partition(s):
+    found = generated(s.scenarios(s.calls("ask")), 30)
+
+    kinds = [" ".join(type(step).__name__ for step in scenario) for scenario in found]
+    assert any("Delay Isolate Call Call Overlap Call Call Call" in each for each in kinds)
+    assert any("Delay Call FastForward Isolate Call FastForward Call" in each for each in kinds)
 
 
 @both

@@ -568,6 +568,7 @@ class Cluster(Hosts):
             self.slow(name, 0.0)
             self.throttle(name, None)
             self.resume(name)
+        self._end_delays()
         here = [name for name in self.names if not self.has_left(name)]
         for name in here[1:]:
             self.join(name, here[0])

@@ -414,6 +414,7 @@ class Cluster(Network):
                 self.restart(name)
             self.machines[name].fuse = self.machines[name].write_fuse = 0
             self.resume(name)
+        self._end_delays()
 
     def fast_forward(self, seconds: float, slack: float | None = None) -> None:
         """Run for `seconds` at a lower cost: a server's timers fire at least `slack` seconds apart.

@@ -241,6 +241,21 @@ class Heal:
 
 
 @frozen
+class Delay:
+    """A step that holds back the packets to `name` for `seconds`, and then delivers them all.
+
+    Packets that are sent before a partition arrive despite it.
+    """
+
+    name: str
+    seconds: float
+
+    def happen(self, cluster: Any) -> None:
+        """Delay the packets."""
+        cluster.delay(self.name, self.seconds)
+
+
+@frozen
 class Throttle:
     """A step that limits the host `name` to `rate` bytes per second; None removes the limit."""
 

@@ -51,6 +51,7 @@ from raft.testing.steps import (
     CrashOnWrite,
     CrashSoon,
     Cut,
+    Delay,
     FastForward,
     Heal,
     History,
@@ -89,6 +90,7 @@ __all__ = [
     "CrashOnWrite",
     "CrashSoon",
     "Cut",
+    "Delay",
     "FastForward",
     "Heal",
     "History",
@@ -352,6 +354,50 @@ def _outage(
     return [step for step in (*before, *begin, *during, *end, *after) if draw(_IS_KEPT)]
 
 
+@st.composite
+def _stale_node(
+    draw: st.DrawFn, use: SearchStrategy[Step], names: Sequence[str], longest: float
+) -> list[Step]:
+    """Draw partitions of nodes that still receive late packets, and so seem to be connected."""
+
+    def deposed(name: str, peer: str) -> list[Step]:
+        # With an election timeout of a second, a leader outlasts the election of its successor.
+        return [
+            *(Overlap(2, 0.12), Delay(name, 0.88), Isolate(name), at(peer), at(peer)),
+            *(Overlap(4, 0.08), at(peer), at(name), at(name), Heal()),
+        ]
+
+    def answered_late(name: str, peer: str) -> list[Step]:
+        seconds = min(draw(st.sampled_from([2.5, 5.0, 9.0])), longest)
+        # The partition begins 0.25 s after the delay: in time for a response, but not a renewal.
+        return [
+            *(at(name), Wait(draw(st.sampled_from([0.0, 1.0, 2.0]))), Delay(name, seconds)),
+            *(at(name), FastForward(max(0.0, seconds + 0.25 - 3 * PACE)), Isolate(name), at(peer)),
+            *(FastForward(seconds), at(peer), Heal()),
+        ]
+
+    def at(name: str) -> Step:
+        return _call_at(draw, use, name)
+
+    order = draw(st.permutations(names))
+    pairs = list(zip(order, [*order[1:], order[0]], strict=True))
+    kinds = draw(st.sampled_from([(deposed, deposed), (answered_late, deposed)]))
+    steps = [step for kind, pair in zip(kinds, pairs, strict=False) for step in kind(*pair)]
+    # Servers that find each other by gossip need time to elect a leader.
+    return [step for step in (Wait(3.0), *steps) if draw(_IS_KEPT)]
+
+
+def _placed(
+    outage: SearchStrategy[Sequence[Step]], stale: SearchStrategy[Sequence[Step]]
+) -> SearchStrategy[tuple[Sequence[Step], int]]:
+    """Return a strategy for the arguments `outage` and `place` of `_joined`.
+
+    A stale node comes first, when no other fault or client interferes with its timing.
+    """
+    anywhere = st.tuples(outage, st.integers(0, 2))
+    return _one_of(st.tuples(stale, st.just(0)), anywhere, anywhere)
+
+
 def _outage_kinds(name: str, names: Sequence[str]) -> list[tuple[list[Step], list[Step]]]:
     """Return the steps that begin and end each kind of fault of the node `name`."""
     peers = [peer for peer in names if peer != name]
@@ -597,7 +643,8 @@ def scenarios(
 
     Most scenarios give each host its own clock, and lose, duplicate and reorder messages. Many
     overlap calls, and send a snapshot to a replica that has state. Most have one fault of up to
-    `duration_max`, with calls before, during and after it.
+    `duration_max`, with calls before, during and after it. The others isolate servers that
+    still receive late packets.
 
     Args:
         uses: Strategies for client steps, which are about half of all steps: the results of
@@ -618,12 +665,12 @@ def scenarios(
     outage = _outage(use, faults(servers), names, _durations(duration_max), lambda _: repairs)
 
     def join(drawn: tuple[Any, ...]) -> list[Step]:
-        _, first, steps, place, *rest = drawn
+        _, first, (steps, place), *rest = drawn
         opening = _expanded(first[:2])
         return _joined(opening, _expanded(chain(first[2:], *rest)), steps, place, steps_max)
 
-    outages = _one_of(nothing, outage, outage)
-    return st.tuples(_independent(), setup, outages, st.integers(0, 2), *parts).map(join)
+    stale = nothing if use is None else _stale_node(use, names, duration_max)
+    return st.tuples(_independent(), setup, _placed(outage, stale), *parts).map(join)
 
 
 def play(

@@ -102,6 +102,7 @@ class Network:
         self._cuts: set[tuple[str, str]] = set()
         self._sides: dict[str, int] = {}
         self._slow: dict[str, float] = {}
+        self._delayed_until: dict[str, float] = {}
         self.links: dict[str, tuple[Link, Link]] = {}
         self._faulty = False  # Invariant: True if any of the six faults above, or a pause, is set.
         # Each entry is (time, counter, action, name, what, args). The counter orders entries with
@@ -245,6 +246,20 @@ class Network:
         self._slow = {other: extra for other, extra in self._slow.items() if extra > 0}
         self._update_faulty()
 
+    def delay(self, name: str, seconds: float) -> None:
+        """Let no packet that is sent to `name` from now on arrive within the next `seconds`."""
+        self.expect(name)
+        if not 0 <= seconds < inf:
+            raise ValueError(f"seconds must be finite and not negative, not {seconds}")
+        self._delayed_until[name] = max(self.now + seconds, self._delayed_until.get(name, 0.0))
+        self.disturb(name)
+
+    def _end_delays(self) -> None:
+        """Run until the delayed packets have arrived."""
+        if (end := max(self._delayed_until.values(), default=0.0)) > self.now:
+            self.run(end - self.now)
+        self._delayed_until.clear()
+
     def throttle(self, name: str, rate: float | None, *, queue_size: int = 1 << 18) -> None:
         """Limit the bandwidth of a host. All of its peers share one queue in each direction.
 
@@ -359,6 +374,8 @@ class Network:
             if self._reordering and self._random() < self._reordering:
                 seconds += 9 * high * self._random()
             seconds += self._slow.get(source, 0.0) + self._slow.get(to, 0.0)
+        if to in self._delayed_until:
+            seconds = max(seconds, self._delayed_until[to] - self.now)
         return seconds
 
     def at(

@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 import kvstore as kv
 from memberlist.testing.strategies import calls, scenarios
+from raft import Role
 from raft.statemachine import RequestCompleted
 from raft.testing import SimulatedDisk
 
@@ -32,6 +33,14 @@ class LocalReads(toolkit.Agent):
         return request
 
 
+class LeaderReadsLocally(toolkit.Agent):
+    def read(self, command, now):
+        request = super().read(command, now)
+        if self.server.raft.role is Role.LEADER:
+            self._outputs.appendleft(RequestCompleted(request, self.replica.store.query(command)))
+        return request
+
+
 class EarlyAcknowledgement(toolkit.Agent):
     def write(self, command, now):
         request = super().write(command, now)
@@ -51,6 +60,7 @@ class LastWriterWins(toolkit.Agent):
 
 BUGS = {
     "local reads": (example, "Agent", LocalReads),
+    "local reads at the leader": (example, "Agent", LeaderReadsLocally),
     "early acknowledgement": (example, "Agent", EarlyAcknowledgement),
     "host clocks": (example, "Agent", LastWriterWins),
     "no fsync": (SimulatedDisk, "sync", lambda *_: None),
@@ -82,7 +92,9 @@ def search(bug, *, shrinks=False):
     return found
 
 
-@pytest.mark.parametrize("bug", ["early acknowledgement", "host clocks"])
+@pytest.mark.parametrize(
+    "bug", ["early acknowledgement", "host clocks", "local reads at the leader"]
+)
 def test_a_planted_bug_is_found(bug):
     assert search(bug)
 

@@ -6,7 +6,7 @@ import time
 import warnings
 from collections import Counter
 
-from tests.raft.catalogue import applications, drivers, storages  # noqa: F401
+from tests.raft.catalogue import applications, clients, drivers, storages  # noqa: F401
 from tests.raft.catalogue.registry import BUGS, CORRECT, SOURCES
 
 
