@@ -23,9 +23,9 @@ def test_every_public_class_function_and_method_has_a_docstring():
     for module in reference.MODULES:
         for name, value in reference.exported(module).items():
             if inspect.isclass(value) or inspect.isfunction(value):
-                items = {
-                    f".{each}": getattr(value, each) for each in reference.methods(module, value)
-                }
+                internal = reference.INTERNAL.get(f"{module}.{name}", "").split()
+                shown = set(reference.methods(module, value)).difference(internal)
+                items = {f".{each}": getattr(value, each) for each in shown}
                 items[""] = value
                 bare += [
                     f"{module}.{name}{tail}" for tail in items if not inspect.getdoc(items[tail])
