@@ -162,7 +162,7 @@ async def main(name: str, directory: str, *servers: str) -> None:
     class WebServer(uvicorn.Server):
         async def shutdown(self, sockets: Any = None) -> None:
             background.cancel()
-            await store.stop()  # releases the locks
+            await store.stop()  # releases the other tasks' locks
             await server.stop()  # while the sockets are open
             await super().shutdown(sockets)
 

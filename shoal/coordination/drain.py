@@ -16,7 +16,7 @@ class Drain:
     def add(self, user: object, interrupt: Callable[[str], bool] | None = None) -> None:
         """Delay the stop until `discard(user)`.
 
-        The stop calls `interrupt` with the reason, and does not wait if the result is False.
+        The stop keeps calling `interrupt` with the reason, and waits while the result is True.
         """
 
     def discard(self, user: object) -> None:

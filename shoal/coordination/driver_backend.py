@@ -14,7 +14,19 @@ from typing import Any, Final, TypeVar
 
 from kvstore.change import Event
 from kvstore.codec.codec import decode_result, encode_command
-from kvstore.commands import ClaimFirst, Command, Count, Get, Keys, Operation, Range, SessionRenew
+from kvstore.commands import (
+    ClaimFirst,
+    Command,
+    Count,
+    Delete,
+    Get,
+    Keys,
+    Operation,
+    Put,
+    Range,
+    SessionRenew,
+    Txn,
+)
 from kvstore.errors import TooManyWatches
 from kvstore.keys import HIDDEN
 from kvstore.replica import Replica
@@ -74,7 +86,8 @@ class DriverBackend(KvstoreBackend):
         self.drain = DriverDrain()
         self._stopped = Latch()
         self._writes = 0  # in flight, without renewals
-        self._abandoned: asyncio.Future[bytes] | None = None
+        # The cancelled writes that may still be applied, with their keys; None stands for all.
+        self._abandoned: dict[asyncio.Future[bytes], set[str] | None] = {}
 
     # --- start and end
 
@@ -160,22 +173,26 @@ class DriverBackend(KvstoreBackend):
 
     async def write_as(self, actor: str | None, command: Command) -> Result:
         data = encode_command(command, actor=actor)
-        result = decode_result(await self._retry(lambda: self._submit(data)))
+        result = decode_result(await self._retry(lambda: self._submit(command, data)))
         if isinstance(result, AnswerTooLarge):
             raise ResponseTooLarge(
                 "the command was applied, but its response is too large: read the keys separately"
             )
         return result
 
-    async def _submit(self, command: bytes) -> bytes:
-        """Submit a command. If the only write in flight is cancelled, the next ones wait for it.
+    async def _submit(self, command: Command, data: bytes) -> bytes:
+        """Submit a command after the cancelled ones that could overwrite it, which are resent.
 
-        The server keeps resending a cancelled command, which could overwrite its caller's next one.
+        These are the writes of its keys and, as on a `Node`, one that was the only write in flight.
         """
-        if self._abandoned is not None and not self._abandoned.done():
-            with _before_sending():
-                await asyncio.wait([self._abandoned])
-        future = self.server.start_command(command)
+        if self._abandoned:
+            own = _keys_written(command)
+            if earlier := [
+                it for it, keys in self._abandoned.items() if keys is None or keys & own
+            ]:
+                with _before_sending():
+                    await asyncio.wait(earlier)
+        future = self.server.start_command(data)
         self._writes += 1
         try:
             return await asyncio.shield(future)
@@ -183,8 +200,9 @@ class DriverBackend(KvstoreBackend):
             future.add_done_callback(asyncio.Future.exception)
             if self.server.withdraw_command(future):
                 vars(error)["is_unsent"] = True
-            elif self._writes == 1:
-                self._abandoned = future
+            else:
+                self._abandoned[future] = None if self._writes == 1 else _keys_written(command)
+                future.add_done_callback(self._abandoned.pop)
             raise
         finally:
             self._writes -= 1
@@ -260,6 +278,20 @@ class DriverBackend(KvstoreBackend):
             return found
         await self.wait_for_change(Range(start=start, end=end), max(index, found.revision), timeout)
         return await self.read(command)
+
+
+def _keys_written(command: Command) -> set[str]:
+    """Return the keys that a command puts or deletes, unless it belongs to a recipe.
+
+    Recipes clean up after a late write themselves, and contenders must not wait for each other.
+    """
+    keys, pending = set[str](), [command]
+    while pending:
+        if isinstance(each := pending.pop(), Txn):
+            pending += (*each.then, *each.otherwise)
+        elif isinstance(each, Put | Delete):
+            keys.add(each.key)
+    return set() if any(key.startswith(HIDDEN) for key in keys) else keys
 
 
 @contextmanager

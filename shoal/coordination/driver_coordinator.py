@@ -39,8 +39,8 @@ class DriverCoordinator(Coordinator):
         actor: With access control, the accessor ID of the token for all methods but `execute` and
             `read`. Locks need write permission on their key, on sessions and on `operator`.
         limits: Once the cluster serves, the coordinator sets each of these limits that the store
-            lacks. It logs a refusal. With access control, `actor` needs write permission on
-            sessions and on `operator`.
+            lacks. It logs a refusal, and a stored value that differs. With access control, `actor`
+            needs write permission on sessions and on `operator`.
 
     Raises:
         TypeError: `server` is not such a driver, or `limits` is not a `StoreLimits`.
@@ -76,8 +76,9 @@ class DriverCoordinator(Coordinator):
         """Release the holds of `async with` blocks, and end the watches. The driver keeps running.
 
         Waiters raise `NotRunning`. The blocks of locks, semaphores, elections and jobs in other
-        tasks are cancelled, and raise `LockLost`. Each hold is released once its block has exited,
-        which this call awaits for up to 5 seconds. Other holds, and registrations, expire.
+        tasks are cancelled, and raise `LockLost`. A block that awaits `asyncio.to_thread` finishes
+        that call first. Each hold is released once its block has exited, which this call awaits
+        for up to 5 seconds, even if it is cancelled. Other holds, and registrations, expire.
         """
         await self._backend.stop()
 

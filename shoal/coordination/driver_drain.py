@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from typing import Final
 
 from shoal.coordination.drain import Drain
@@ -13,6 +13,8 @@ from shoal.errors import NotRunning
 
 #: Maximum seconds that a stop waits for the holders' blocks and their releases.
 DRAIN_TIMEOUT: Final = 5.0
+
+_POLL_INTERVAL: Final = 0.01
 
 STOPPED: Final = "the coordinator has stopped"
 
@@ -23,7 +25,6 @@ class DriverDrain(Drain):
     def __init__(self) -> None:
         self._stopping = Latch()
         self._users: dict[object, Callable[[str], bool] | None] = {}
-        self._discarded = asyncio.Event()
 
     @asynccontextmanager
     async def acquiring(self) -> AsyncIterator[None]:
@@ -44,16 +45,27 @@ class DriverDrain(Drain):
 
     def discard(self, user: object) -> None:
         self._users.pop(user, None)
-        self._discarded.set()
 
     async def run(self) -> None:
-        """Interrupt the waiters and the blocks, and wait for their releases."""
+        """Interrupt the waiters and the blocks, and wait for their releases.
+
+        A cancellation is raised afterwards: in a `TaskGroup`, the first block's `LockLost` causes
+        one, and the other holds must still be released.
+        """
         self._stopping.set()
+        now, cancellation = asyncio.get_running_loop().time, None
+        deadline = now() + DRAIN_TIMEOUT
+        while self._interrupt() and now() < deadline:
+            try:
+                await asyncio.sleep(min(_POLL_INTERVAL, deadline - now()))
+            except asyncio.CancelledError as error:
+                cancellation = error
+        if cancellation is not None:
+            raise cancellation
+
+    def _interrupt(self) -> bool:
+        """Return whether any user remains."""
         for user, interrupt in list(self._users.items()):
             if interrupt is not None and not interrupt(STOPPED):
                 self.discard(user)
-        with suppress(TimeoutError):
-            async with asyncio.timeout(DRAIN_TIMEOUT):
-                while self._users:
-                    self._discarded.clear()
-                    await self._discarded.wait()
+        return bool(self._users)

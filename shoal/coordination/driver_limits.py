@@ -32,8 +32,8 @@ class StoreLimits:
     """The limits that `DriverCoordinator` sets if the store lacks them. None sets no limit.
 
     Attributes:
-        quota: The maximum size of all keys and values, in bytes. Setting it also turns on
-            `kvstore.Config.soft_quotas`, so that locks work in a full store.
+        quota: The maximum size of all keys and values, in bytes. A coordinator that sets it also
+            turns on `kvstore.Config.soft_quotas`, so that locks work in a full store.
         history_size: The maximum size of the changes kept for watches, in bytes.
 
     Raises:
@@ -93,12 +93,23 @@ class LimitSetter:
                 if await backend.inspect(self._missing):
                     async with Election(backend, _ELECTION, _TTL).lead():
                         await self._set()
+                await self._report_differences()
             except Refused as error:
                 LOGGER.error("%s: cannot set the store's limits: %s", backend.name, error)  # noqa: TRY400
             except ShoalError:
                 await asyncio.sleep(_RETRY_PAUSE)
                 continue
             return
+
+    async def _report_differences(self) -> None:
+        quota, config = await self._backend.inspect(lambda store: (store.quota(), store.config))
+        for name, wanted, stored in (
+            ("quota", self._limits.quota, quota and quota[1]),
+            ("history_size", self._limits.history_size, config.history_bytes),
+        ):
+            if wanted not in (None, stored):
+                text = "%s: the store keeps its %s of %s bytes, although `limits` has %d"
+                LOGGER.warning(text, self._backend.name, name, stored, wanted)
 
     def _missing(self, store: Store) -> Command | None:
         """Return the next command that the store needs."""

@@ -62,6 +62,7 @@ class GossipDiscovery:
         on_members: Called with all members, each a `serfevents.Member`, whenever one changes. They
             include this member, and those that have failed or left, which Raft may still address.
         on_event: Called with each event of the agent, such as `serfevents.UserEventReceived`.
+            An exception from either callback is logged.
         **options: Further arguments of `SerfAgent`, such as `snapshot` and `stores_keys`.
 
     Attributes:
@@ -136,6 +137,7 @@ class GossipDiscovery:
         try:
             async with asyncio.timeout(None) as self._block:
                 self._driver = driver
+                self._publish()
                 for event in early:
                     self._on_event(event)
                 own = self.agent.membership.node.address
@@ -165,11 +167,13 @@ class GossipDiscovery:
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
         """Call a method of `agent` with the argument `now` added, and handle the outputs.
 
-        For example, `gossip.call(gossip.agent.fire, "deploy", b"v2")`. The tag `raft` survives
-        `set_tags`.
+        For example, `gossip.call(gossip.agent.fire, "deploy", b"v2")`. `set_tags` replaces all tags
+        but `raft`.
         """
         if self._driver is None:
             raise NotRunning("the gossip is not running: use `async with gossip.run(server)`")
+        if method == self.agent.set_tags and self._announcement:
+            args = ({**args[0], _TAG: self._announcement}, *args[1:])
         return self._driver.call(method, *args, **options)
 
     def announce(self, text: str) -> None:
@@ -191,29 +195,27 @@ class GossipDiscovery:
 
     def _publish(self) -> None:
         if self._driver is not None and self._announcement and not self._has_left:
-            tags = self.agent.events.own.tags
-            if tags.get(_TAG) != self._announcement:
-                self.call(self.agent.set_tags, {**tags, _TAG: self._announcement})
+            self.call(self.agent.set_tags, self.agent.events.own.tags)
 
     def _on_event(self, event: object) -> None:
-        try:
-            if isinstance(event, MembersChanged):
-                self._on_members_changed()
-            else:
-                self._report(event)
-        finally:
-            if self._user_on_event is not None:
-                check_not_coroutine(self._user_on_event(event), "on_event")
+        if isinstance(event, MembersChanged):
+            members = self.agent.events.members
+            self._server.discover(
+                [each.tags.get(_TAG) for each in members if each.status is Status.ALIVE],
+                [each.tags.get(_TAG) for each in members if each.status is Status.LEFT],
+            )
+            self._notify("on_members", self._on_members, members)
+        else:
+            self._report(event)
+        self._notify("on_event", self._user_on_event, event)
 
-    def _on_members_changed(self) -> None:
-        self._publish()
-        members = self.agent.events.members
-        self._server.discover(
-            [each.tags.get(_TAG) for each in members if each.status is Status.ALIVE],
-            [each.tags.get(_TAG) for each in members if each.status is Status.LEFT],
-        )
-        if self._on_members is not None:
-            check_not_coroutine(self._on_members(members), "on_members")
+    def _notify(self, name: str, callback: Callable[[Any], object] | None, value: object) -> None:
+        try:
+            if callback is not None:
+                check_not_coroutine(callback(value), name)
+        except Exception as error:  # noqa: BLE001 - logged
+            now = asyncio.get_running_loop().time()
+            self._log.recurring((name, type(error)), f"`{name}` raised {error!r}", now, error)
 
     def _report(self, event: object) -> None:
         key, warning = type(event).__name__, ""

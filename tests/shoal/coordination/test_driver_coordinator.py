@@ -90,7 +90,7 @@ def test_an_acquisition_that_is_cancelled_before_it_is_sent_writes_no_cleanup(pl
 
 
 @on_followers()
-async def test_a_cancellation_among_concurrent_writes_delays_no_other(rig, one):
+async def test_a_cancellation_among_concurrent_writes_delays_only_its_key(rig, one):
     await one.put("k", b"")
     rig.mute.add(one.name)
     lost = [asyncio.create_task(one.put(key, b"")) for key in "ab"]
@@ -99,7 +99,11 @@ async def test_a_cancellation_among_concurrent_writes_delays_no_other(rig, one):
     rig.heal()
     async with asyncio.timeout(0.05):
         await one.put("k", b"next")
+        await one.lock("job").acquire()
+    await one.transact(shoal.txn.delete("a"), shoal.txn.get("b"))
     assert await errors(*lost) == [asyncio.CancelledError, kv.Entry]
+    await asyncio.sleep(5)
+    assert await one.get("a") is None
 
 
 @on_followers(settings=Settings(request_timeout=3))

@@ -88,6 +88,43 @@ async def test_nested_blocks_and_a_task_that_was_just_cancelled_release_their_ho
         assert await two.lock(name).acquire(timeout=0)
 
 
+@pytest.mark.parametrize(("kind", "work"), [("lock", 3), ("worker", 3), ("lock", 9)])
+def test_a_hold_is_not_released_while_its_thread_works(kind, work):
+    @on_followers()
+    async def test(one, two):
+        async def handle(_):
+            await asyncio.to_thread(lambda: (time.sleep(work), finished.append(True)))
+            await asyncio.Event().wait()
+
+        async def locked():
+            async with RECIPES["lock"](one) as held:
+                await handle(held)
+
+        async def succeed():
+            async with RECIPES["lock" if kind == "lock" else "job"](two):
+                assert finished
+
+        finished, queue = [], one.queue("it", ttl=20)
+        await queue.put(b"")
+        holder = await started(locked() if kind == "lock" else queue.work(handle))
+
+        waited = await seconds(asyncio.gather(one.stop(), succeed()))
+        assert waited < 3.1 if work == 3 else waited > 20
+        await errors(holder)
+
+    test()
+
+
+@on_followers()
+async def test_a_stop_that_is_cancelled_still_releases_the_holds(one, two):
+    holder = await started(inside(RECIPES["lock"](one), lambda _: asyncio.sleep(2)))
+    stop = await started(one.stop())
+    assert stop.cancel()
+
+    assert await errors(stop, holder) == [asyncio.CancelledError, shoal.LockLost]
+    assert await two.lock("it").acquire(timeout=0)
+
+
 @on_followers()
 async def test_a_worker_hands_its_job_back(one, two):
     policy = shoal.RetryPolicy(max_attempts=1)

@@ -14,6 +14,7 @@ from shoal.drivers import RaftDriver
 from tests.support.driver_recipes import errors, on_followers, run_virtually
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+LOGGER = "shoal.coordination.driver_limits.LOGGER"
 LIMITS = shoal.StoreLimits(quota=2000, history_size=3000)
 
 
@@ -62,11 +63,12 @@ def test_only_absent_limits_are_set(before, limits, expected):
 
 
 @on_followers()
-async def test_a_later_start_writes_nothing(rig, one):
+async def test_a_later_start_writes_nothing_and_logs_the_difference(rig, one):
     await run_with(server := rig.servers["a"])
     assert await one.execute(kv.SetQuota("", max_bytes=77))
-    with mock.patch.object(server, "start_command") as start:
+    with mock.patch.object(server, "start_command") as start, mock.patch(LOGGER) as logger:
         assert await run_with(server) == ((None, 77), 3000, True)
+    logger.warning.assert_called_once_with(mock.ANY, "a", "quota", 77, 2000)
     start.assert_not_called()
 
 
@@ -153,7 +155,7 @@ def test_a_refusal_is_logged_once():
     async def test(rig, one):
         assert await one.execute(kv.SetToken(kv.Token("root", management=True)))
         assert await one.execute(kv.Configure(kv.Config(acl=kv.AclMode.DENY)))
-        with mock.patch("shoal.coordination.driver_limits.LOGGER") as logger:
+        with mock.patch(LOGGER) as logger:
             assert await run_with(rig.servers["a"]) == (None, None, False)
             assert await run_with(rig.servers["a"], actor="root") == ((None, 2000), 3000, True)
         [call] = logger.error.call_args_list

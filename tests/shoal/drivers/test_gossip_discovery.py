@@ -134,6 +134,23 @@ async def test_own_tags_and_events_do_not_disturb_the_announcement(pool):
 
 
 @in_pool
+async def test_tags_that_leave_no_room_for_the_announcement_are_refused(pool):
+    await pool.form()
+    gossip = pool.gossips["a"]
+    with pytest.raises(serfevents.PayloadTooLarge):
+        gossip.call(gossip.agent.set_tags, {"large": "x" * 490})
+    assert gossip.agent.events.own.tags.keys() == {"raft"}
+
+
+@in_pool
+async def test_an_exception_from_a_callback_is_logged(pool):
+    gossip = GossipDiscovery((HOST, 0), on_members=lambda members: members[0].tags["port"])
+    async with gossip.run(server := driver(gossip)), server:
+        await server.ready()
+    assert pool.log().count("`on_members` raised KeyError('port')") == 1
+
+
+@in_pool
 async def test_a_wrong_key_is_logged_at_a_limited_rate(pool):
     for name in "ab":
         await pool.start(name, SEEDS[:1], keyring=memberlist.Keyring([name.encode() * 32]))

@@ -9,7 +9,7 @@ import subprocess
 import sys
 from contextlib import ExitStack, aclosing, suppress
 from pathlib import Path
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import pytest
@@ -57,9 +57,9 @@ def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
 
 def test_the_guide_keeps_the_list_of_a_client_current():
     async def main():
-        scope, urls = {"asyncio": asyncio, "suppress": suppress}, {"gone": "url"}
+        scope, urls = {"asyncio": asyncio, "logging": Mock()}, {"gone": "url"}
         exec(blocks(GUIDE, "python")[3], scope)
-        fetch = AsyncMock(side_effect=[OSError, {}, {"a": "url"}])
+        fetch = AsyncMock(side_effect=[ValueError, {}, {"a": "url"}])
         server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
 
         async def call(name, data):
