@@ -35,6 +35,7 @@ from raft.outputs import (
 )
 from raft.raft import Raft
 from raft.statemachine.applier import Applier
+from raft.statemachine.control import APPLICATION, UNDECLARED
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.stored import Snapshot, Stored
 from raft.testing.answers import Answers, ask_for_digest, digest_of
@@ -155,6 +156,7 @@ class Cluster(Network):
         # The processes whose next snapshot keeps no trailing entries.
         self._trimming: set[int] = set()
         self.upgraded: set[str] = set()
+        self._old_versions = UNDECLARED  # until the first server is upgraded
         self.crashes: list[tuple[float, str]] = []
         self._storages: dict[str, BirthStorage] = {}
         self.watched = False
@@ -631,6 +633,10 @@ class Cluster(Network):
                 upgraded=name in self.upgraded,
             ),
         )
+        if version := self._raised_bound(name, machine):
+            machine.release()
+            self._redeploy_after_snapshots(name, version)
+            return
         self._inspect(name, machine, stored)
         self._lives += 1
         host = Host(name, self._lives, machine, self._make_application(), clock)
@@ -649,6 +655,41 @@ class Cluster(Network):
             self.counts["restarts from a snapshot"] += 1
             self._compare(host, host.applied)
         self.enter(name, host)
+
+    def _raised_bound(self, name: str, machine: Any) -> int:
+        """Return the new release's lowest version if its first server raises that bound, else 0."""
+        if not isinstance(machine, Service):
+            return 0
+        versions = machine.applier.supported.get(APPLICATION, UNDECLARED)
+        if not self.upgraded:
+            self._old_versions = versions
+        elif name in self.upgraded and name in self._entered:
+            (low, high), self._old_versions = self._old_versions, UNDECLARED
+            return versions[0] if low < versions[0] <= high else 0
+        return 0
+
+    def _redeploy_after_snapshots(self, name: str, version: int) -> None:
+        """Run the old release without faults until no server needs an entry below `version`."""
+
+        def is_active() -> bool:
+            appliers = [each.applier for each in self._observers.values()]
+            return all(each.control.version(APPLICATION) >= version for each in appliers)
+
+        def is_stored() -> bool:
+            snapshots = {other: self.disks[other].snapshot for other in applied}
+            return all(each and each.index >= applied[other] for other, each in snapshots.items())
+
+        self.upgraded.remove(name)
+        self.end_faults()
+        self.withhold_versions(0)
+        within = 30 * max(1.0, self.config_of(name).election_timeout)
+        self.run_until(is_active, within)
+        applied = {other: host.applied for other, host in self.machines.items()}
+        self.compact_all(force=True)
+        self.run_until(is_stored, within)
+        self._old_versions = UNDECLARED
+        self.upgraded.add(name)
+        self.restart(name)
 
     def _inspect(self, name: str, machine: Any, stored: Stored) -> None:
         """Take account of the storage, settings and first members that `make` has chosen."""

@@ -11,7 +11,18 @@ from hypothesis import Phase, seed
 import kvstore as kv
 from raft.statemachine import Extended, for_extension
 from raft.testing import Cluster, InvariantBroken
-from raft.testing.strategies import Call, Compact, Propose, Redeploy, Restart, Wait, play
+from raft.testing.strategies import (
+    Call,
+    Compact,
+    Crash,
+    Isolate,
+    Propose,
+    Redeploy,
+    Restart,
+    Upgrade,
+    Wait,
+    play,
+)
 from tests.raft.catalogue.applications import Carts, ViewSharesLists
 
 GUIDE = Path(__file__).parents[3] / "docs/how-to/simulators.md"
@@ -64,6 +75,9 @@ class Jobs:
     def apply(self, index, command):
         self.state["jobs"].append(command.decode())
 
+    def query(self, query):
+        return len(self.state["jobs"])
+
     def snapshot(self):
         return json.dumps(self.state).encode()
 
@@ -113,12 +127,17 @@ MISTAKES = {
         "needs a new version.* already supports version 2. Extend `supported_versions` to 3",
     ),
     "digest": ((Jobs, Labels, AMOUNTS), "digest needs a new version"),
+    "query": (
+        (Total, type("Doubled", (Total,), {"query": lambda self, _: 2 * self.value}), AMOUNTS),
+        "the query .* a changed result needs a new version",
+    ),
     "view": ((Carts, ViewSharesLists, [b"1", b"2"]), "changed by later commands.* immutable view"),
 }
 CORRECT = {
     "range": (extended(Total), extended(capped((2, 3), 3)), FOR_EXTENSION),
     "digest": (Jobs, VersionedLabels, AMOUNTS),
     "view": (Carts, Carts, [b"1", b"2"]),
+    "lower bound": (capped((1, 2), 2), capped((2, 3), 2), AMOUNTS),
     "pickle": (Jobs, PickledJobs, AMOUNTS),
     "new extension": (kv.Replica, extended(Total), [PUT, *FOR_EXTENSION]),
 }
@@ -128,9 +147,9 @@ def run_the_guides_test(old, new, commands, number, examples=100):
     (source,) = re.findall(
         r"(?ms)^```python\n([^`]*def test_the_upgrade.*?)^```", GUIDE.read_text()
     )
-    source = source.replace("from total import Total", "").replace('[b"1", b"5000"]', "commands")
+    source = source.replace("from total import Total", "").replace('[b"1", b"5000"]', "payloads")
     options = {"max_examples": examples, "database": None, "phases": [Phase.generate]}
-    names = {"Total": Total, "commands": commands, "options": options}
+    names = {"Total": Total, "payloads": commands, "options": options}
     exec(source.replace("fast_settings()", "fast_settings(**options)"), names)
     names |= {"Total": old, "CappedTotal": new}
     seed(number)(names["test_the_upgrade"])()
@@ -156,6 +175,15 @@ def upgrade(old, new, steps):
 def test_a_changed_digest_needs_a_version():
     with pytest.raises(InvariantBroken, match="new release differ: a changed digest needs a new"):
         upgrade(Jobs, Labels, [Propose(b"1"), *ROLLOUT])
+
+
+@pytest.mark.parametrize("faults", [[], [Crash("n2"), Isolate("n3")]])
+def test_a_release_may_drop_the_versions_below_the_active_one(faults):
+    steps = [Propose(b"1"), *faults, *ROLLOUT, Upgrade()]
+
+    upgrade(capped((1, 2), 2), capped((2, 3), 2), steps)
+    with pytest.raises(InvariantBroken, match="supports versions 3 to 3"):
+        upgrade(capped((1, 2), 2), capped((3, 3), 2), steps)
 
 
 def test_a_new_version_must_keep_the_old_results():
