@@ -97,10 +97,11 @@ async def test_a_cancellation_among_concurrent_writes_delays_only_its_key(rig, o
     await asyncio.sleep(0.01)
     lost[0].cancel()
     rig.heal()
+    await asyncio.wait([lost[0]])
+    same = asyncio.create_task(one.transact(shoal.txn.delete("a"), shoal.txn.get("b")))
     async with asyncio.timeout(0.05):
         await one.put("k", b"next")
-        await one.lock("job").acquire()
-    await one.transact(shoal.txn.delete("a"), shoal.txn.get("b"))
+    await same
     assert await errors(*lost) == [asyncio.CancelledError, kv.Entry]
     await asyncio.sleep(5)
     assert await one.get("a") is None

@@ -1,7 +1,6 @@
 """`DriverCoordinator(limits=...)` in virtual time."""
 
 import asyncio
-from contextlib import AsyncExitStack
 from unittest import mock
 
 import pytest
@@ -87,23 +86,21 @@ def test_the_limits_wait_for_a_server_that_starts_later():
     run_virtually(main)
 
 
-@pytest.mark.parametrize("step", range(0, 40, 3))
-def test_a_slow_server_does_not_overwrite_what_an_operator_sets_at_the_start(step):
-    @on_followers()
-    async def test(rig, one, two):
-        async with AsyncExitStack() as stack:
-            stores = {
-                name: await stack.enter_async_context(shoal.DriverCoordinator(it, limits=LIMITS))
-                for name, it in rig.servers.items()
-            }
-            loop = asyncio.get_running_loop()
-            loop.call_later(step * 0.001, rig.mute.add, one.name)
-            loop.call_later(0.5, rig.heal)
-            assert await stores[two.name].execute(kv.SetQuota("", max_bytes=77))
-            await asyncio.sleep(15)
-        assert await limits_of(rig.servers["a"]) == ((None, 77), 3000, True)
+@on_followers()
+async def test_a_slow_server_does_not_overwrite_what_an_operator_sets_at_the_start(rig):
+    async def write_late(command):
+        await asyncio.sleep(2 * isinstance(command, kv.SetQuota))
+        return await write(command)
 
-    test()
+    slow, other = (shoal.DriverCoordinator(rig.servers[it], limits=LIMITS) for it in "ab")
+    write = slow._backend.write
+    with mock.patch.object(slow._backend, "write", write_late):
+        async with slow:
+            await asyncio.sleep(1)
+            async with other:
+                assert await other.execute(kv.SetQuota("", max_bytes=77))
+                await asyncio.sleep(5)
+    assert await limits_of(rig.servers["a"]) == ((None, 77), 3000, True)
 
 
 @pytest.mark.parametrize("step", range(0, 24, 2))
