@@ -6,6 +6,7 @@ briefly=(--hypothesis-profile=few --seeds 1)
 node_tests=(tests/shoal/node/test_{node,bootstrap_file,costs,disks,ends,frames,limiter,locks}.py
   tests/shoal/node/test_{networks,quota,races,security,sizes,tags,watching}.py tests/shoal/sync/test_node.py)
 packages=(--ignore=tests/shoal --ignore=shoal)
+slow='slow and not smoke and not interop'
 
 # --- every change
 
@@ -28,14 +29,17 @@ stage_manual() {
 # The list of durations shows tests that should be marked `slow`.
 stage_tests() { $pytest --durations=15 --durations-min=0.25; }
 
-# The toolkit's slow tests, which `tests` omits. `drivers` includes an upgrade from the last release.
-slow=(-m 'slow and not smoke and not interop' --durations=10)
-
+# The toolkit's slow tests, which `tests` omits. They include an upgrade from the last release.
 stage_drivers() {
-  $pytest -n 3 "${briefly[@]}" "${slow[@]}" tests/shoal/drivers tests/shoal/coordination/test_driver_*.py
+  $pytest -n 3 "${briefly[@]}" -m "$slow" --durations=10 \
+    tests/shoal/drivers tests/shoal/coordination/test_driver_*.py
 }
 
-stage_statemachine() { $pytest "${briefly[@]}" "${slow[@]}" tests/raft/statemachine; }
+stage_statemachine() {
+  $pytest "${briefly[@]}" -m "$slow and not real_time" --durations=5 tests/raft/statemachine
+}
+
+stage_services() { $pytest "${briefly[@]}" -m "$slow and real_time" tests/raft/statemachine; }
 
 # One real client against each server, and each real peer once.
 stage_clients() {
@@ -66,7 +70,7 @@ stage_released() { released; }
 # The slow tests of the node, the recipes and the simulator. `runtime-coverage` runs all of the
 # runtime's tests, but on another Python.
 stage_runtime() {
-  $pytest -n 3 "${briefly[@]}" "${slow[@]}" --ignore-glob='*/test_driver_*.py' \
+  $pytest -n 3 "${briefly[@]}" -m "$slow" --durations=10 --ignore-glob='*/test_driver_*.py' \
     "${node_tests[@]}" tests/shoal/coordination tests/shoal/objects tests/shoal/testing/test_write_path.py
 }
 
