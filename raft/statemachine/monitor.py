@@ -1,7 +1,8 @@
 """One server's part in activating versions and comparing digests; see `control` for the entries.
 
 Every server publishes its ranges and reports its digests. The leader also activates versions,
-starts checks, and removes former members from the record.
+starts checks, and removes former members from the record. A server that had diverged before its
+restart starts a check itself, because it may now run other code.
 
 A server that does not serve still campaigns, because its log may be the only one that can win an
 election. As leader, it transfers leadership to a server that can serve.
@@ -35,7 +36,7 @@ from raft.statemachine.control import (
 )
 from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import FailureCode, Output
-from raft.statemachine.reasons import ROLL_BACK, Failure
+from raft.statemachine.reasons import AWAITS_COMPARISON, ROLL_BACK, Failure
 from raft.statemachine.state import NEVER, ReplicaStatus, is_command
 
 #: Without new commands, checks are this many times less frequent, unless the group may quiesce.
@@ -86,6 +87,10 @@ class Monitor:
         self._round = _Schedule(-inf, -1)
         self._control_entries = 0
         self._transfer_at = -inf
+        self._log_end = self._position(raft.last_index)  # at the start of this run
+        # This server's (label, digest) for the recent checks that were logged after its start.
+        self._reported: dict[int, tuple[str, bytes]] = {}
+        self._recheck_term, self._recheck_at, self._rechecks = 0, -inf, 0
 
     def update(self, status: ReplicaStatus, now: float) -> None:
         """Take the replica's new status, and emit the events that it implies."""
@@ -97,6 +102,7 @@ class Monitor:
         self._emit_mismatches(before.control, control)
         lowest = status.supported.get(name, UNDECLARED)[0]
         self.is_early = control.version(name) < lowest or status.awaits_time
+        had_diverged = self.problem not in (None, AWAITS_COMPARISON)
         self.problem = None
         if status.halted is not None:
             self.problem = Failure(FailureCode.HALTED, status.halted.reason)
@@ -105,9 +111,26 @@ class Monitor:
         elif index := control.diverged.get(name, {}).get(self._raft.id):
             reason = f"this server's {name} differs from the majority's at log index {index}"
             reason += f": {ROLL_BACK}" if name == APPLICATION else ""
-            self.problem = Failure(FailureCode.DIVERGED, reason)
+            is_current = had_diverged or name not in status.digested or self._has_differed()
+            self.problem = (
+                Failure(FailureCode.DIVERGED, reason) if is_current else AWAITS_COMPARISON
+            )
         for digested, at, digest in status.digests:
             self.report(digested, at, status.digest_label, digest, now)
+
+    def _has_differed(self) -> bool:
+        """Return whether a digest from this run has failed to match a majority.
+
+        A check that lacks reports is over once two more have started.
+        """
+        checks = self.status.control.checks.get(self.status.name, ())
+        for check in checks:
+            own = self._reported.get(check.index)
+            if own is None or own != check.digests.get(self._raft.id) or own == check.agreed:
+                continue
+            if check.agreed or check.digests.keys() >= set(check.voters) or check in checks[:-2]:
+                return True
+        return False
 
     def _emit_mismatches(self, before: Control, control: Control) -> None:
         for name, servers in control.diverged.items():
@@ -144,7 +167,16 @@ class Monitor:
         schedule = self._schedules.get(name)
         if schedule is not None and schedule.cost is None:
             schedule.cost = now - schedule.started
+        if name == self.status.name and self._position(index) > self._log_end:
+            kept = {check.index for check in self.status.control.checks.get(name, ())}
+            self._reported = {at: own for at, own in self._reported.items() if at in kept}
+            self._reported[index] = label, digest
         self._send(name, control_entry(REPORT, name, index, self._raft.id, label, digest), now)
+
+    def _position(self, index: int) -> tuple[int, int]:
+        """Return an entry's term and index. A compacted entry gets the term of the log's start."""
+        raft = self._raft
+        return raft.term_at(max(index, raft.first_index - 1)) or 0, index
 
     def on_committed(self, entries: Entries) -> None:
         """Count the control entries among `entries`, and stop resending them."""
@@ -165,12 +197,26 @@ class Monitor:
         self._outbox.follow_leader(now)
         self._outbox.handle_timeout(now)
         self._publish(now)
+        recheck_at = self._recheck(now)
         if raft.leader == raft.id:
             try:
                 self._lead(applied, now)
             except ProposalDropped:
                 self.due = now + raft.config.heartbeat_interval
-        self.due = min(self.due, self._outbox.due)
+        self.due = min(self.due, self._outbox.due, recheck_at)
+
+    def _recheck(self, now: float) -> float:
+        """Start a check if this server awaits a comparison, and return when to start another."""
+        raft = self._raft
+        if self.problem is not AWAITS_COMPARISON or raft.leader is None:
+            return inf
+        if self._recheck_term != raft.term or now >= self._recheck_at:
+            self._rechecks += 1
+            self._recheck_term, self._recheck_at = raft.term, now + self.interval * self._rechecks
+            entry = control_entry(CHECK, self.status.name, raft.configuration.all_voters)
+            self._outbox.add(entry, now)
+            self._outbox.discard(entry)  # Each copy would cost every server a digest.
+        return self._recheck_at
 
     def _send(self, key: str | None, entry: bytes, now: float) -> None:
         if self._sent.get(key) != entry:

@@ -37,6 +37,9 @@ REMOVED: Final = Failure(
 WITNESS: Final = Failure(
     FailureCode.WITNESS, "a witness has no application state: send the request to another server"
 )
+AWAITS_COMPARISON: Final = Failure(
+    FailureCode.DIVERGED, "this server had diverged before its restart, and awaits a new comparison"
+)
 
 
 def refused(reason: str) -> Failure:

@@ -30,6 +30,7 @@ from raft.statemachine import (
 from raft.statemachine.backups import read_backup
 from raft.statemachine.draining import LoadableStorage, load
 from raft.statemachine.initial import first_configuration
+from raft.statemachine.reasons import AWAITS_COMPARISON
 from raft.statemachine.settings import DEFAULT_SETTINGS
 from raft.stored import NOTHING_STORED
 from shoal.drivers.raft_driver.backups import take_backup
@@ -395,7 +396,8 @@ class RaftDriver(Generic[ApplicationT]):
     async def ready(self) -> None:
         """Wait until this server is a member with a leader, and its application has caught up.
 
-        Under discovery, the server must also have become a voter. The call has no timeout.
+        Under discovery, the server must also have become a voter. A server that had diverged before
+        its restart waits for a new comparison of digests. The call has no timeout.
 
         Raises:
             RequestError: The server has stopped, halted or diverged, or is a witness.
@@ -403,8 +405,8 @@ class RaftDriver(Generic[ApplicationT]):
         await self._entered()
         while self.why_not_ready():
             runner = self._open()
-            raft = runner.machine.raft
-            if runner.machine.problem or raft.id in raft.configuration.witnesses:
+            raft, failure = runner.machine.raft, runner.machine.failure
+            if failure not in (None, AWAITS_COMPARISON) or raft.id in raft.configuration.witnesses:
                 await self._catch_up()  # raises with the cause
             await asyncio.sleep(raft.config.heartbeat_interval / 10)
 

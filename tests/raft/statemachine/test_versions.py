@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
+from itertools import dropwhile, groupby
 from math import inf
+from operator import not_
 from random import Random
 
 import pytest
@@ -365,6 +367,70 @@ def test_a_difference_survives_a_restart_until_the_digests_agree():
     cluster.state("n3").commands.clear()
     cluster.run(5)
     assert cluster.request("n3", "query", b"").result == 0
+
+
+class Redigested(Digested):
+    def state_digest(self):
+        return b"another digest"
+
+
+def restart_diverged(release, *, snapshot=True, others=Digested, down=(), **options):
+    """Restart a diverged server, which is "n3", with `release`."""
+    cluster = Deployment(Digested, digest_interval=20, **options)
+    cluster.deploy(Redigested, "n3")
+    cluster.run(21)
+    assert "differs from" in cluster.server("n3").problem
+    if snapshot:
+        cluster.request("n3", "take_snapshot")
+    cluster.crash("n3")
+    if others is not Digested:
+        cluster.deploy(others, "n1", "n2")
+    for name in down:
+        cluster.crash(name)
+    cluster.releases["n3"] = release
+    cluster.restart("n3")
+    return cluster
+
+
+def problems(cluster, seconds):
+    """Return the successive problems of "n3", from the first one on."""
+    found = []
+    for _ in range(seconds * 50):
+        cluster.run(0.02)
+        found.append(cluster.server("n3").problem.partition(" at log index")[0])
+    return [each for each, _ in groupby(dropwhile(not_, found))]
+
+
+AWAITS = "this server had diverged before its restart, and awaits a new comparison"
+DIFFERS = "this server's application differs from the majority's"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("quiescence", [False, True])
+@pytest.mark.parametrize(("release", "verdict"), [(Digested, ""), (Redigested, DIFFERS)])
+def test_a_diverged_server_is_compared_again_at_its_restart(release, verdict, quiescence):
+    cluster = restart_diverged(release, config=Config(quiescence=quiescence))
+
+    assert problems(cluster, 3) == [AWAITS, verdict]
+
+
+@pytest.mark.slow
+def test_a_replayed_comparison_is_no_verdict_on_this_run():
+    cluster = restart_diverged(Redigested, snapshot=False, others=Redigested)
+
+    assert problems(cluster, 8) in ([], [AWAITS, ""])
+
+
+@pytest.mark.slow
+def test_a_diverged_server_stops_waiting_for_a_majority_of_digests():
+    cluster = restart_diverged(Redigested, down=["n2"])
+
+    assert problems(cluster, 70) == [AWAITS, DIFFERS]
+
+
+@pytest.mark.slow
+def test_a_diverged_server_without_a_digest_awaits_no_comparison():
+    assert problems(restart_diverged(Ledger), 1) == [DIFFERS]
 
 
 @pytest.mark.parametrize("is_down", [False, True])
