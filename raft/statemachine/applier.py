@@ -330,15 +330,13 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                 self._deadline, self._has_news = deadline, True
         return super().results(values)
 
-    @property
-    def _first_control(self) -> Control:
-        return Control(active={self.name: self._range(self.name)[0]})
-
     def _measure(self) -> Preloaded | None:
+        lowest = self._range(self.name)[0]
+        control = Control(active={self.name: lowest})
         try:
-            found = Preloaded.of(self._application_chunks(self._first_control))
+            found = Preloaded.of(self._application_chunks(control), lowest)
             if found.state is None and self.digested:
-                digest = self._hashed_digest(self._first_control)
+                digest = self._hashed_digest(control)
                 found = evolve(found, digests=(*found.digests, digest))
         except Exception:  # noqa: BLE001  # The first real snapshot raises it again.
             return None
@@ -346,10 +344,11 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
 
     def _compare_preloaded(self, fields: tuple[Any, ...]) -> None:
         match fields:
-            case (kind, tuple(digests), state, *_) if kind == INITIAL_STATE:
+            case (kind, tuple(digests), state, *rest) if kind == INITIAL_STATE:
                 own = self._preloaded or (None if state is False else self._measure())
                 if own is None or any(digest in digests for digest in own.digests):
                     return
+                version = self._first_version(rest)
                 slack = 0 if self._checkpoints else min(_SIZE_SLACK, own.size // 4)
                 # At a restart or a join, a larger snapshot is that of a later release.
                 may_lose_data = self._bootstraps or self._checkpoints is not None
@@ -360,8 +359,31 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                         " servers run different releases, `snapshot` must keep the old format"
                         " until the new version is active"
                     )
-                self._restore_application(iter([state]), self._first_control)
-                self._preloaded = Preloaded.of([state])
+                self._adopt_preloaded(state, version, is_version_known=bool(rest))
+
+    def _first_version(self, logged: Sequence[object]) -> int:
+        """Return the version with which to restore the first leader's state."""
+        low, high = self._range(self.name)
+        match logged:
+            case (int(version), *_) if low <= version <= high:
+                return version
+            case (int(version), *_) if self._caller.restores_by_version:
+                raise self._unsupported(self.name, version)
+            case _:
+                return low
+
+    def _adopt_preloaded(self, state: bytes, version: int, *, is_version_known: bool) -> None:
+        try:
+            self._restore_application(iter([state]), Control(active={self.name: version}))
+        except Exception as error:
+            if is_version_known or version == 1:
+                raise
+            raise CannotApply(
+                f"the log needs an earlier {self.name} version, because restoring its first state"
+                f" as version {version} raised {type(error).__name__}: run a release with the"
+                " cluster's first `supported_versions`"
+            ) from error
+        self._preloaded = Preloaded.of([state], version)
 
     def status(self) -> ReplicaStatus:
         """Return the argument `status` of `ReplicatedStateMachine`."""

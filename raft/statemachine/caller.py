@@ -45,6 +45,12 @@ class Caller:
         self.has_deadlines = has_time and has_methods(application, "next_deadline", "expire")
         self.urgent_prefixes = check_urgent_prefixes(application)
 
+    @property
+    def restores_by_version(self) -> bool:
+        """Whether the application needs a snapshot's version to restore it."""
+        extras = self.extras.get("restore_chunks" if self._is_chunked else "restore")
+        return extras is not None and "version" in (*extras.by_position, *extras.by_name)
+
     def has(self, method: str) -> bool:
         return hasattr(self.application, method)
 

@@ -9,7 +9,7 @@ A control entry is the byte `CONTROL` followed by a msgpack array:
     REPORT    name, index of the CHECK entry, server, label, digest
     FORGET    servers
     RESTORED  no fields: the end of a backup's commands; the record does not change
-    INITIAL_STATE  digests of the first leader's state, and the state; see `preloaded`
+    INITIAL_STATE  digests of the first leader's state, the state, and its version; see `preloaded`
 
 Shoal 0.4 skips an entry with a negative kind. The cluster's origin is a CHECK of the name `ORIGIN`
 whose only voter is the number, so that the snapshots of 0.4 keep it.

@@ -58,6 +58,10 @@ def origin_of(snapshot: Snapshot | None, entries: Entries) -> tuple[int, int]:
     return 0, 0
 
 
+def _state_entry(preloaded: Preloaded, state: bytes | bool | None) -> bytes:
+    return control_entry(INITIAL_STATE, preloaded.digests, state, preloaded.version)
+
+
 class Origin:
     """Proposes the origin, and finds it in the log.
 
@@ -128,7 +132,7 @@ class Origin:
             elif 0 < self._term == raft.term and self._preloaded is not None:
                 # Commands may precede this entry, and adopting the state would undo them.
                 self._term = 0
-                raft.propose(control_entry(INITIAL_STATE, self._preloaded.digests, False), now)
+                raft.propose(_state_entry(self._preloaded, False), now)
 
     def _propose(self, now: float) -> None:
         raft, preloaded = self._raft, self._preloaded
@@ -136,7 +140,7 @@ class Origin:
         if preloaded is not None and self._state_term != raft.term:
             room = min(raft.config.append_size_max, raft.config.payload_size_max) - _ENTRY_OVERHEAD
             state = preloaded.state if preloaded.size <= room else None
-            raft.propose(control_entry(INITIAL_STATE, preloaded.digests, state), now)
+            raft.propose(_state_entry(preloaded, state), now)
             self._state_term = raft.term
         self._index = raft.propose(control_entry(CHECK, ORIGIN, [str(origin)]), now).index
         self._logged, self._term = origin, raft.term if preloaded is None else 0

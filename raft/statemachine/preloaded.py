@@ -25,18 +25,21 @@ class Preloaded:
         digests: Two states are equal if they share a digest.
         size: The snapshot's size.
         state: The snapshot, or None if it is large.
+        version: The version of the snapshot's format. Shoal 0.8 does not log it.
     """
 
     digests: tuple[bytes, ...]
     size: int
     state: bytes | None
+    version: int
 
     @classmethod
-    def of(cls, chunks: Iterable[bytes]) -> Preloaded:
+    def of(cls, chunks: Iterable[bytes], version: int) -> Preloaded:
         digest, size, kept = blake2b(digest_size=16), 0, []
         for chunk in chunks:
             digest.update(chunk)
             size += len(chunk)
             if size <= _STATE_BYTES_MAX:
                 kept.append(chunk)
-        return cls((digest.digest(),), size, b"".join(kept) if size <= _STATE_BYTES_MAX else None)
+        state = b"".join(kept) if size <= _STATE_BYTES_MAX else None
+        return cls((digest.digest(),), size, state, version)

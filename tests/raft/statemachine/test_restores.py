@@ -13,6 +13,7 @@ from raft.messages import AppendEntries, Heartbeat, TimeoutNow
 from raft.sessions import Close, Command, Register, Session, SessionExpired, encode_request
 from raft.statemachine import (
     Applier,
+    Extended,
     InlineStateMachine,
     ReplicatedStateMachine,
     Restore,
@@ -22,7 +23,7 @@ from raft.statemachine import (
 )
 from raft.statemachine.backups import read_backup
 from raft.statemachine.control import ACTIVATE, CHECK, INITIAL_STATE, ORIGIN, control_entry
-from raft.statemachine.state import INTERNAL, SessionState, request_entry
+from raft.statemachine.state import INTERNAL, CannotApply, SessionState, request_entry
 from raft.statemachine.tail import LogTail
 from raft.stored import HardState, Snapshot
 from raft.testing import SimulatedDisk
@@ -435,6 +436,59 @@ def test_a_server_that_replays_its_log_adopts_the_logged_state_unless_it_is_dura
 
     assert ("started with other data" in servers.all["b"].problem) == (kind is Durable)
     assert servers.commands("b") == ([b"old", b"x"] if kind is Ledger else [b"a later release's"])
+
+
+class Formats(Ledger):
+    """Has another snapshot format in each version."""
+
+    def __init__(self, low, high):
+        super().__init__()
+        self.supported_versions = low, high
+
+    def apply(self, index, command, version):
+        return super().apply(index, command)
+
+    def snapshot(self, version):
+        return bytes([version]) + super().snapshot()
+
+    def restore(self, data, version):
+        assert data[0] == version
+        super().restore(data[1:])
+
+
+def extended(low, high):
+    return Extended(Ledger(), Formats(low, high), from_version=2)
+
+
+@pytest.mark.parametrize(("make", "needed"), [(Formats, 2), (extended, 1)])
+def test_a_server_that_cannot_read_the_logged_state_halts(make, needed):
+    servers = Servers({name: make(2, 3) for name in "ab"})
+    restart(servers, "b", make(3, 3))
+
+    assert f"the log needs application version {needed}," in servers.all["b"].problem
+
+
+def test_the_logged_state_is_restored_with_its_own_version():
+    applier = Applier(Formats(1, 2))
+    applier.apply(2, control_entry(INITIAL_STATE, [b"digest"], Formats(2, 2).snapshot(2), 2))
+
+    assert applier.halted is None
+
+
+def test_a_restore_without_a_version_reads_the_logged_state_of_any_version():
+    applier = Applier(Versioned())
+    applier.apply(2, control_entry(INITIAL_STATE, [b"digest"], b"old", 3))
+
+    assert applier.application.commands == [b"old"]
+
+
+@pytest.mark.parametrize(
+    ("low", "logged", "error"),
+    [(2, (), CannotApply), (1, (), AssertionError), (2, (2,), AssertionError)],
+)
+def test_an_unreadable_state_halts_only_a_server_that_may_lack_its_version(low, logged, error):
+    with pytest.raises(error):
+        Applier(Formats(low, 2)).apply(2, control_entry(INITIAL_STATE, [b"x"], b"\0", *logged))
 
 
 def test_a_server_that_joins_by_the_log_adopts_the_logged_state():
