@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from raft import Drop, ProposalDropped
 from raft.statemachine import FailureCode
 from shoal.errors import ShoalError
@@ -33,8 +35,11 @@ _CODES = {
 }
 
 
-def refusal(cause: ProposalDropped) -> RequestError:
+def refusal(cause: ProposalDropped, name_of: Callable[[str], str]) -> RequestError:
     """Return the error for a request that the state machine did not accept."""
-    error = RequestError(str(cause), _CODES.get(cause.reason, FailureCode.BUSY))
+    reason = str(cause)
+    if cause.leader is not None:
+        reason = reason.replace(f"try {cause.leader}", f"try {name_of(cause.leader)}")
+    error = RequestError(reason, _CODES.get(cause.reason, FailureCode.BUSY))
     error.__cause__ = cause
     return error

@@ -185,7 +185,7 @@ class Runner:
             try:
                 self._requests[future] = method(argument, self._loop.time(), context=future)
             except ProposalDropped as error:
-                self._reject(future, refusal(error))
+                self._reject(future, refusal(error, self.name_of))
             except (RaftError, TypeError, ValueError) as error:
                 future.set_exception(error)
             else:

@@ -124,7 +124,10 @@ def unreported_problems(runner: Runner) -> Iterator[str]:
                 " right, empty its storage"
             )
         elif peer.id in control.ranges and not machine.may_promote(peer.id):
-            yield f"{peer.id!r} does not support version {control.version(name)}: upgrade it"
+            version, cure = control.version(name), "upgrade it"
+            if version < control.range_of(peer.id, name)[0]:
+                cure = f"roll it back, or start its `supported_versions` at {version}"
+            yield f"{peer.id!r} does not support version {version}: {cure}"
         elif peer.regressed:
             yield f"{peer.id!r} has lost entries, and does not vote"
         elif peer.silent_for > limit and not (runner.discovery or raft.is_quiescent):

@@ -394,9 +394,33 @@ async def test_a_rollback_repairs_a_digest_that_changed_without_a_version(cluste
         ):
             assert "after a deploy, roll back first" in report
         await servers.end(name)
+        with pytest.raises(RequestError, match="differs from the majority's"):
+            await asyncio.wait_for((await servers.start(name)).ready(), 3)
+        await servers.end(name)
         servers.make = Tolerant
-        await servers.start(name)
-        await asyncio.sleep(3)
+        await asyncio.wait_for((await servers.start(name)).ready(), 3)
         servers.events.clear()
         await servers.work()
         await servers.check(Tolerant)
+
+
+@virtual
+async def test_the_leader_advises_a_rollback_of_a_raised_lower_bound(cluster):
+    async with Servers(Jobs, discovered=True) as servers:
+        leader, name, _ = await servers.form()
+        await servers.stop(name)
+        servers.make = FirstChange
+        await servers.start(name)
+        await asyncio.sleep(5)
+
+        advice = "does not support version 1: roll it back, or start its `supported_versions` at 1"
+        assert advice in str(servers[leader].status().problems)
+
+
+@virtual
+async def test_a_follower_names_the_leader_that_holds_versions(cluster):
+    async with Servers(Jobs, discovered=True) as servers:
+        leader, name, _ = await servers.form()
+
+        with pytest.raises(RequestError, match=f"try {leader} "):
+            await servers[name].hold_versions(True)
