@@ -1,53 +1,511 @@
-"""A service under overload, in virtual time: `python -m tests.benchmarks.bench_overload`.
+"""Overloads and healthy loads, in virtual time: `python -m tests.benchmarks.bench_overload`.
 
-Three `ReplicatedStateMachine`s have default settings, and `apply` takes 5 ms. Each load lasts 40 s,
-and half of the capacity follows. Goodput is measured over the load's last 15 s. Recovery lasts
-from the end of the load or the stall until every new call succeeds within a second and four syncs.
+Unless a scenario says otherwise, there are three servers, `apply` takes 20 ms and a sync 1 ms,
+arrivals are a Poisson process, and callers wait for the request timeout. Loads are multiples of the
+capacity. The `ok_` loads are healthy: every call can succeed.
+
+    good      successful calls as a share of the capacity, from the tenth second of an overload; as
+              a share of all calls that a scenario judges; or the time for which locks were held
+    failed    the judged calls that failed, by their last error
+    p99       seconds, over the successful calls
+    recovery  seconds after the overload or fault until every new call succeeds promptly
 """
 
-from tests.raft.statemachine.loads import Callers, Cluster
+import argparse
+import math
+import multiprocessing
+from asyncio import sleep
+from functools import partial
 
-CAPACITY = 200
+from tests.benchmarks.overload_model import (
+    DRAW,
+    LOOP,
+    RENEWAL,
+    Callers,
+    Cluster,
+    Remote,
+    Store,
+    Worker,
+    command,
+    hold_locks,
+    now,
+    put,
+    simulate,
+)
+
+SCENARIOS = {}
+IMPATIENT = {"patience": 2, "tries": 3}
 
 
-def measure(factor, *, sync=0.001, stall=0, clients=0, **options):
-    cluster = Cluster(apply=1 / CAPACITY, sync=sync)
-    callers = Callers(cluster.clients(clients) or cluster.all, **options)
-    callers.offer(factor * CAPACITY, 40)
-    cluster.run(5)
-    cluster.stalled_until = cluster.now + stall
-    cluster.run(35)
-    goodput = callers.goodput() / (min(factor, 1) * CAPACITY)
-    ended_at = cluster.stalled_until if stall else cluster.now
-    callers.offer(CAPACITY / 2, 20)
-    cluster.run(30)
-    return f"{100 * goodput:.0f} % | {callers.recovery(ended_at, 1 + 4 * sync):.0f} s"
+def scenario(function):
+    SCENARIOS[function.__name__] = function
+    return function
+
+
+# --- overloads
+
+
+@scenario
+async def twice():
+    """Twice the capacity, at the leader."""
+    return await Callers((await Cluster()).leader).overload(50, 2)
+
+
+@scenario
+async def ten_times():
+    """Ten times the capacity, at all servers."""
+    return await Callers((await Cluster()).all).overload(50, 10, 30)
+
+
+@scenario
+async def twice_impatient():
+    """Twice; callers wait 2 s and try three times."""
+    return await Callers((await Cluster()).all, **IMPATIENT).overload(50, 2, 30)
+
+
+@scenario
+async def twice_uncancelled():
+    """The same, but the server is not told that they left."""
+    return await Callers((await Cluster()).all, cancels=False, **IMPATIENT).overload(50, 2)
+
+
+@scenario
+async def twice_slow_sync():
+    """Twice; a sync takes 0.6 s."""
+    return await Callers((await Cluster(sync=0.6)).all).overload(50, 2, prompt=3.5)
+
+
+@scenario
+async def twice_remote():
+    """Twice, from 20 `RemoteClient`s."""
+    cluster = await Cluster()
+    return await Callers([Remote(cluster) for _ in range(20)]).overload(50, 2, 30)
+
+
+async def after_a_stall(load, seconds, cluster, prompt=1.0, limit=45, **options):
+    callers = Callers(cluster.all, **options)
+    await callers.offer(load, 3)
+    cluster.stall(seconds)
+    await callers.offer(load, seconds)
+    return {"recovery": await callers.recovery(load, prompt, limit)}
+
+
+@scenario
+async def stall():
+    """Half; disks stall for 10 s; callers wait 2 s and try three times."""
+    return await after_a_stall(25, 10, await Cluster(), **IMPATIENT)
+
+
+@scenario
+async def stall_uncancelled():
+    """The same at 0.6, with a stall of 6 s, and the server is not told."""
+    return await after_a_stall(30, 6, await Cluster(), cancels=False, **IMPATIENT)
+
+
+@scenario
+async def slow_link():
+    """200 callers of 10 kB on 1 Mbit/s."""
+    callers = Callers((await Cluster(0, bits=1e6)).leader, lambda: command(10_000))
+    callers.loop(200, 40)
+    start = now()
+    await sleep(40)
+    result = {"good": callers.goodput(start + 10, now()) / 6.1, "p99": callers.p99(start + 10)}
+    return result | {"recovery": await callers.recovery(1.5)}
+
+
+@scenario
+async def writes_beside_read_flood():
+    """Writes at 0.25 beside reads at three times the capacity; judges the writes."""
+    cluster = await Cluster()
+    Callers(cluster.leader, method="query").offer(150, 25)
+    await (writes := Callers(cluster.leader)).offer(12, 25)
+    return await writes.healthy()
+
+
+@scenario
+async def reads_beside_write_flood():
+    """Reads at 0.3 on a follower, beside writes at twice on the leader; judges the reads."""
+    cluster = await Cluster()
+    Callers(cluster.leader).offer(100, 50)
+    await (reads := Callers(cluster.follower, method="query")).offer(15, 50)
+    return await reads.healthy()
+
+
+@scenario
+async def lock_beside_flood():
+    """A lock beside five times the capacity on its server; judges how long it is held."""
+    cluster = await Cluster(application=Store)
+    flood = Callers(cluster.leader, put)
+    return await hold_locks(cluster.leader, lambda: flood.offer(250, 30))
+
+
+@scenario
+async def slightly_over():
+    """1.2 times the capacity for 80 s."""
+    return await Callers((await Cluster(0.04)).leader).overload(25, 1.2, 80)
+
+
+@scenario
+async def twice_mixed_costs():
+    """Twice; one command in ten takes 190 ms, and the others 1 ms."""
+    return await Callers((await Cluster()).all, mixed).overload(50, 2, prompt=2)
+
+
+@scenario
+async def twice_leader_changes():
+    """Twice, at two followers; the leader is cut off after 20 s."""
+    cluster = await Cluster()
+    LOOP.call_later(22, cluster.down.add, cluster.leader[0].name)
+    return await Callers(cluster.all[1:]).overload(50, 2)
+
+
+@scenario
+async def slow_link_impatient():
+    """Three times what 2 Mbit/s carries, in commands of 4 kB; callers wait 2 s, three times."""
+    callers = Callers((await Cluster(0, bits=2e6)).all, lambda: command(4000), **IMPATIENT)
+    return await callers.overload(28, 3, 30)
+
+
+@scenario
+async def lock_beside_equal_commands():
+    """A lock beside five times the capacity, in commands that all have the same bytes."""
+    cluster, data = await Cluster(application=Store), put()
+    flood = Callers(cluster.leader, lambda: data, **IMPATIENT)
+    return await hold_locks(cluster.leader, lambda: flood.offer(250, 30))
+
+
+@scenario
+async def five_servers():
+    """Three times the capacity, at five servers; callers wait 2 s and try three times."""
+    return await Callers((await Cluster(size=5)).all, **IMPATIENT).overload(50, 3, 30)
+
+
+@scenario
+async def twice_wan():
+    """Twice, on an 80 ms WAN."""
+    return await Callers((await Cluster(delay=0.04)).all).overload(50, 2)
+
+
+@scenario
+async def twice_short_timeouts():
+    """Twice; callers wait 0.3 s."""
+    return await Callers((await Cluster()).all, patience=0.3).overload(50, 2, 30, prompt=0.3)
+
+
+@scenario
+async def twice_long_request_timeout():
+    """Twice, with a `request_timeout` of 60 s; callers wait 1 s."""
+    return await Callers((await Cluster(timeout=60.0)).all, patience=1).overload(50, 2, 30)
+
+
+@scenario
+async def restart_under_flood():
+    """A follower is down for 10 s under twice the capacity; recovery is its catching up."""
+    cluster = await Cluster()
+    Callers(cluster.leader).offer(100, 90)
+    await sleep(5)
+    return {"recovery": await cluster.catch_up(await cluster.restart(cluster.follower[0], 10))}
+
+
+@scenario
+async def restart_with_callers():
+    """A follower returns to twice the capacity of a 0.1 s `apply`; judges the calls it then gets."""
+    cluster = await Cluster(0.1)
+    Callers(cluster.leader).offer(20, 90)
+    await sleep(5)
+    server = await cluster.restart(cluster.follower[0], 10)
+    await sleep(10)
+    await (callers := Callers([server])).offer(20, 20)
+    return {
+        "good": callers.goodput(now() - 20, now()) / 10,
+        "recovery": await cluster.catch_up(server),
+    }
+
+
+@scenario
+async def restart_under_uneven_flood():
+    """A follower is down for 30 s, while the others get 0.6 and twice the capacity."""
+    cluster = await Cluster(0.04)
+    Callers(cluster.follower).offer(15, 190)
+    Callers(cluster.leader).offer(50, 190)
+    await sleep(5)
+    return {"recovery": await cluster.catch_up(await cluster.restart(cluster.all[2], 30), 150)}
+
+
+@scenario
+async def stall_slow_sync():
+    """Like `stall`, but a sync takes 0.6 s."""
+    cluster = await Cluster(sync=0.6)
+    return await after_a_stall(25, 10, cluster, prompt=3.5, **IMPATIENT)
+
+
+@scenario
+async def stall_uncancelled_light():
+    """Like `stall` at 0.35, but the server is not told that callers left."""
+    return await after_a_stall(17.5, 10, await Cluster(), limit=120, cancels=False, **IMPATIENT)
+
+
+@scenario
+async def slow_link_ten_times():
+    """Ten times what 2 Mbit/s carries; a sync takes 0.1 s; callers wait 2 s, three times."""
+    cluster = await Cluster(0, bits=2e6, sync=0.1)
+    return await Callers(cluster.all, lambda: command(4000), **IMPATIENT).overload(28, 10, 25)
+
+
+@scenario
+async def twice_checkpoints():
+    """Twice; each batch of commands costs 0.3 s more."""
+    cluster, Worker.batch_cost = await Cluster(), 0.3
+    return await Callers(cluster.all).overload(50, 2, prompt=2)
+
+
+@scenario
+async def patient_beside_impatient():
+    """0.1 beside twice the capacity from callers that wait 1 s; judges the former."""
+    cluster = await Cluster()
+    Callers(cluster.leader, patience=1).offer(100, 35)
+    await (callers := Callers(cluster.leader)).offer(5, 25)
+    return await callers.healthy()
+
+
+@scenario
+async def pool_after_flood():
+    """150 workers beside a flood of 15 s; judges their calls from 15 s after it."""
+    cluster = await Cluster()
+    Callers(cluster.leader).offer(200, 15)
+    (callers := Callers(cluster.leader)).loop(150, 45)
+    start = now()
+    await sleep(45)
+    return await callers.healthy(start + 30)
+
+
+@scenario
+async def burst_after_flood():
+    """Twice for 9 s, from 12 s after a flood; judges these calls."""
+    cluster = await Cluster()
+    await Callers(cluster.leader).offer(200, 20)
+    await sleep(12)
+    await (callers := Callers(cluster.leader)).offer(100, 9)
+    return await callers.healthy()
+
+
+@scenario
+async def locks_beside_slow_syncs():
+    """A lock with the default `ttl` at each server, beside twice; a sync takes 0.2 s."""
+    cluster = await Cluster(sync=0.2, application=Store)
+    return await hold_locks(cluster.all, lambda: Callers(cluster.all, put).offer(100, 30), 5)
+
+
+@scenario
+async def locks_on_slow_links():
+    """A lock with the default `ttl` at each server, beside twice what 1 Mbit/s carries."""
+    cluster = await Cluster(0, bits=1e6, delay=0.025, application=Store)
+    flood = Callers(cluster.all, lambda: put(10_000))
+    return await hold_locks(cluster.all, lambda: flood.offer(12, 60), 5)
+
+
+@scenario
+async def locks_while_a_server_returns():
+    """Locks with the default `ttl`, beside twice a 0.1 s `apply`; a third server is down for 8 s."""
+    cluster = await Cluster(0.1, application=partial(Store, renewal_cost=0))
+
+    async def load():
+        flood = Callers(cluster.all[:2], put).offer(20, 45)
+        await sleep(10)
+        await cluster.restart(cluster.all[2], 8)
+        await flood
+
+    return await hold_locks(cluster.all[:2], load, 5)
+
+
+@scenario
+async def writes_beside_renewal_flood():
+    """Writes at 0.3 beside renewals at twice the capacity; judges the writes."""
+    cluster = await Cluster(application=Store)
+    Callers(cluster.leader, lambda: RENEWAL).offer(100, 40)
+    await (writes := Callers(cluster.leader, put)).offer(15, 40)
+    return await writes.healthy()
+
+
+# --- healthy loads: every call can succeed
+
+
+def mixed():
+    return command(cost=0.19 if DRAW.random() < 0.1 else 0.001)
+
+
+@scenario
+async def ok_mixed_costs():
+    """0.8; one command in ten takes 190 ms, and the others 1 ms."""
+    await (callers := Callers((await Cluster()).all, mixed)).offer(40, 30)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_periodic_bursts():
+    """0.3, and a burst of 6 s of work every 12 s."""
+    callers = Callers((await Cluster()).leader)
+    for _ in range(3):
+        callers.burst(300)
+        await callers.offer(15, 12)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_daily_wave():
+    """A wave between 0.8 and 1.2, with a period of 80 s."""
+    callers = Callers((await Cluster(0.04)).leader)
+    await callers.offer(lambda t: 25 * (1 + 0.2 * math.sin(2 * math.pi * t / 80)), 80)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_pauses():
+    """0.6; each application pauses for 1.5 s about every 8 s."""
+    cluster = await Cluster()
+    for app in cluster.apps.values():
+        for at in range(0, 32, 8):
+            LOOP.call_later(at + DRAW.uniform(0, 6), setattr, app, "pause", 1.5)
+    await (callers := Callers(cluster.all)).offer(30, 32)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_disks_slow_down():
+    """30 commands of 10 kB a second; all syncs take 1 s for 25 s."""
+    cluster = await Cluster(0.001)
+    LOOP.call_later(5, cluster.set_sync, 1.0)
+    LOOP.call_later(30, cluster.set_sync, 0.001)
+    await (callers := Callers(cluster.all, lambda: command(10_000))).offer(30, 35)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_batch_job():
+    """5,000 concurrent commands of 1.5 ms, at a follower."""
+    (callers := Callers((await Cluster(0.0015)).follower)).burst(5000)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_batch_beside_short_timeouts():
+    """A batch of 6 s beside 0.2 from callers that wait for 0.3 s; judges the batch."""
+    cluster = await Cluster()
+    Callers(cluster.leader, patience=0.3).offer(10, 15)
+    await sleep(3)
+    (callers := Callers(cluster.leader)).burst(300)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_hedged_wan():
+    """An 80 ms WAN at 0.6, beside hedged calls that are cancelled after 50 ms; judges the former."""
+    cluster = await Cluster(0.005, delay=0.04)
+    Callers(cluster.follower, patience=0.05).offer(20, 20)
+    await (callers := Callers(cluster.follower)).offer(120, 20)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_worker_pool():
+    """A pool that grows to 300 workers in 15 s; each has one command at a time."""
+    callers = Callers((await Cluster()).leader)
+    for second in range(15):
+        callers.loop(20, 35 - second)
+        await sleep(1)
+    await sleep(20)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_rush():
+    """1.4 times the capacity for 15 s, and then half."""
+    callers = Callers((await Cluster()).leader)
+    await callers.offer(lambda t: 70 if t < 15 else 25, 30)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_followers_disks_slow_down():
+    """50 commands of 10 kB a second at the leader; the followers' syncs take 0.8 s for 25 s."""
+    cluster = await Cluster(0.001)
+    LOOP.call_later(3, cluster.set_sync, 0.8, cluster.all[1:])
+    LOOP.call_later(28, cluster.set_sync, 0.001)
+    await (callers := Callers(cluster.leader, lambda: command(10_000))).offer(50, 30)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_path_gets_longer():
+    """0.6; the one-way latency rises to 80 ms; callers wait 2 s, and a few only 0.1 s."""
+    cluster = await Cluster(0.005)
+    LOOP.call_later(3, setattr, cluster, "delay", 0.08)
+    Callers(cluster.follower, patience=0.1).offer(3, 20)
+    await (callers := Callers(cluster.follower, patience=2)).offer(120, 20)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_burst_slow_sync():
+    """A burst of 8 s of work, in commands of 0.1 s; a sync takes 0.4 s."""
+    (callers := Callers((await Cluster(0.1, sync=0.4)).leader)).burst(80)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_burst_slows_disks():
+    """400 concurrent commands of 10 kB at a follower, with which a sync starts to take 0.6 s."""
+    cluster = await Cluster(0, sync=0.01)
+    await Callers(cluster.all).offer(3, 4)
+    cluster.set_sync(0.6)
+    (callers := Callers(cluster.follower, lambda: command(10_000))).burst(400)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_burst_on_slow_link():
+    """A burst that 1 Mbit/s carries in 9 s."""
+    (callers := Callers((await Cluster(0, bits=1e6)).leader, lambda: command(10_000))).burst(55)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_timeouts_below_one_sync():
+    """0.5 beside 0.25 from callers that wait 0.1 s; a sync takes 0.3 s; judges the former."""
+    cluster = await Cluster(sync=0.3)
+    Callers(cluster.leader, patience=0.1).offer(12, 20)
+    await (callers := Callers(cluster.leader)).offer(25, 20)
+    return await callers.healthy()
+
+
+def measure(name, seed):
+    """Run a scenario in a child process, which starts from the same state every time."""
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        return pool.apply(simulate, (SCENARIOS[name], seed))
+
+
+def cells(result):
+    good, p99, recovery = map(result.get, ("good", "p99", "recovery"))
+    failed = ", ".join(f"{n} {code}" for code, n in result.get("failed", {}).items())
+    return (
+        "" if good is None else f"{100 * good:.0f} %",
+        failed,
+        "" if p99 is None else f"{p99:.2f}",
+        "" if recovery is None else "never" if recovery == math.inf else f"{recovery:.0f} s",
+    )
 
 
 def main():
-    for load, factor, options in (
-        ("twice the capacity", 2, {}),
-        ("ten times", 10, {}),
-        (
-            "half; disks stall for 10 s; callers wait 2 s and try three times",
-            0.5,
-            {"stall": 10, "patience": 2, "tries": 3},
-        ),
-        (
-            "the same, but their requests are not cancelled",
-            0.5,
-            {"stall": 10, "patience": 2, "tries": 3, "cancels": False},
-        ),
-        ("twice; callers wait 2 s and try three times", 2, {"patience": 2, "tries": 3}),
-        (
-            "the same, but their requests are not cancelled",
-            2,
-            {"patience": 2, "tries": 3, "cancels": False},
-        ),
-        ("twice; a sync takes 0.6 s", 2, {"sync": 0.6}),
-        ("twice, from 20 `RemoteClient`s", 2, {"clients": 20}),
-    ):
-        print(f"| {load} | {measure(factor, **options)} |", flush=True)
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("names", nargs="*", default=list(SCENARIOS), metavar="scenario")
+    parser.add_argument("--seed", type=int, default=1)
+    options, row = parser.parse_args(), "| {:34} | {:>5} | {:20} | {:>5} | {:>8} |".format
+    if unknown := set(options.names) - set(SCENARIOS):
+        parser.error(f"unknown scenarios: {', '.join(sorted(unknown))}")
+    print(row("scenario", "good", "failed", "p99", "recovery"))
+    print("|---|--:|---|--:|--:|", flush=True)
+    for name in options.names:
+        print(row(name, *cells(measure(name, options.seed))), flush=True)
 
 
 if __name__ == "__main__":
