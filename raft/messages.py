@@ -37,7 +37,7 @@ Source: Raft paper figure 2 and figure 13; dissertation 3.10, 6.4 and 9.6; etcd-
 from __future__ import annotations
 
 from enum import Enum
-from typing import Any, TypeAlias, get_args
+from typing import Any, Final, TypeAlias, get_args
 
 import attrs
 
@@ -418,6 +418,9 @@ class Propose(_Message):
 class ProposeResponse(_Message):
     """The response to `Propose`: reports whether the forwarded proposals were appended, and where.
 
+    `lag_notice` and `rejection` reuse this message, with values that older releases ignore. Give
+    any further meaning its own message.
+
     Attributes:
         request: The request ID from the `Propose`.
         log_term: Term of the proposals' entries.
@@ -429,6 +432,40 @@ class ProposeResponse(_Message):
     log_term: int = 0
     first_index: int = 0
     reason: Drop | None = None
+
+
+def lag_notice(to: str, source: str, term: int, lag: float) -> ProposeResponse:
+    """Return the notice that the application of `source` is `lag` seconds behind its log.
+
+    Its `request` is 0, which no `Propose` has, and its `first_index` is the lag in milliseconds.
+    """
+    return ProposeResponse(to, source, term, 0, 0, int(1000 * lag))
+
+
+def noticed_lag(message: ProposeResponse) -> float | None:
+    """Return the seconds of a `lag_notice`, or None for any other message."""
+    return None if message.request else message.first_index / 1000
+
+
+#: The causes of a `rejection`: the heartbeat came from another cluster, or was for another server.
+FOREIGN: Final = 5
+MISADDRESSED: Final = 6
+
+
+def rejection(heartbeat: Heartbeat, cause: int) -> ProposeResponse:
+    """Return the message that tells a leader why its heartbeat was dropped.
+
+    Its `term` is 0, which no leader has, and its `request` is the cause.
+    """
+    message = ProposeResponse(heartbeat.source, heartbeat.to, 0, cause)
+    message.cluster_id = heartbeat.cluster_id
+    return message
+
+
+def is_rejection(message: Message) -> bool:
+    """Return whether `message` is a `rejection`."""
+    causes = FOREIGN, MISADDRESSED
+    return type(message) is ProposeResponse and not message.term and message.request in causes
 
 
 Message: TypeAlias = (

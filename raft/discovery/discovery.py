@@ -9,7 +9,6 @@ from attrs import evolve, frozen
 
 from raft.arguments import check_time, check_type, later_time
 from raft.copying import NoShallowCopy
-from raft.discovery.admission import Admission
 from raft.discovery.autopilot import FORGOTTEN_AFTER, Autopilot
 from raft.discovery.bootstrap import (
     BootstrapState,
@@ -19,6 +18,7 @@ from raft.discovery.bootstrap import (
     next_bootstrap_state,
 )
 from raft.discovery.identity import Identity, check_storage, load_identity
+from raft.discovery.join_filter import JoinFilter
 from raft.discovery.peers import Liveness, Peer, Stage, parse_announcement, server_name
 from raft.discovery.problems import Watchdog, find_problems
 from raft.discovery.quorum import responsive
@@ -95,8 +95,8 @@ class Discovery(NoShallowCopy):
         self._server, self._expect, self._identity = server, expect, identity
         self._autopilot = Autopilot(server, confirm=self._confirm, may_vote=self._may_vote)
         self._restore = Restore(server, backup)
-        self._admission = Admission(raft)
-        server._raft_inbox.accepts = self._admission.admits  # noqa: SLF001
+        self._join_filter = JoinFilter(raft)
+        server._raft_inbox.accepts = self._join_filter.admits  # noqa: SLF001
         self._is_led = False
         self._watchdog = Watchdog(server)
         self._due = self._transfer_at = server.now
@@ -165,7 +165,7 @@ class Discovery(NoShallowCopy):
             self._autopilot.reconcile(raft.cluster_id, peers, now)
             self._transfer_if_left(peers, now)
         causes = list(self._restore.problems(self._identity.state, peers, now))
-        causes += self._admission.problems()
+        causes += self._join_filter.problems()
         lasting = self._watchdog.check(self._identity.state, peers, now)
         # Before there is a cluster, these are the reasons for the wait.
         problems += causes + lasting if raft.cluster_id else causes or lasting
@@ -233,7 +233,7 @@ class Discovery(NoShallowCopy):
             if is_bootstrapped(peers):  # The cluster's leader may read only format 1.
                 own = own._replace(backup="")
             peers[raft.id] = own._replace(liveness=liveness)
-            self._admission.observe(state, peers)
+            self._join_filter.observe(state, peers)
             state = self._next_state(state, peers, now)
         state = self._identity.state
         is_due = state.founds and self._restore.is_incomplete
@@ -253,7 +253,7 @@ class Discovery(NoShallowCopy):
                 state, self._expect, peers, backup=lambda: self._restore.digest(now)
             )
         joined = None if is_chosen(state, peers) else join_instead(state, peers)
-        return joined if joined and self._admission.may_join(joined.cluster) else None
+        return joined if joined and self._join_filter.may_join(joined.cluster) else None
 
     def _may_vote(self, learner: str, **_: object) -> bool:
         return self._server.may_promote(learner)

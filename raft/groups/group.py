@@ -20,10 +20,9 @@ from raft.groups.notices import Disks, Invite, MoveRefused, MoveRequest, Probe
 from raft.groups.outputs import GroupOutput
 from raft.groups.requests import Move, Outcome, Request
 from raft.membership.configuration import Configuration
-from raft.messages import AppendEntries, InstallSnapshot, Message
+from raft.messages import AppendEntries, InstallSnapshot, Message, is_rejection
 from raft.outputs import ConfigurationChanged, Persist, Role
 from raft.raft import Raft
-from raft.statemachine.inbox import is_rejection
 from raft.statemachine.outputs import FailureCode, RequestFailed
 from raft.stored import HardState
 

@@ -299,7 +299,9 @@ class Admission:
         self._busy_from = index, now
         self.on_applied(index, 0, now)
 
-    def on_applied(self, index: int, size: int, now: float) -> None:
+    def on_applied(self, index: int, size: int, now: float) -> float:
+        """Record that `size` bytes up to `index` are applied, and return the previous lag."""
+        lag = self.apply_delay(now)
         self._applied_size, self._batch_size = self._applied_size + size, size
         commits = self._commits
         if commits and not self._completed:
@@ -314,6 +316,7 @@ class Admission:
             self.committed = index
         elif self._commit[0] < index:
             self._commit = commits[0]
+        return lag
 
     def on_completed(self, count: int, last: Request, unapplied: int, now: float) -> None:
         """Resize the window, after `on_applied` and the release of `count` commands.

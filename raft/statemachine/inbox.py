@@ -1,7 +1,6 @@
 """Rejects messages that are malformed or come from a cluster with another origin.
 
-A server also tells a leader that tries to add it why it rejects the heartbeats. The rejection is a
-`ProposeResponse` without a term, which Shoal 0.5 drops. Its `request` is a `membership.Mode`.
+A server also tells a leader that tries to add it why it rejects the heartbeats.
 """
 
 from __future__ import annotations
@@ -9,16 +8,20 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from raft.codec import DecodeError, decode
-from raft.messages import Heartbeat, Message, ProposeResponse
+from raft.messages import (
+    FOREIGN,
+    MISADDRESSED,
+    Heartbeat,
+    Message,
+    ProposeResponse,
+    is_rejection,
+    rejection,
+)
 from raft.outputs import MessageRejected, SendMessage
 from raft.raft import Raft
-from raft.statemachine.membership import REJECTIONS, Membership, Mode
+from raft.statemachine.membership import Membership, Mode
 from raft.statemachine.origin import Origin
 from raft.statemachine.outputs import Output
-
-
-def is_rejection(message: Message) -> bool:
-    return type(message) is ProposeResponse and not message.term and message.request in REJECTIONS
 
 
 class Inbox:
@@ -62,13 +65,11 @@ class Inbox:
         is_foreign = is_foreign or len({raft.cluster_id, message.cluster_id} - {""}) > 1
         if not is_foreign and message.to == raft.id:
             return
-        mode = Mode.FOREIGN if is_foreign else Mode.MISADDRESSED
-        rejection = ProposeResponse(message.source, message.to, 0, mode.value)
-        rejection.cluster_id = message.cluster_id
+        response = rejection(message, FOREIGN if is_foreign else MISADDRESSED)
         if message.source == raft.id:
-            self.admits(rejection, origin, now)
+            self.admits(response, origin, now)
         else:
-            self._emit(SendMessage(rejection))
+            self._emit(SendMessage(response))
 
     def _reject(self, source: str, kind: str, reason: str) -> None:
         self._raft.stats.reject(reason)

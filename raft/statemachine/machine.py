@@ -178,8 +178,6 @@ class ReplicatedStateMachine(NoShallowCopy):
     #: The outputs that `poll` passes to `_run_inline` instead of returning them.
     _INLINE: ClassVar[frozenset[type]] = frozenset()
     _run_inline: Callable[..., None]
-    #: False for an owner that has its own admission control, and relies on the order of `execute`.
-    _queues_proposals = True
 
     def __init__(
         self,
@@ -204,6 +202,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         state = first_state(initial, initial_state, first_index, initial_version)
         self.settings = settings
         self.is_managed = False
+        self._has_admission = True
         # Followers forward their control entries, whatever they do with commands.
         self._forwards = settings.forwarding or bool(status.supported or status.digested)
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
@@ -357,7 +356,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             elif type(output) is EntriesCommitted:
                 self._log_tasks.apply(output.entries)
             elif type(output) is Persist:
-                if self._admission.count and self._queues_proposals:
+                if self._admission.count:
                     self._admission.on_persist(output.seq, self.now)
                 if self._tail is not None:
                     self._tail.on_persist(output, self._log_tasks.applied)
@@ -434,12 +433,11 @@ class ReplicatedStateMachine(NoShallowCopy):
         ):
             return  # The sender retransmits, as after a lost message.
         self._raft_server.receive(message, now)
-        if type(message) is ProposeResponse and not message.request:
+        if type(message) is ProposeResponse:
             self._lag_notices.receive(message, now)
         if self._raft_core.applied > self._admission.committed:
             self._admission.on_committed(self._raft_core.applied, self.now)
-            if now < self._lag_notices.catch_up_until and self._queues_proposals:
-                self._lag_notices.send_if_behind(now)  # A backlog can be one long task.
+            self._lag_notices.on_committed(now)
         if self._raft_core.has_changed:
             self._follow_leader()
 
@@ -521,7 +519,9 @@ class ReplicatedStateMachine(NoShallowCopy):
                 self._snapshots.retry(self._log_tasks.dispatched)
                 return
             if self._exclusion is WITNESS and self._monitor.is_early:
-                result = b""  # It never sees an activation, but must compact its log.
+                # A witness gets no payloads, so no version becomes active there and its applier
+                # skips every snapshot. An empty one lets it compact its log.
+                result = b""
             self._snapshots.finished(task.index, result, now)
             if self._snapshots.wanted > task.index:
                 self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched)
@@ -707,7 +707,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         proposals, core, number = self._proposals, self._raft_core, self._number + 1
         entry = request_entry(request, milliseconds(now))
         pending = Request(proposals, number, request, context, now, self.settings.request_timeout)
-        may_wait = self._queues_proposals and core.leader == core.id
+        may_wait = self._has_admission and core.leader == core.id
         if not may_wait or self._admission.is_open() or proposals.try_bypass(pending):
             proposals.propose(pending, entry, now)
         else:
@@ -906,6 +906,10 @@ class ReplicatedStateMachine(NoShallowCopy):
         if queue.length and not (queue.is_overloaded and self._admission.count):
             self._commands.send(self._clock(now))
 
+    def _disable_admission(self) -> None:
+        """Make `execute` propose at once, for an owner that has its own admission control."""
+        self._has_admission = self._lag_notices.is_active = False
+
     def _adjusted(self, config: Config) -> Config:
         check_type(config, Config, "config")
         return evolve(config, forwarding=True) if self._forwards else config
@@ -1055,18 +1059,14 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._admission.send(now)
 
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
-        admission, notices = self._admission, self._lag_notices
-        if notices.backlog_until is not None and self._queues_proposals:
-            notices.extend_catch_up(notices.backlog_until, now)
-        admission.on_applied(entries.first_index + len(entries.payloads) - 1, entries.size, now)
-        if (notices.read_time or now < notices.catch_up_until) and self._queues_proposals:
-            notices.send_if_behind(now)
+        admission, last_index = self._admission, entries.first_index + len(entries.payloads) - 1
+        self._lag_notices.on_applied(admission.on_applied(last_index, entries.size, now), now)
         in_flight, last = admission.count, None
         if self._proposals.pending:
             last = self._proposals.on_applied(entries, results)
         if self._commands.pending:
             last = self._commands.on_applied(entries, results) or last
-        if last is not None and self._queues_proposals:
+        if last is not None and self._has_admission:
             unapplied = self._raft_core.log.last_index - self._log_tasks.applied
             admission.on_completed(in_flight - admission.count, last, unapplied, now)
         if admission.queue.length or admission.urgent:
@@ -1079,7 +1079,11 @@ class ReplicatedStateMachine(NoShallowCopy):
 
 
 def _nonces(raft: Raft, rng: Random, now: float) -> Random:
-    """An earlier process that applied a nonce has moved the log's end, and so had another seed."""
+    """Return a generator whose nonces differ from those of this server's earlier processes.
+
+    `rng` and `now` may repeat after a restart, so the seed includes the end of the log. That has
+    moved if an earlier nonce was appended.
+    """
     position = (raft.term, raft.last_index, raft.term_at(raft.last_index))
     return Random(f"{rng.getrandbits(64)} {raft.id} {now} {position}")
 

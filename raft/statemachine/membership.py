@@ -30,6 +30,7 @@ from typing import Any
 import msgpack
 from attrs import astuple, define, evolve, field, frozen
 
+from raft import messages
 from raft.entries import Entries
 from raft.errors import RaftError
 from raft.membership.changes import (
@@ -77,9 +78,9 @@ class Mode(IntEnum):
     """Not a request: the leader has refused to remove the server."""
     PROGRESS = 4
     """Not a request: the learner is catching up."""
-    FOREIGN = 5
+    FOREIGN = messages.FOREIGN
     """Not a request: the learner belongs to another cluster."""
-    MISADDRESSED = 6
+    MISADDRESSED = messages.MISADDRESSED
     """Not a request: a server with another ID receives the learner's messages."""
 
 

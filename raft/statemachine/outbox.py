@@ -113,7 +113,10 @@ class Outbox:
         return now + self._pause(entry)
 
     def _pause(self, entry: bytes) -> float:
-        """Copies of large entries would fill a slow link, and the log."""
+        """Return the seconds until an entry is repeated.
+
+        A large entry waits longer, because its copies would fill a slow link and the log.
+        """
         timeouts = min(1 + len(entry) // WINDOW_FIRST, BACKOFF_MAX)
         return timeouts * self._server.core.config.election_timeout
 

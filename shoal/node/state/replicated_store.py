@@ -134,7 +134,7 @@ class ReplicatedStore:
             status=self.replica.status(),
         )
         # An expiry must not overtake a renewal that has already arrived.
-        self.machine._queues_proposals = False  # noqa: SLF001
+        self.machine._disable_admission()  # noqa: SLF001
         self.raft = self.machine.raft
         self.watches = Watches(self.replica.store)
         self.has_advanced = False

@@ -1,8 +1,9 @@
 """Keeps a server without a cluster from joining one that a restore has replaced.
 
-Announcements do not show which of two clusters is the old one, so the server joins neither. One of
-them may then vanish only for a restart. A restore skips `INDEX_GAP` log indexes, so the server goes
-on refusing a leader that is this far behind one that has contacted it.
+If two clusters are announced, the server cannot tell which is the old one, and joins neither. The
+new cluster may then disappear while its servers restart, so the server also remembers which one was
+restored more often. It learns that from the leaders' messages: each restore adds `INDEX_GAP` to the
+log indexes.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from raft.raft import Raft
 from raft.statemachine.initial import INDEX_GAP
 
 
-class Admission:
+class JoinFilter:
     """Decides whose messages a server accepts until it belongs to a cluster."""
 
     def __init__(self, raft: Raft) -> None:
@@ -24,7 +25,8 @@ class Admission:
         self._promised: set[str] = set()
         # The names of each cluster's live members; None before the first `observe`.
         self._clusters: dict[str, list[str]] | None = None
-        # The most restores that a refused cluster has had, and a cluster that has had as many.
+        # Among the clusters whose messages were dropped: the highest number of restores, and the
+        # ID of a cluster with that number.
         self._restores, self._latest = 0, ""
 
     def observe(self, state: BootstrapState, peers: Mapping[str, Peer]) -> None:
