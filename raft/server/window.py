@@ -52,7 +52,8 @@ class Window:
     def heartbeat_answered(self, number: int, now: float) -> None:
         if 0 < self._round <= number:
             self._heartbeat_delay = min(self._heartbeat_delay, now - self._round_at)
-            self.observe(self._heartbeat_delay)  # Data may wait behind another follower's.
+            # On a shared uplink, all data may wait behind another follower's, unlike a heartbeat.
+            self.observe(self._heartbeat_delay)
 
     def observe(self, delay: float) -> None:
         """Record the round trip of a message that is not timed."""

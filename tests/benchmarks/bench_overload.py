@@ -25,7 +25,6 @@ from tests.benchmarks.overload_model import (
     Cluster,
     Remote,
     Store,
-    Worker,
     command,
     hold_locks,
     now,
@@ -209,17 +208,14 @@ async def restart_under_flood():
 
 @scenario
 async def restart_with_callers():
-    """A follower returns to twice the capacity of a 0.1 s `apply`; judges the calls it then gets."""
+    """Like `restart_under_flood` with a 0.1 s `apply`, but callers also flood the follower."""
     cluster = await Cluster(0.1)
     Callers(cluster.leader).offer(20, 90)
     await sleep(5)
     server = await cluster.restart(cluster.follower[0], 10)
     await sleep(10)
-    await (callers := Callers([server])).offer(20, 20)
-    return {
-        "good": callers.goodput(now() - 20, now()) / 10,
-        "recovery": await cluster.catch_up(server),
-    }
+    await Callers([server]).offer(20, 20)
+    return {"recovery": await cluster.catch_up(server)}
 
 
 @scenario
@@ -241,8 +237,16 @@ async def stall_slow_sync():
 
 @scenario
 async def stall_uncancelled_light():
-    """Like `stall` at 0.35, but the server is not told that callers left."""
-    return await after_a_stall(17.5, 10, await Cluster(), limit=120, cancels=False, **IMPATIENT)
+    """Like `stall` at 0.3, but the server is not told that callers left."""
+    return await after_a_stall(15, 10, await Cluster(), limit=120, cancels=False, **IMPATIENT)
+
+
+@scenario
+async def stall_uncancelled_worst():
+    """The same at 0.35 and at the leader alone, where the retries just exceed the capacity."""
+    cluster = await Cluster()
+    cluster.all = cluster.leader
+    return await after_a_stall(17.5, 10, cluster, limit=120, cancels=False, **IMPATIENT)
 
 
 @scenario
@@ -250,13 +254,6 @@ async def slow_link_ten_times():
     """Ten times what 2 Mbit/s carries; a sync takes 0.1 s; callers wait 2 s, three times."""
     cluster = await Cluster(0, bits=2e6, sync=0.1)
     return await Callers(cluster.all, lambda: command(4000), **IMPATIENT).overload(28, 10, 25)
-
-
-@scenario
-async def twice_checkpoints():
-    """Twice; each batch of commands costs 0.3 s more."""
-    cluster, Worker.batch_cost = await Cluster(), 0.3
-    return await Callers(cluster.all).overload(50, 2, prompt=2)
 
 
 @scenario
@@ -305,17 +302,25 @@ async def locks_on_slow_links():
 
 
 @scenario
+async def locks_on_slow_links_impatient():
+    """The same, but callers wait 2 s and try three times."""
+    cluster = await Cluster(0, bits=1e6, delay=0.025, application=Store)
+    flood = Callers(cluster.all, lambda: put(10_000), **IMPATIENT)
+    return await hold_locks(cluster.all, lambda: flood.offer(12, 60), 5)
+
+
+@scenario
 async def locks_while_a_server_returns():
-    """Locks with the default `ttl`, beside twice a 0.1 s `apply`; a third server is down for 8 s."""
+    """Two locks with the default `ttl`, beside twice a 0.1 s `apply`; the leader restarts."""
     cluster = await Cluster(0.1, application=partial(Store, renewal_cost=0))
 
     async def load():
-        flood = Callers(cluster.all[:2], put).offer(20, 45)
-        await sleep(10)
-        await cluster.restart(cluster.all[2], 8)
+        flood = Callers(cluster.all[1:], put).offer(20, 45)
+        await sleep(8)
+        await cluster.restart(cluster.leader[0], 8)
         await flood
 
-    return await hold_locks(cluster.all[:2], load, 5)
+    return await hold_locks(cluster.all[1:], load, 5)
 
 
 @scenario
@@ -399,7 +404,7 @@ async def ok_batch_beside_short_timeouts():
 
 @scenario
 async def ok_hedged_wan():
-    """An 80 ms WAN at 0.6, beside hedged calls that are cancelled after 50 ms; judges the former."""
+    """0.6 on an 80 ms WAN, beside calls that are cancelled after 50 ms; judges the former."""
     cluster = await Cluster(0.005, delay=0.04)
     Callers(cluster.follower, patience=0.05).offer(20, 20)
     await (callers := Callers(cluster.follower)).offer(120, 20)

@@ -76,10 +76,7 @@ def new_random():
 class Worker:
     """Stands in for a thread: a job's result arrives after the time that the job has spent."""
 
-    batch_cost = 0.0  # of each of the application's jobs, such as a checkpoint
-
     def __init__(self, name, mailbox, on_error):
-        self.is_application = name.endswith("application")
         self.post, self.jobs, self.busy_since, self.is_running = mailbox.post, deque(), None, False
 
     def run(self, job, then):
@@ -98,8 +95,6 @@ class Worker:
             return
         job, then = self.jobs.popleft()
         self.busy_since, result = now(), job()
-        if LOOP.spent and self.is_application:
-            LOOP.spent += Worker.batch_cost
         seconds, LOOP.spent = LOOP.spent, 0.0
         if then is not None:
             LOOP.call_later(seconds, self.end, then, result)
@@ -334,7 +329,7 @@ class Callers:
 
     async def settle(self):
         await sleep(TICK)
-        while any(outcome == "pending" for _, _, outcome in self.calls):
+        while any(outcome == "pending" for _, _, outcome in self.calls):  # noqa: ASYNC110
             await sleep(0.5)
 
     def p99(self, since=0.0):

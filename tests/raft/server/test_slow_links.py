@@ -118,3 +118,15 @@ def test_a_long_path_is_not_taken_for_a_queue():
 
     assert smallest < 2 * WINDOW_MIN
     assert window.size > 5 * WINDOW_MIN
+
+
+def test_a_queue_of_another_followers_data_is_not_taken_for_a_long_path():
+    window = Window()
+    window.size = before = 4 * WINDOW_MIN
+    window.heartbeat_sent(1, 0.0)
+    window.heartbeat_answered(1, 0.05)
+
+    window.sent(1, window.size, 1.0)
+    window.acknowledged(1, 1.3, 1.0)
+
+    assert window.size < before

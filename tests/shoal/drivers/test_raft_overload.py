@@ -7,9 +7,11 @@ from collections import Counter
 
 import pytest
 
+import kvstore as kv
 import raft
 from raft.sessions import Register, encode_request
 from raft.statemachine import FailureCode, Settings
+from shoal import DriverCoordinator
 from shoal.drivers import RequestError
 from tests.support.raft_drivers import NAMES, Servers, Total, failure, value, virtual
 
@@ -289,3 +291,29 @@ async def test_a_read_fails_if_an_earlier_entry_halts_the_server(cluster):
         assert await failure(server.read(calls.append)) == (FailureCode.HALTED, False)
         assert calls == []
         await blocker
+
+
+class SlowStore(kv.Replica):
+    commands = 0
+
+    def apply(self, index, command, now):
+        time.sleep(0.1)
+        self.commands += not command.startswith(self.urgent_prefixes)
+        return super().apply(index, command, now)
+
+
+@virtual
+async def test_a_lock_request_that_is_cancelled_in_the_queue_costs_no_command(cluster):
+    async with Servers(SlowStore) as servers:
+        leader, _, _ = await servers.form()
+        server, replica = servers[leader], servers.applications[leader]
+        async with DriverCoordinator(server) as store, store.lock("held"):
+            before, put = replica.commands, kv.encode_command(kv.Put("key", b""))
+            puts = await offer(lambda: server.submit(put), 60, 1)
+
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(store.lock("other").acquire(), 0.5)
+
+            completed = (await count(puts))["ok"]
+            await asyncio.sleep(3)
+            assert replica.commands - before == completed
