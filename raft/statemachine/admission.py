@@ -1,9 +1,34 @@
 """Admission control: how much work a server passes to the log and to the application.
 
 An entry in the log cannot be taken back, so commands wait in a `WaitQueue` until a window has room.
-The window has two limits. The time to commit a command limits the bytes, which load the links and
-the disks. The rate at which the application completes commands limits their number. A slow sync
-adds latency without a queue, and so lowers neither.
+The window limits their number and their bytes, by these rules.
+`tests/benchmarks/bench_overload.py` names the scenario that needs each.
+
+The number follows the application:
+
+1. Count. The window holds what completes within a target delay, plus the time to commit.
+2. Short backlog. The target is short, because urgent commands wait behind the backlog.
+3. Horizon. The whole delay stays within the callers' patience, if a smaller window can achieve it.
+4. Fast start. Without overload, the application's own rate opens the window at once.
+5. First window. Until a server has results of its own, a backlog gives it that rate.
+6. Timeouts. A command that times out in the log shrinks the window, because its entry stays there.
+7. Half batches. Under overload, half a window is admitted at a time, so that the disk and the
+   application work in parallel. Each arrival admits one more command, so the window still fills.
+
+The bytes follow the links and the disks:
+
+8. Size. The window holds the bytes that commit within the target delay.
+9. Base delay. A slow sync adds delay without a queue, so the target rises with the shortest delay.
+   A command that was alone in the window measures that delay again.
+10. Busy link. A saturated link gets a short target, unless this server's syncs explain the delay.
+11. First size. If the first commit is fast, the window starts small, since it can also grow fast.
+
+Two rules override the window:
+
+12. Pauses. If a peer is behind (see `lag_notices`), a server that is overloaded or has a backlog
+    admits commands only in turns, and keeps its backlog shorter than a turn.
+13. Urgency. An urgent command bypasses the queue, the window and the pauses. It costs a credit,
+    which other commands earn, so a flood of urgent commands waits like any other.
 
 Source: RFC 6817 (LEDBAT) for the delay target; Cardwell et al., "BBR", for the delivery rate.
 """
@@ -20,13 +45,16 @@ from typing import Any, Final, Protocol
 from raft.sessions.requests import OUTSTANDING_MAX
 from raft.statemachine.outputs import FailureCode
 from raft.statemachine.reasons import Failure
-from raft.statemachine.waiting import WaitQueue
+from raft.statemachine.waiting import USABLE, WaitQueue
 
 BUSY: Final = Failure(FailureCode.BUSY, "the server is overloaded")
 CANCELLED: Final = Failure(FailureCode.CANCELLED, "the request was cancelled")
 
+#: The smallest window: one command commits while another is applied.
 _COUNT_MIN: Final = 2
+#: Bytes. The smallest window is what a link carries at the start of a term.
 _SIZE_MIN: Final = 16 << 10
+#: Bytes. The first window lets a burst complete even if syncs are slow.
 _SIZE_FIRST: Final = 256 << 10
 #: Bytes. A larger command is never urgent, because it would bypass the limit on bytes.
 URGENT_SIZE_MAX: Final = 1024
@@ -36,10 +64,50 @@ _URGENT_BURST: Final = 128
 _URGENT_RATIO: Final = 8
 #: Fewer entries, as in a new cluster, show only the application's fixed cost.
 _SAMPLE_MIN: Final = 16
-#: A limit grows to at most this multiple of the load that was measured.
+#: A limit grows to at most this multiple of the measured load, which says little about more.
 _GROWTH: Final = 16
 #: Seconds. A clock may not advance at all during a measurement.
 _RESOLUTION: Final = 1e-6
+#: A backlog of this many times a fixed cost, such as a sync, makes that cost negligible.
+_AMORTIZED: Final = 8
+#: The least target, in base delays. A write may wait for the previous sync, and then for its own.
+_BASE_DELAYS: Final = 3
+#: A commit can take this many syncs: two at the leader, and two at a follower.
+_SYNCS: Final = 4
+#: A delay from this part of the target on limits the window, so its cause must be known.
+_NEAR: Final = 0.8
+#: A margin on the delay that no window removes, so that jitter does not close the window.
+_JITTER: Final = 1.1
+
+# Durations, as fractions of the request timeout.
+#: The application's backlog. It leaves a renewal most of a lock's default TTL.
+_BACKLOG: Final = 0.1
+#: The backlog of a saturated link, and of a first window. It is short, because it is uncertain.
+_BACKLOG_LINK: Final = 0.05
+#: The backlog between pauses. The application must finish it early, or a pause would free no time.
+_BACKLOG_PAUSING: Final = 0.02
+#: The longest delay of a command. The rest of the timeout is for the queue.
+_HORIZON_MAX: Final = 0.6
+#: Callers with more patience than this are worth a window below the base delay.
+_PATIENCE_SERVED: Final = 0.05
+#: The longest target, even if the base delay is longer.
+_TARGET_MAX: Final = 0.7
+#: The fixed cost that is assumed for a batch. The first batch may be large, and so cannot show it.
+_FIXED_COST_FIRST: Final = 0.01
+#: A backlog must last this long to show the application's rate.
+_SAMPLE_TIME_MIN: Final = 0.025
+#: From this backlog on, syncs are so slow that the window must start at `_SIZE_FIRST`.
+_SLOW_COMMIT: Final = 0.4
+#: A turn between pauses: short enough that a paused command hardly notices.
+_TURN: Final = 0.05
+#: A pause, in turns, after the backlog has ended. It leaves a peer about half of the time.
+_PAUSE_TURNS: Final = 1.5
+#: After this time without a pause, the peer has caught up.
+_PAUSING_ENDS: Final = 0.2
+#: Reads that are queued at the application, and so the time that they may add to a command.
+_READ_BUDGET_MIN: Final = 0.005
+#: What remains of the measured cost of reads after each one, so that it averages about 20.
+_READ_DECAY: Final = 0.95
 
 
 class Sender(Protocol):
@@ -103,10 +171,7 @@ class _Latency:
             self.base = delay
         elif is_unloaded and delay > 2 * self.base:
             self.base = delay / 2
-        # A write may wait for the previous sync, and then for its own.
-        if 3 * self.base < queue.target:
-            return queue.target
-        return min(3 * self.base, 0.7 * queue.timeout)
+        return max(queue.target, min(_BASE_DELAYS * self.base, _TARGET_MAX * queue.timeout))
 
 
 class Admission:
@@ -134,8 +199,8 @@ class Admission:
         self._commits: deque[tuple[int, float, int]] = deque()
         self._commit = (applied, -inf, 0)  # the run that was applied last
         self._busy_from = (applied, -inf)  # the index and the time at which the backlog began
-        # The first batch may be large, and so says little about the application's fixed cost.
-        self._commit_latency, self._apply_latency = _Latency(inf), _Latency(timeout / 100)
+        self._commit_latency = _Latency(inf)
+        self._apply_latency = _Latency(_FIXED_COST_FIRST * timeout)
         self._delay = 0.0
         self.timed_write = inf
         self._write_start = self._write_time = 0.0
@@ -176,12 +241,6 @@ class Admission:
                 refused.sender.refuse(refused, BUSY)
             self._send(1, now)
 
-    def on_cancelled(self, request: Request, now: float) -> None:
-        self.queue.on_loss(request, now)
-        # During a stall, no result would close the window.
-        if request.entry and self.queue.patience != inf:
-            self.count_max = min(self.count_max, self.count)
-
     def send_urgent(self, now: float) -> None:
         while self.urgent and (request := next(iter(self.urgent))).sender.try_send(request, now):
             del self.urgent[request]
@@ -189,7 +248,6 @@ class Admission:
     def send(self, now: float) -> None:
         """Admit queued commands while the window has room."""
         queue = self.queue
-        # A window that moves as one batch keeps the disk and the application busy only in turns.
         half = int(min(self.count_max, max(self.count, OUTSTANDING_MAX)) + 1) // 2
         self._send(half if queue.is_overloaded else queue.length, now)
 
@@ -205,12 +263,12 @@ class Admission:
 
     def pause_for(self, lag: float, now: float) -> None:
         """Under overload, leave up to half of the time to a server that is `lag` seconds behind."""
-        backlog, turn = self.apply_delay(now), self.queue.timeout / 20
+        backlog, turn = self.apply_delay(now), _TURN * self.queue.timeout
         is_allowed = self.due == inf and now - self._resumed_at >= turn / 2
         # A server without a queue would use the time that the others leave.
         is_saturated = lag > self.queue.timeout / 2 and backlog > turn / 2
         if is_allowed and (self.queue.is_overloaded or is_saturated) and lag > backlog + turn:
-            self.due = now + min(backlog, turn) + 1.5 * turn
+            self.due = now + min(backlog, turn) + _PAUSE_TURNS * turn
 
     def resume(self, now: float) -> None:
         self.due, self._resumed_at = inf, now
@@ -305,10 +363,9 @@ class Admission:
         self._applied_size, self._batch_size = self._applied_size + size, size
         commits = self._commits
         if commits and not self._completed:
-            # The first window is a guess. After a restart, a backlog gives the application's rate.
-            first, since = self._busy_from
-            if index - first > _SAMPLE_MIN and now - since > self.queue.timeout / 40:
-                fitting = (index - first) / (now - since) * self.queue.timeout / 20
+            (first, since), timeout = self._busy_from, self.queue.timeout
+            if index - first > _SAMPLE_MIN and now - since > _SAMPLE_TIME_MIN * timeout:
+                fitting = (index - first) / (now - since) * _BACKLOG_LINK * timeout
                 self.count_max = min(self.count_max, max(_COUNT_MIN, fitting))
         while commits and commits[0][0] <= index:
             self._commit = commits.popleft()
@@ -333,15 +390,12 @@ class Admission:
 
         is_alone = in_flight <= _COUNT_MIN and not (self._commits or queue.is_overloaded)
         target = self._apply_latency.target(to_apply, queue, is_alone)
-        # A longer backlog delays renewals. It pays only if each batch has a large fixed cost, or
-        # if the application is idle while the next batch commits.
-        fixed = self._apply_latency.base + (to_commit / 8 if unapplied else to_commit)
-        target = min(target, max(queue.timeout / 10, 8 * fixed))
-        if now - self._resumed_at < queue.timeout / 5:  # A backlog would fill the pauses.
-            target = min(target, max(queue.timeout / 50, 2 * fixed))
-        horizon = target + to_commit
-        if horizon > 0.75 * queue.patience or horizon > 0.6 * queue.timeout:
-            horizon = min(horizon, self._horizon_max(to_commit))
+        # Without unapplied entries, the application is idle while the next batch commits.
+        fixed = self._apply_latency.base + (to_commit / _AMORTIZED if unapplied else to_commit)
+        target = min(target, max(_BACKLOG * queue.timeout, _AMORTIZED * fixed))
+        if now - self._resumed_at < _PAUSING_ENDS * queue.timeout:
+            target = min(target, max(_BACKLOG_PAUSING * queue.timeout, 2 * fixed))
+        horizon = min(target + to_commit, self._horizon_max(to_commit))
         throughput = (self._completed - last.before) / delay
         limit = min(throughput * horizon, _GROWTH * in_flight)
         if limit < OUTSTANDING_MAX and not queue.is_overloaded:
@@ -356,40 +410,38 @@ class Admission:
     def _horizon_max(self, to_commit: float) -> float:
         """Return the longest delay that callers accept, or that no smaller window would remove."""
         queue = self.queue
-        affordable = min(0.75 * queue.patience, 0.6 * queue.timeout)
-        unavoidable = 1.1 * min(to_commit, 2 * self._commit_latency.base) + self._apply_latency.base
-        if queue.patience > queue.timeout / 20:
+        affordable = min(USABLE * queue.patience, _HORIZON_MAX * queue.timeout)
+        to_commit = min(to_commit, 2 * self._commit_latency.base)
+        unavoidable = _JITTER * to_commit + self._apply_latency.base
+        if queue.patience > _PATIENCE_SERVED * queue.timeout:
             # On a shared link, the base may include the other servers' traffic.
-            unavoidable = min(unavoidable, 0.75 * queue.patience)
+            unavoidable = min(unavoidable, USABLE * queue.patience)
         return max(affordable, unavoidable)
 
     def _limit_size(self, last: Request, to_commit: float, delay: float) -> None:
         queue, latency, is_first = self.queue, self._commit_latency, not self._bandwidth
-        traffic, least = self._applied_size - last.size_before, queue.timeout / 20
-        shorter, longer = (delay, least) if delay < least else (least, delay)
-        rate = traffic / longer  # A short sample may hold only a burst.
+        traffic, least = self._applied_size - last.size_before, _BACKLOG_LINK * queue.timeout
+        rate = traffic / max(delay, least)  # A short sample may hold only a burst.
         self._bandwidth = max(self._bandwidth, rate, self._batch_size / to_commit)
         usage = rate / self._bandwidth
+        # The delay is a base delay if little was in flight. Unless the link is half idle or the
+        # disk explains the delay, that must hold for the other servers' traffic too.
         small = 2 * max(_SIZE_MIN, len(last.payload))
-        if (usage < 0.5 and self.size_max <= small) or 4 * self._write_time > to_commit:
+        if (2 * usage < 1 and self.size_max <= small) or _SYNCS * self._write_time > to_commit:
             is_unloaded = last.load <= small
-        else:  # The other servers' traffic may be the cause.
-            is_unloaded = traffic <= small and to_commit > 0.8 * least
+        else:
+            is_unloaded = traffic <= small and to_commit > _NEAR * least
         target = latency.target(to_commit, queue, is_unloaded)
-        # A backlog on a saturated link only delays renewals, but a slow disk needs one.
-        backlog = max(least, 4 * latency.base, 8 * self._write_time)
-        target = min(target, max(backlog, shorter / usage))
-        # If commits are fast, a small window grows soon enough for a burst.
-        idle_size = _SIZE_FIRST * min(1.0, 2.5 * backlog / queue.timeout)
+        backlog = max(least, _SYNCS * latency.base, _AMORTIZED * self._write_time)
+        target = min(target, max(backlog, min(delay, least) / usage))
         if is_first:
-            self.size_max = min(self.size_max, idle_size)
+            share = min(1.0, backlog / (_SLOW_COMMIT * queue.timeout))
+            self.size_max = min(self.size_max, share * _SIZE_FIRST)
         fitting = last.load * min(target / to_commit, _GROWTH)
         if to_commit > target:
             self.size_max = max(_SIZE_MIN, min(self.size_max, fitting))
-        elif fitting > self.size_max:
-            self.size_max = fitting
-        elif self.size_max < idle_size and not (queue.length or queue.is_overloaded):
-            self.size_max = idle_size
+        else:
+            self.size_max = max(self.size_max, fitting)
 
     def apply_delay(self, now: float) -> float:
         """Return how long the oldest committed entry has waited for the application."""
@@ -412,12 +464,12 @@ class ReadWindow:
     def __init__(self, queue: WaitQueue[Any]) -> None:
         self._queue = queue
         self.size = OUTSTANDING_MAX
-        self.budget = self._budget_min = queue.timeout / 200
+        self.budget = self._budget_min = _READ_BUDGET_MIN * queue.timeout
         self._count = self._seconds = 0.0
 
     def on_completed(self, count: int, seconds: float, delay: float, now: float) -> None:
         """Record that `count` reads ran for `seconds`, and ended `delay` after their admission."""
-        decay = 0.95**count * self._budget_min / (self._budget_min + seconds)
+        decay = _READ_DECAY**count * self._budget_min / (self._budget_min + seconds)
         self._count = decay * self._count + count
         self._seconds = decay * self._seconds + seconds + _RESOLUTION
         rate, queue = self._count / self._seconds, self._queue

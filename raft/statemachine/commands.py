@@ -156,7 +156,7 @@ class Commands:
 
     def cancel(self, command: Request, now: float) -> None:
         """Drop a command, unless it is on its way to the log."""
-        self._admission.on_cancelled(command, now)
+        self._admission.queue.on_loss(command, now)
         if not command.entry or self._outbox.is_waiting(command.entry):
             self._fail(command, CANCELLED)
 

@@ -668,8 +668,9 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._queries.fail_waiting(REMOVED)
         return self._next_number()
 
-    def add_read_time(self, seconds: float) -> None:
+    def add_read_time(self, seconds: float, now: float) -> None:
         """Report the application's time for reads after `check_quorum`, which delays commands."""
+        self._clock(now)
         self._lag_notices.read_time += seconds
 
     def execute(self, request: bytes, now: float, *, context: Any = None) -> int:
@@ -895,15 +896,14 @@ class ReplicatedStateMachine(NoShallowCopy):
 
     # --- internals: requests
 
-    def cork(self) -> None:
+    def cork(self, now: float) -> None:
         """Queue the commands of `submit` until `uncork`, so that they are sent as a run."""
+        self._clock(now)
         self._commands.is_corked = True
 
     def uncork(self, now: float) -> None:
         self._commands.is_corked = False
-        queue = self._admission.queue
-        # Under overload, the results of the commands in flight pace the queue.
-        if queue.length and not (queue.is_overloaded and self._admission.count):
+        if self._admission.queue.length:
             self._commands.send(self._clock(now))
 
     def _disable_admission(self) -> None:

@@ -81,7 +81,7 @@ class Proposals:
             self.due = inf
 
     def cancel(self, request: Request, now: float) -> None:
-        self._admission.on_cancelled(request, now)
+        self._admission.queue.on_loss(request, now)
         if not request.entry:
             self._fail(request, CANCELLED)
 

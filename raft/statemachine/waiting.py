@@ -1,14 +1,19 @@
 """The queue in which requests wait for admission, and its policy under overload.
 
-The queue is FIFO, so that a burst completes if it can. Two things change that:
+Requests leave in order of arrival, so that a burst completes if it can. These rules change that, in
+this order. `tests/benchmarks/bench_overload.py` names the scenario that needs each.
 
-* While many callers give up, requests that would probably finish too late yield to the others.
-* A queue sheds load once it is too long to drain within the request timeout and keeps growing, or
-  once it has grown for about that long. It then stays short, and refuses its oldest requests.
-  Shedding pauses now and then, because a fixed number of callers that retry looks like a flood
-  until they are allowed to wait.
-
-No caller starves. A request that has outlasted the impatient callers gets its turn.
+1. Patience. If many callers give up, their wait is the queue's `patience`. Requests that would
+   finish later than that yield to the others, and then leave newest first.
+2. Turn. A request that has outlasted all impatient callers goes first, because its caller waits.
+3. Prediction. The queue sheds load if it cannot drain within the timeout, and still grows.
+4. Growth. It also sheds load if it is long, and has grown for about a timeout. Callers that leave
+   without cancelling, and retry, show in no other way.
+5. Shedding. The queue then stays short: each arrival makes it refuse its oldest requests.
+6. Minimum wait. No request is refused at once, so callers that retry at once do not spin.
+7. Probing. Shedding stops after a timeout, until the queue is long again. A fixed number of callers
+   that retry looks like a flood until they are allowed to wait.
+8. Calm. A queue that has been unused for a while forgets the overload.
 
 Source: Maurer, "Fail at Scale" (controlled delay and adaptive LIFO).
 """
@@ -22,22 +27,35 @@ from typing import Final, Generic, Protocol, TypeVar
 
 #: Callers are impatient once this many have given up. As many results make up for one of them.
 _LOSSES: Final = 8
-#: Requests that one arrival may displace. A trickle therefore does not empty the queue.
-_SHED_MAX: Final = 8
+#: Seconds. Callers that give up sooner, such as those of hedged calls, cannot be served anyway.
+_PATIENCE_MIN: Final = 0.25
+#: The part of a caller's wait that a request may use up. The rest allows for a wrong estimate.
+USABLE: Final = 0.75
+#: The part of the patience that admitted work may take, so that a request has time to queue too.
+_TARGET_IMPATIENT: Final = 0.25
+#: A request has outlasted the impatient callers at this multiple of their longest wait.
+_OUTLASTED: Final = 1.25
 #: A queue that has grown in this many periods holds neither a burst nor a fixed number of callers.
 _GROWING_PERIODS: Final = 7
-#: Seconds. Callers that give up sooner do not shorten the queue further.
-_PATIENCE_MIN: Final = 0.25
+#: What a period without growth takes from that count. Random arrivals cause a few such periods.
+_QUIET_PERIOD: Final = 0.25
 
 # Durations, as fractions of the request timeout.
+#: Admitted work. It leaves most of the timeout for the queue.
 _TARGET: Final = 0.4
+#: Admitted work while shedding. Callers that do not cancel may wait for much less than the timeout.
 _TARGET_SHEDDING: Final = 0.05
-_WAIT_SHEDDING: Final = 0.025
-_WAIT_MIN: Final = 0.002  # Callers that retry at once must not spin.
-_SHED_ABOVE: Final = 1.1
-_SHED_FOR: Final = 1.0
-_RESUME_ABOVE: Final = 0.6
+#: The queue while shedding: just enough to keep the window full. A shorter wait is not a queue.
+_WAIT_SHORT: Final = 0.025
+#: The wait before a refusal, which limits the rate of retries.
+_WAIT_MIN: Final = 0.002
+#: A long queue. A lower value refuses rushes that fit; a higher one slows recovery from a stall.
+_WAIT_LONG: Final = 0.6
+#: A queue that cannot drain in time, with a margin for the estimate.
+_WAIT_HOPELESS: Final = 1.1
+#: A period of growth: long enough to average random arrivals.
 _PERIOD: Final = 0.1
+#: The time without arrivals or cancellations that ends an overload. It outlasts a retry's pause.
 _CALM: Final = 0.2
 
 
@@ -49,10 +67,7 @@ _W = TypeVar("_W", bound=Waiter)
 
 
 class _Growth:
-    """How a queue has grown since it was last empty.
-
-    Callers that leave without cancelling, and retry, show only in this growth.
-    """
+    """How a queue has grown since it was last empty."""
 
     def __init__(self, now: float) -> None:
         self._since = self._period_start = now
@@ -72,8 +87,9 @@ class _Growth:
             self._peak, self._has_grown = length, True
         if (elapsed := now - self._period_start) < _PERIOD * timeout:
             return False
-        is_busy = self._arrivals > rate * elapsed / 2 and length > rate * _RESUME_ABOVE * timeout
-        self._periods = self._periods + 1 if self._has_grown else max(0.0, self._periods - 0.25)
+        # A trickle of arrivals behind a burst is not a flood.
+        is_busy = self._arrivals > rate * elapsed / 2 and length > rate * _WAIT_LONG * timeout
+        self._periods = max(0.0, self._periods + (1 if self._has_grown else -_QUIET_PERIOD))
         self._period_start, self._arrivals, self._has_grown = now, 0, False
         return is_busy and self._periods >= _GROWING_PERIODS and now - self._since > timeout
 
@@ -100,7 +116,7 @@ class WaitQueue(Generic[_W]):
         self._rate = self._delay = self._losses = self._patience_max = 0.0
         self.patience = inf
         self.progress_at = self._impatient_until = self._shed_at = self._added_at = -inf
-        self._shed_until: float | None = None  # in the past during a pause
+        self._shed_until: float | None = None  # in the past while probing
         # When the queue was found too long, and the predicted wait and `_added_at` at that time.
         self._suspicion: tuple[float, float, float] | None = None
         self._growth: _Growth | None = None
@@ -115,9 +131,7 @@ class WaitQueue(Generic[_W]):
             self._growth, self._empty_at = None, now
             if self.is_overloaded:
                 self._retarget(now)  # An old overload must not affect this burst.
-        elif self.patience < 0.9 * self.timeout:
-            self._growth = None  # Callers cancel, and late requests already yield.
-        elif now - self._empty_at > _WAIT_SHEDDING * self.timeout:
+        elif now - self._empty_at > _WAIT_SHORT * self.timeout:
             growth = self._growth = self._growth or _Growth(now)
             if growth.is_sustained(self.length, self._rate, self.timeout, now):
                 self._start_shedding(now)
@@ -148,9 +162,13 @@ class WaitQueue(Generic[_W]):
         if not self.is_overloaded:
             return next(iter(self._timely or self._late))
         request = self._oldest()
-        if 1.25 * self._patience_max < now - request.since < 0.75 * self.timeout - self._delay:
+        if (
+            _OUTLASTED * self._patience_max
+            < now - request.since
+            < USABLE * self.timeout - self._delay
+        ):
             return request
-        limit = now + self._delay - 0.75 * min(self.patience, self.timeout)
+        limit = now + self._delay - USABLE * min(self.patience, self.timeout)
         while self._timely:
             if (request := next(iter(self._timely))).since >= limit:
                 return request
@@ -183,11 +201,11 @@ class WaitQueue(Generic[_W]):
             return refused
         timeout = self.timeout
         if now >= self._shed_until:
-            if self.length <= self._rate * _RESUME_ABOVE * timeout:
+            if self.length <= self._rate * _WAIT_LONG * timeout:
                 return refused
-            self._shed_until = now + _SHED_FOR * timeout
-        excess = self.length - 1 - int(self._rate * _WAIT_SHEDDING * timeout)
-        for _ in range(min(excess, _SHED_MAX) if self.is_moving(now) else 0):
+            self._shed_until = now + timeout
+        excess = self.length - 1 - int(self._rate * _WAIT_SHORT * timeout)
+        for _ in range(excess if self.is_moving(now) else 0):
             if now - (request := self._oldest()).since < _WAIT_MIN * timeout:
                 break
             self.remove(request)
@@ -208,8 +226,7 @@ class WaitQueue(Generic[_W]):
         self._losses = min(self._losses + 1, 2 * _LOSSES)
         is_impatient = now < self._impatient_until
         if self._losses >= _LOSSES or (is_impatient and request in self._late):
-            waited = max(now - request.since, _PATIENCE_MIN)
-            self.patience = min(waited, 1.05 * self.patience) if is_impatient else waited
+            self.patience = waited = max(now - request.since, _PATIENCE_MIN)
             longest = self._patience_max if is_impatient else 0.0
             self._patience_max = max(longest, waited) if waited < self.timeout else longest
             self._impatient_until = now + max(self.patience, _CALM * self.timeout)
@@ -222,11 +239,11 @@ class WaitQueue(Generic[_W]):
         self.progress_at, self._rate, self._delay = now, rate, delay
         if self._growth is not None:
             self._growth.extend(now - delay, self.timeout)
-        if (wait := self.length / rate + delay) <= _SHED_ABOVE * self.timeout:
+        if (wait := self.length / rate + delay) <= _WAIT_HOPELESS * self.timeout:
             self._suspicion = None
         elif self._suspicion is None:
             self._suspicion = now, wait, self._added_at
-        elif now - max(delay, _WAIT_SHEDDING * self.timeout) >= self._suspicion[0]:
+        elif now - max(delay, _WAIT_SHORT * self.timeout) >= self._suspicion[0]:
             # These requests were admitted later, so the cause is not a single stall.
             if wait >= self._suspicion[1] and self._added_at > self._suspicion[2]:
                 self._start_shedding(now)
@@ -235,16 +252,17 @@ class WaitQueue(Generic[_W]):
             self._retarget(now)
 
     def _start_shedding(self, now: float) -> None:
-        self._shed_until, self._shed_at = now + _SHED_FOR * self.timeout, now
+        self._shed_until, self._shed_at = now + self.timeout, now
         self._growth = None
         self._retarget(now)
 
     def _retarget(self, now: float) -> None:
         is_calm = not self.length and now - self._added_at > _CALM * self.timeout
-        if is_calm or now - self._shed_at > 2 * _SHED_FOR * self.timeout:
+        # Without a refusal in a period of shedding and one of probing, the overload has ended.
+        if is_calm or now - self._shed_at > 2 * self.timeout:
             self._shed_until = None
         if now >= self._impatient_until:
             self.patience = inf
         share = _TARGET if self._shed_until is None else _TARGET_SHEDDING
-        self.target = min(share * self.timeout, self.patience / 4)
+        self.target = min(share * self.timeout, _TARGET_IMPATIENT * self.patience)
         self.is_overloaded = self._shed_until is not None or self.patience != inf

@@ -9,6 +9,46 @@ capacity. The `ok_` loads are healthy: every call can succeed.
     failed    the judged calls that failed, by their last error
     p99       seconds, over the successful calls
     recovery  seconds after the overload or fault until every new call succeeds promptly
+
+Each rule of admission control has a scenario that is clearly worse without it. A new rule needs one
+too.
+
+    rule            scenario                          without the rule
+
+    In raft/statemachine/waiting.py:
+    patience        twice_short_timeouts              no goodput
+    turn            patient_beside_impatient          half of the calls fail
+    prediction      ten_times                         calls wait for the whole timeout
+    growth          stall_uncancelled_light           recovery takes three times as long
+    shedding        ten_times                         as for prediction, which starts it
+    minimum wait    retries_without_pause             25 times as many refusals
+    probing         pool_after_flood                  the workers are refused for good
+    calm            burst_after_flood                 half of the calls are refused
+
+    In raft/statemachine/admission.py:
+    count           twice_impatient                   no goodput
+    short backlog   locks_beside_slow_syncs           the locks are lost
+    horizon         slow_sync_impatient               a quarter less goodput
+      its floor     ok_timeouts_below_one_sync        most calls are refused
+    fast start      ok_burst_slow_sync                half of the calls fail
+    first window    restart_with_callers              recovery takes several times as long
+    timeouts        stall_of_applications             recovery takes several times as long
+    half batches    stall_slow_sync                   recovery takes twice as long
+    size            locks_on_slow_links               the locks are lost
+    base delay      slow_sync_large_commands          a third of the goodput
+      measured      ok_large_commands_slow_followers  most calls are refused
+    busy link       locks_on_slow_links               the locks are lost
+      own syncs     ok_burst_slows_disks              a third of the calls time out
+    first size      locks_beside_a_burst              the locks are lost
+    pauses          restart_under_flood               the server never catches up
+      for backlogs  restart_under_uneven_flood        the same, also without the shorter backlog
+    urgency         locks_while_a_server_returns      the locks are lost
+      its credit    writes_beside_renewal_flood       nearly all writes fail
+    `ReadWindow`    writes_beside_read_flood          nearly all writes fail
+
+Two details show only without a `RaftDriver`, in tests/raft/statemachine: the horizon's exception
+for shared links (`test_servers_that_share_a_slow_link...`), and the admission by each arrival
+(`test_two_servers_under_overload...`).
 """
 
 import argparse
@@ -235,25 +275,57 @@ async def stall_slow_sync():
     return await after_a_stall(25, 10, cluster, prompt=3.5, **IMPATIENT)
 
 
+async def after_a_stall_at_the_leader(rate, seconds):
+    cluster = await Cluster(0.025, sync=0.02)
+    cluster.all = cluster.leader
+    return await after_a_stall(rate, seconds, cluster, limit=120, cancels=False, **IMPATIENT)
+
+
 @scenario
 async def stall_uncancelled_light():
-    """Like `stall` at 0.3, but the server is not told that callers left."""
-    return await after_a_stall(15, 10, await Cluster(), limit=120, cancels=False, **IMPATIENT)
+    """Like `stall` at 0.3 and at the leader alone, but the server is not told that callers left."""
+    return await after_a_stall_at_the_leader(12, 10)
 
 
 @scenario
 async def stall_uncancelled_worst():
-    """The same at 0.35 and at the leader alone, where the retries just exceed the capacity."""
-    cluster = await Cluster()
-    cluster.all = cluster.leader
-    return await after_a_stall(17.5, 10, cluster, limit=120, cancels=False, **IMPATIENT)
+    """The same at 0.35, with a stall of 5 s. The retries just exceed the capacity."""
+    return await after_a_stall_at_the_leader(14, 5)
 
 
 @scenario
-async def slow_link_ten_times():
-    """Ten times what 2 Mbit/s carries; a sync takes 0.1 s; callers wait 2 s, three times."""
-    cluster = await Cluster(0, bits=2e6, sync=0.1)
-    return await Callers(cluster.all, lambda: command(4000), **IMPATIENT).overload(28, 10, 25)
+async def stall_of_applications():
+    """0.6; all applications stall for 40 s."""
+    cluster = await Cluster()
+    await (callers := Callers(cluster.leader)).offer(30, 3)
+    for app in cluster.apps.values():
+        app.pause = 40
+    await callers.offer(30, 40)
+    return {"recovery": await callers.recovery(30)}
+
+
+@scenario
+async def slow_sync_impatient():
+    """Twice; a sync takes 0.4 s, and callers wait 1.2 s."""
+    callers = Callers((await Cluster(sync=0.4)).all, patience=1.2)
+    return await callers.overload(50, 2, 25, prompt=1.2)
+
+
+@scenario
+async def slow_sync_large_commands():
+    """Four times, in commands of 10 kB; a sync takes 0.6 s."""
+    callers = Callers((await Cluster(sync=0.6)).leader, lambda: command(10_000))
+    return await callers.overload(50, 4, 25, prompt=3.5)
+
+
+@scenario
+async def retries_without_pause():
+    """50 workers that retry after 1 ms, beside ten times the capacity; judges the workers."""
+    cluster = await Cluster()
+    Callers(cluster.leader).offer(500, 5)
+    (callers := Callers(cluster.leader)).loop(50, 6, pause=0.001)
+    await sleep(6)
+    return await callers.healthy()
 
 
 @scenario
@@ -307,6 +379,18 @@ async def locks_on_slow_links_impatient():
     cluster = await Cluster(0, bits=1e6, delay=0.025, application=Store)
     flood = Callers(cluster.all, lambda: put(10_000), **IMPATIENT)
     return await hold_locks(cluster.all, lambda: flood.offer(12, 60), 5)
+
+
+@scenario
+async def locks_beside_a_burst():
+    """A lock with the default `ttl` at each server, and a burst that 1 Mbit/s carries in 9 s."""
+    cluster = await Cluster(0, bits=1e6, delay=0.025, application=Store)
+
+    async def load():
+        Callers(cluster.leader, lambda: put(10_000)).burst(55)
+        await sleep(12)
+
+    return await hold_locks(cluster.all, load, 5)
 
 
 @scenario
@@ -452,8 +536,11 @@ async def ok_path_gets_longer():
 
 @scenario
 async def ok_burst_slow_sync():
-    """A burst of 8 s of work, in commands of 0.1 s; a sync takes 0.4 s."""
-    (callers := Callers((await Cluster(0.1, sync=0.4)).leader)).burst(80)
+    """1,000 concurrent commands of 2 ms, after a light load; a sync takes 0.8 s."""
+    cluster = await Cluster(0.002)
+    cluster.set_sync(0.8)
+    await Callers(cluster.leader).offer(1, 4)
+    (callers := Callers(cluster.leader)).burst(1000)
     return await callers.healthy()
 
 
@@ -468,9 +555,12 @@ async def ok_burst_slows_disks():
 
 
 @scenario
-async def ok_burst_on_slow_link():
-    """A burst that 1 Mbit/s carries in 9 s."""
-    (callers := Callers((await Cluster(0, bits=1e6)).leader, lambda: command(10_000))).burst(55)
+async def ok_large_commands_slow_followers():
+    """Five commands of 100 kB a second; the followers' syncs start to take 0.6 s."""
+    cluster = await Cluster(0, sync=0.01)
+    await Callers(cluster.all).offer(1, 3)
+    cluster.set_sync(0.6, cluster.all[1:])
+    await (callers := Callers(cluster.leader, lambda: command(100_000))).offer(5, 25)
     return await callers.healthy()
 
 

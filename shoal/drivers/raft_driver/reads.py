@@ -198,7 +198,7 @@ class Reads:
         self._admitted -= len(reads)
         self.pending -= count
         self.longest = max(self.longest, longest)
-        self._machine.add_read_time(seconds)
+        self._machine.add_read_time(seconds, now)
         if failure := self._machine.failure:
             self._reject_all((read for read in reads if not read.is_stale), failure)
         for read, result in zip(reads, results):  # noqa: B905  # fewer if the budget ran out

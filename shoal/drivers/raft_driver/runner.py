@@ -191,7 +191,7 @@ class Runner:
             else:
                 if not self._is_corked:  # Further commands in this turn of the loop form a run.
                     self._is_corked = True
-                    self.machine.cork()
+                    self.machine.cork(self.machine.now)
                     self.wake()
         return future
 

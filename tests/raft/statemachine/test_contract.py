@@ -131,6 +131,7 @@ inputs = st.one_of(
     calls("worked"),
     calls("submit", st.just(b"command")),
     calls("query", st.just(b"")),
+    calls("check_quorum"),
     calls("execute", st.sampled_from([encode_request(Register()), b"noise"])),
     calls("propose_internal", st.just(b"tick")),
     calls("add_server", senders),

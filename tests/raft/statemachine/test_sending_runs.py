@@ -28,7 +28,7 @@ class Three(dict):
     def submit(self, name, count, size=20):
         """Submit a run, and return the number of entries that the server appends at once."""
         server, before = self[name], self[name].raft.last_index
-        server.cork()
+        server.cork(self.now)
         for number in range(count):
             command = b"%0*d" % (size, number)
             server.submit(command, self.now, context=command)
