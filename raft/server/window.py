@@ -75,8 +75,11 @@ class Window:
             self.size = max(self.size, fitting)
         elif self.size > WINDOW_MIN:
             self.size = max(WINDOW_MIN, min(self.size, fitting))
-        else:  # The delay has another cause, such as a longer path.
-            self._base_delay = max(self._base_delay, min(delay, election_timeout / 2))
+        else:
+            # The delay has another cause, such as a longer path. Follow it in steps: a passing
+            # queue would otherwise raise this follower's target, and it would starve the others.
+            step = self._base_delay + election_timeout / 20
+            self._base_delay = max(self._base_delay, min(delay, step, election_timeout / 2))
 
     def lost(self) -> None:
         """Shrink the window, because the link's queue may be shorter than the delay target."""

@@ -112,7 +112,7 @@ def test_a_long_path_is_not_taken_for_a_queue():
         window.acknowledged(now + 1, now + delay, 1.0)
     smallest = window.size
 
-    for now in range(5, 15):
+    for now in range(5, 100):
         window.sent(now + 1, window.size, now)
         window.acknowledged(now + 1, now + 0.45, 1.0)
 
@@ -130,3 +130,15 @@ def test_a_queue_of_another_followers_data_is_not_taken_for_a_long_path():
     window.acknowledged(1, 1.3, 1.0)
 
     assert window.size < before
+
+
+def test_one_slow_round_trip_does_not_raise_the_delay_target():
+    window = Window()
+    window.observe(0.05)
+    window.sent(1, window.size, 0.0)
+    window.acknowledged(1, 0.5, 1.0)
+
+    window.sent(2, window.size, 1.0)
+    window.acknowledged(2, 1.4, 1.0)
+
+    assert window.size == WINDOW_MIN
