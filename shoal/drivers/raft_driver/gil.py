@@ -21,17 +21,20 @@ _PAUSE: Final = 0.0002
 
 
 class GilSharing:
-    """Pauses a busy loop briefly, for as long as a thread has work.
+    """Pauses a busy loop briefly while a thread has work, once a job has outlasted an interval.
+
+    The pauses end when the loop is no longer busy. A loop whose threads keep up never pauses.
 
     Attributes:
-        has_work: A predicate for each thread.
+        threads: For each thread, a function that returns its current job's number, or None.
     """
 
     def __init__(self, loop: AbstractEventLoop) -> None:
         self._loop = loop
-        self.has_work: list[Callable[[], bool]] = []
+        self.threads: list[Callable[[], int | None]] = []
+        self._jobs: set[tuple[int, int | None]] = set()  # at the last check, by thread
         self._interval = _IDLE_INTERVAL
-        self._is_watching = False
+        self._is_watching = False  # whether a check is scheduled; any thread sets it
 
     def watch(self) -> None:
         """On any thread, report that a thread was given work."""
@@ -42,9 +45,15 @@ class GilSharing:
 
     def _check(self) -> None:
         self._is_watching = False  # first, so that work that arrives now is not missed
-        if any(has_work() for has_work in self.has_work):
-            self._is_watching = True
+        numbers = enumerate(current_job() for current_job in self.threads)
+        before, self._jobs = self._jobs, {each for each in numbers if each[1] is not None}
+        if not self._jobs:
+            return
+        self._is_watching = True
+        if self._interval == _BUSY_INTERVAL or self._jobs & before:
             self._loop.call_soon(self._after_turn, time.thread_time())
+        else:
+            self._loop.call_later(self._interval, self._check)
 
     def _after_turn(self, start: float) -> None:
         is_busy = time.thread_time() - start > _BUSY_TURN

@@ -75,9 +75,10 @@ class Worker:
         self._jobs: queue.SimpleQueue[_Job] = queue.SimpleQueue()
         # One item for each job that has not ended. Unlike `+=`, a deque's methods are atomic.
         self._unfinished: deque[None] = deque()
+        self._finished = 0
         self._is_stopped = False
         self.busy_since: float | None = None
-        self._gil.has_work.append(lambda: bool(self._unfinished) and self.thread.is_alive())
+        self._gil.threads.append(self._current_job)
         # A daemon, so that a hung disk cannot keep the process alive.
         self.thread = Thread(target=self._work, name=name, daemon=True)
         self.thread.start()
@@ -93,6 +94,9 @@ class Worker:
         self._is_stopped = True
         self.run(last, None)
 
+    def _current_job(self) -> int | None:
+        return self._finished if self._unfinished and self.thread.is_alive() else None
+
     def _work(self) -> None:
         while True:
             job, then = self._jobs.get()
@@ -107,5 +111,6 @@ class Worker:
                     self._is_stopped = True
                     self._post(self._on_error, error)
                 self.busy_since = None
+            self._finished += 1
             self._unfinished.pop()
             del job, then  # They may hold a snapshot.

@@ -27,7 +27,7 @@ async def compute():
 
 
 @virtual
-async def test_only_a_busy_loop_pauses_and_only_for_a_thread_with_work(cluster, pauses):
+async def test_only_a_busy_loop_pauses_and_only_for_a_long_job(cluster, pauses):
     async with alone(storage=(disk := Disk())) as server:
         await server.ready()
         disk.delay = 1
@@ -35,6 +35,12 @@ async def test_only_a_busy_loop_pauses_and_only_for_a_thread_with_work(cluster, 
         assert not pauses
 
         task = asyncio.create_task(compute())
+        disk.delay = 0.02
+        for _ in range(30):
+            await server.submit(b"1")
+        assert not pauses
+
+        disk.delay = 1
         await server.submit(b"1")
         assert 50 < len(pauses) <= 200
 
