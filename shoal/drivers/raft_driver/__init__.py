@@ -29,7 +29,8 @@ otherwise, and other threads read only single values. The loop lends the state m
 thread to build it, and for each update of discovery that may block.
 
 A server stops in this order: the loop fails the pending requests, the application thread ends,
-the writer ends, and the disk thread closes the storage.
+the writer ends, and the disk thread closes the storage. Only an overdue last snapshot, which does
+not use the storage, may outlast the other two threads.
 
 `commit_notices.py` is the only place where the driver delays or drops Raft's messages by their
 content. It speeds up a lone write, but `raft.testing` cannot test it, so add nothing like it.

@@ -19,6 +19,7 @@ async def take_backup(
 ) -> bytes:
     """Return a backup. `read` runs its first step, which fixes the state that it holds."""
     while True:
+        # This only creates a generator, whose steps run on the application thread.
         source, data = runner.applier.open_backup(), BytesIO()
         async with runner.snapshots.paused(source.close, partial(_is_stalled, runner)):
             # If the leader's snapshot replaces the state, the backup starts again.

@@ -66,10 +66,12 @@ class Runner:
 
     The loop owns the fields, and runs every method but those in the section "on other threads".
     While `_deferred` is a list, the disk thread runs `Discovery.update`, which changes the state
-    machine. The loop then queues the inputs, and only reads the state machine.
+    machine. The loop then queues the inputs, and no write is running. `stop` does not wait for the
+    update: it discards the state machine, and the storage closes after the update.
 
     Attributes:
-        applier: Belongs to the application thread. The loop reads only its immutable values.
+        applier: Belongs to the application thread. The loop reads only single values, such as
+            `index` and `halted`.
         disk: The thread of the storage.
         worker: The application thread.
         is_running: Whether `start` was called, and `stop` was not.
@@ -388,6 +390,7 @@ class Runner:
             self.is_removed = False
 
     def _on_written(self, seq: int) -> None:
+        """The state machine is on the loop, because it is never lent during a write."""
         self._is_writing = False
         if self.is_running:
             self.machine.persisted(seq, self._loop.time())

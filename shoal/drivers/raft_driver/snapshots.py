@@ -210,7 +210,7 @@ class Snapshotter:
     async def paused(
         self, close: Callable[[], object], is_stalled: Callable[[], bool]
     ) -> AsyncIterator[None]:
-        """Give a backup its turn, and call `close` on the application thread afterwards.
+        """Postpone snapshots during a backup, and then call `close` on the application thread.
 
         It waits for the snapshot in progress, unless `is_stalled` says that it may never end.
         """
@@ -228,7 +228,10 @@ class Snapshotter:
                     await asyncio.sleep(0)  # The snapshot starts before the next backup.
 
     def _resume(self) -> bool:
-        """Replace the postponed task, whose index has passed. Return whether there was one."""
+        """Fail any postponed task, and return whether there was one.
+
+        Its index has passed, and the state machine emits a new task at once.
+        """
         task, self._postponed = self._postponed, None
         if task is not None:
             self._on_finished((task, SnapshotCancelled()))

@@ -76,7 +76,7 @@ class Worker:
         # One item for each job that has not ended. Unlike `+=`, a deque's methods are atomic.
         self._unfinished: deque[None] = deque()
         self._finished = 0
-        self._is_stopped = False
+        self._is_stopped = False  # Any thread sets it, and none clears it.
         self.busy_since: float | None = None
         self._gil.threads.append(self._current_job)
         # A daemon, so that a hung disk cannot keep the process alive.
