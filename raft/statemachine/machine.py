@@ -200,8 +200,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._own_storage, stored = storage, load(storage, stored)
         initial = first_configuration(initial)
         state = first_state(initial, initial_state, first_index, initial_version)
-        self.settings = settings
-        self.is_managed = False
+        self.settings, self.is_managed = settings, False
         self._has_admission = True
         # Followers forward their control entries, whatever they do with commands.
         self._forwards = settings.forwarding or bool(status.supported or status.digested)

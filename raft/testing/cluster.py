@@ -160,8 +160,7 @@ class Cluster(Network):
         self.crashes: list[tuple[float, str]] = []
         self._storages: dict[str, BirthStorage] = {}
         self.watched = False
-        self.sync = sync
-        self.poll_delay = poll_delay
+        self.sync, self.poll_delay = sync, poll_delay
         self._syncs: dict[str, tuple[float, float]] = {}
         self._make = make
         self._make_disk = make_disk or (lambda _: Disk())

@@ -107,6 +107,23 @@ def test_a_backup_does_not_hide_the_failure_of_an_open_snapshot():
         snapshot.read()
 
 
+@pytest.mark.parametrize("is_declared", [True, False])
+def test_an_open_backup_stays_at_its_index(is_declared):
+    class Exclusive(Lines):
+        snapshot_chunks = Lines.snapshot_chunks
+        concurrent_snapshots = False
+
+    applier = Applier(application := Lines() if is_declared else Exclusive())
+    applier.apply(1, INTERNAL + b"c\n")
+    expected, backup = applier.backup(), applier.open_backup()
+    first = next(backup)
+    assert application.views == is_declared
+    applier.apply(2, INTERNAL + b"later\n")
+
+    assert first + b"".join(backup) == expected
+    assert not application.views
+
+
 def test_a_restore_cancels_an_open_snapshot():
     applier = Applier(Lines())
     data, snapshot = applier.snapshot(), applier.open_snapshot(TakeSnapshot(0))

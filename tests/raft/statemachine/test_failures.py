@@ -109,6 +109,7 @@ def test_a_removed_server_says_so():
     service.request("n1", "remove_server", "n1")
 
     assert service.request("n1", "submit", b"x").code is FailureCode.REMOVED
+    assert service.request("n1", "check_quorum").code is FailureCode.REMOVED
 
 
 def test_a_witness_says_so():

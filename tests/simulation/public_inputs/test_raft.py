@@ -208,6 +208,8 @@ STATE_MACHINE = (
     | table(
         TARGETS,
         add_server=[SERVERS, {"address": KEYS, "metadata": DATA}],
+        add_read_time=[st.sampled_from([0.0, 0.01, 5.0])],
+        check_quorum=[],
         execute=[DATA],
         hold_versions=[st.booleans()],
         note_change=[KEYS],
@@ -218,6 +220,7 @@ STATE_MACHINE = (
         set_digest_interval=[st.sampled_from([1.0, 30.0])],
         submit=[COMMANDS | DATA],
         take_snapshot=[],
+        uncork=[],
     )
     | {"abandon": st.builds(Abandon, TARGETS), "update": st.builds(Update, TARGETS)}
     | {"cancel": st.builds(Cancel, TARGETS, st.sampled_from(["submit", "query", "execute"]))}
@@ -228,7 +231,9 @@ def test_no_input_is_omitted():
     simulated = {"persisted", "receive", "snapshot_chunk_read"}
     assert inputs_of(raft.Raft) == {*RAFT, *simulated, "compact"}
     # The simulator replaces `pump`, and an inline server calls `finished` itself.
-    assert inputs_of(InlineStateMachine) == {*STATE_MACHINE, *simulated, "finished", "pump"}
+    # A driver must follow `cork` with `uncork`; `test_sending_runs.py` tests such pairs.
+    others = {"finished", "pump", "cork"}
+    assert inputs_of(InlineStateMachine) == {*STATE_MACHINE, *simulated, *others}
 
 
 @pytest.mark.simulation
