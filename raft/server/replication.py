@@ -511,7 +511,8 @@ class Replication:
             self._on_rejection(peer, message)
             return
         if peer.window.position and peer.state is REPLICATE:
-            peer.window.acknowledged(index, core.now, core.config.election_timeout)
+            timeout = core.config.election_timeout
+            peer.window.acknowledged(index, core.now, timeout, is_starved=self._is_starved(peer))
         if peer.acknowledged(index):
             peer.advanced_at = core.now
             if index > core.commit:
@@ -529,6 +530,17 @@ class Replication:
             self._release_to_witnesses()
         if peer.id == self._transfer.to and peer.match == last:
             self.hand_over(peer)
+
+    def _is_starved(self, peer: Progress) -> bool:
+        """Return whether `peer` waits for committed entries while a larger window keeps up.
+
+        Comparing the windows limits a follower with a long backlog to an equal share of the link.
+        """
+        commit = self._core.commit
+        return peer.next <= commit and any(
+            other.match >= commit and other.window.size > peer.window.size
+            for other in self.peers.values()
+        )
 
     def hand_over(self, transferee: Progress) -> None:
         """Send `TimeoutNow` to the target of a leadership transfer.

@@ -4,6 +4,9 @@ Heartbeats share a link with entries and snapshots. The window grows while a rou
 than a quarter of the election timeout, and shrinks when it takes longer, so that the link is busy
 and its queue is short.
 
+Followers on one uplink share it in proportion to their windows, and a common delay target keeps
+unequal windows unequal. A starved follower therefore has a higher target, so the others yield.
+
 One message at a time is timed. Its acknowledgement also waits for the follower's disk, so the round
 trip of a later heartbeat counts instead if it is shorter.
 
@@ -19,6 +22,10 @@ from typing import Final
 WINDOW_MIN: Final = 4096
 #: The window of each follower when a term begins.
 WINDOW_FIRST: Final = 16384
+#: The delay target, as a fraction of the election timeout.
+_TARGET: Final = 0.25
+#: The target of a starved follower, which still leaves most of the timeout for a heartbeat.
+_TARGET_STARVED: Final = 0.375
 
 
 class Window:
@@ -59,14 +66,17 @@ class Window:
         """Record the round trip of a message that is not timed."""
         self._base_delay = min(self._base_delay, delay)
 
-    def acknowledged(self, position: int, now: float, election_timeout: float) -> None:
+    def acknowledged(
+        self, position: int, now: float, election_timeout: float, *, is_starved: bool = False
+    ) -> None:
         """Resize the window if the timed message has arrived."""
         if not 0 < self.position <= position:
             return
         self.position = 0
         delay = min(now - self._sent_at, self._heartbeat_delay)
         self._base_delay = min(self._base_delay, delay)
-        target = max(election_timeout / 4, self._base_delay + election_timeout / 10)
+        share = _TARGET_STARVED if is_starved else _TARGET
+        target = max(election_timeout * share, self._base_delay + election_timeout / 10)
         growth = 2.0 if self.size < self._threshold else 1.125
         if now - self._sent_at > 2 * target:  # A slow disk allows only few steps.
             growth *= growth

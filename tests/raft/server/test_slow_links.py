@@ -71,6 +71,56 @@ def test_a_usual_batch_of_proposals_travels_in_one_message():
     assert [size for size in sizes if size] == [100_000] * 2
 
 
+def saturate(cluster, seconds, size=4000):
+    """Keep 50 kB of commands uncommitted; return the commits and the largest lag, in bytes."""
+    applications = [cluster.application(name) for name in ("n1", "n2", "n3")]
+    leader, until, lag = applications[0], cluster.now + seconds, 0
+    first = proposed = leader.count
+    while cluster.now < until:
+        while (proposed - leader.count) * size < 50_000:
+            cluster.propose(bytes(size))
+            proposed += 1
+        cluster.run(0.03)
+        lag = max(lag, leader.count - min(each.count for each in applications))
+    return (leader.count - first) * size, lag * size
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("size", [3000, 4000, 7500])
+def test_followers_that_share_a_saturated_uplink_stay_level(size):
+    cluster = started()
+    cluster.throttle("n1", RATE, queue_size=1 << 22)
+
+    committed, lag = saturate(cluster, 20, size)
+
+    assert lag < RATE / 2
+    assert committed > 0.9 * 20 * RATE / 2
+
+
+@pytest.mark.slow
+def test_a_follower_with_a_backlog_takes_about_half_of_the_uplink():
+    cluster = started()
+    cluster.throttle("n1", RATE, queue_size=1 << 22)
+    cluster.partition(["n3"])
+    saturate(cluster, 10)
+    cluster.heal()
+
+    committed, _ = saturate(cluster, 15)
+
+    assert 0.4 < committed / (15 * RATE) < 0.6
+
+
+@pytest.mark.slow
+def test_a_follower_on_a_slow_link_of_its_own_delays_no_commit_or_heartbeat():
+    cluster = started()
+    cluster.throttle("n3", RATE, queue_size=1 << 22)
+
+    cluster.propose(*[bytes(1000)] * 500)
+
+    assert cluster.run_until(lambda: cluster.application("n2").count == 500, 0.5)
+    assert longest_heartbeat(cluster, cluster.agreed, 1.2 * 500_000 / RATE) < 0.5
+
+
 def add_learner(cluster):
     cluster.propose(b"x")
     cluster.run(0.5)
