@@ -27,8 +27,8 @@ Two rules override the window:
 
 12. Pauses. If a peer is behind (see `lag_notices`), a server that is overloaded or has a backlog
     admits commands only in turns, and keeps its backlog shorter than a turn.
-13. Urgency. An urgent command bypasses the queue, the window and the pauses. It costs a credit,
-    which other commands earn, so a flood of urgent commands waits like any other.
+13. Urgency. An urgent command bypasses the queue, the window and the pauses, if `UrgentWindow` has
+    room. Otherwise it waits like any other.
 
 Source: RFC 6817 (LEDBAT) for the delay target; Cardwell et al., "BBR", for the delivery rate.
 """
@@ -45,10 +45,12 @@ from typing import Any, Final, Protocol
 from raft.sessions.requests import OUTSTANDING_MAX
 from raft.statemachine.outputs import FailureCode
 from raft.statemachine.reasons import Failure
+from raft.statemachine.urgency import URGENT_SIZE_MAX, UrgentWindow
 from raft.statemachine.waiting import USABLE, WaitQueue
 
 BUSY: Final = Failure(FailureCode.BUSY, "the server is overloaded")
 CANCELLED: Final = Failure(FailureCode.CANCELLED, "the request was cancelled")
+_MAY_BYPASS: Final = attrgetter("may_bypass")
 
 #: The smallest window: one command commits while another is applied.
 _COUNT_MIN: Final = 2
@@ -56,48 +58,51 @@ _COUNT_MIN: Final = 2
 _SIZE_MIN: Final = 16 << 10
 #: Bytes. The first window lets a burst complete even if syncs are slow.
 _SIZE_FIRST: Final = 256 << 10
-#: Bytes. A larger command is never urgent, because it would bypass the limit on bytes.
-URGENT_SIZE_MAX: Final = 1024
-#: Urgent commands that may bypass the window at once. Sessions often renew at the same time.
-_URGENT_BURST: Final = 128
-#: Urgent commands that may bypass the window for each ordinary command that it admits.
-_URGENT_RATIO: Final = 8
 #: Fewer entries, as in a new cluster, show only the application's fixed cost.
 _SAMPLE_MIN: Final = 16
 #: A limit grows to at most this multiple of the measured load, which says little about more.
 _GROWTH: Final = 16
 #: Seconds. A clock may not advance at all during a measurement.
 _RESOLUTION: Final = 1e-6
-#: A backlog of this many times a fixed cost, such as a sync, makes that cost negligible.
+#: A cost that is paid once in this many times its length, such as a sync, is negligible.
 _AMORTIZED: Final = 8
 #: The least target, in base delays. A write may wait for the previous sync, and then for its own.
 _BASE_DELAYS: Final = 3
+#: The part of the time to commit that a busy application is assumed to idle, because of jitter.
+_IDLE_SHARE: Final = 0.125
 #: A commit can take this many syncs: two at the leader, and two at a follower.
 _SYNCS: Final = 4
+#: The least backlog of a saturated link, in base delays. It exceeds `_BASE_DELAYS`, so that
+#: rule 10 never undoes rule 9.
+_BASE_DELAYS_LINK: Final = 4
 #: A delay from this part of the target on limits the window, so its cause must be known.
 _NEAR: Final = 0.8
 #: A margin on the delay that no window removes, so that jitter does not close the window.
 _JITTER: Final = 1.1
+#: Seconds. A longer request timeout does not lengthen the backlogs, since TTLs do not grow with it.
+_SCALE_MAX: Final = 10.0
 
-# Durations, as fractions of the request timeout.
+# Backlogs, as fractions of the request timeout or of `_SCALE_MAX`, whichever is shorter.
 #: The application's backlog. It leaves a renewal most of a lock's default TTL.
 _BACKLOG: Final = 0.1
 #: The backlog of a saturated link, and of a first window. It is short, because it is uncertain.
 _BACKLOG_LINK: Final = 0.05
 #: The backlog between pauses. The application must finish it early, or a pause would free no time.
 _BACKLOG_PAUSING: Final = 0.02
-#: The longest delay of a command. The rest of the timeout is for the queue.
-_HORIZON_MAX: Final = 0.6
-#: Callers with more patience than this are worth a window below the base delay.
-_PATIENCE_SERVED: Final = 0.05
-#: The longest target, even if the base delay is longer.
-_TARGET_MAX: Final = 0.7
 #: The fixed cost that is assumed for a batch. The first batch may be large, and so cannot show it.
 _FIXED_COST_FIRST: Final = 0.01
 #: A backlog must last this long to show the application's rate.
 _SAMPLE_TIME_MIN: Final = 0.025
 #: From this backlog on, syncs are so slow that the window must start at `_SIZE_FIRST`.
 _SLOW_COMMIT: Final = 0.4
+
+# Durations, as fractions of the request timeout.
+#: The longest delay of a command. The rest of the timeout is for the queue.
+_HORIZON_MAX: Final = 0.6
+#: Less patient callers, such as those of hedged calls, must not close the window for the others.
+_PATIENCE_SERVED: Final = 0.05
+#: The longest target, even if the base delay is longer.
+_TARGET_MAX: Final = 0.7
 #: A turn between pauses: short enough that a paused command hardly notices.
 _TURN: Final = 0.05
 #: A pause, in turns, after the backlog has ended. It leaves a peer about half of the time.
@@ -123,8 +128,8 @@ class Request:
 
     Attributes:
         entry: The entry's payload while the command is in flight; otherwise empty.
-        is_urgent: Whether the command bypasses the queue and the window.
-        credit: How many urgent commands its admission pays for.
+        may_bypass: Whether the application names the command as urgent.
+        is_urgent: Whether it does bypass the queue and the window.
         load: The bytes in flight just after the command was sent.
         before: The number of commands that had completed by then.
         size_before: The bytes that had been applied by then, from all servers.
@@ -136,11 +141,10 @@ class Request:
 
     entry = b""
     sent_at = 0.0
-    credit = _URGENT_RATIO
     load = before = size_before = serial = 0
     session: Any = None
     position = (0, 0)
-    maybe_skipped = is_urgent = False
+    maybe_skipped = may_bypass = is_urgent = False
 
     def __init__(
         self,
@@ -189,6 +193,7 @@ class Admission:
 
     def __init__(self, timeout: float, applied: int) -> None:
         self.queue: WaitQueue[Request] = WaitQueue(timeout)
+        self._scale = min(timeout, _SCALE_MAX)
         self.count = self.size = self._completed = 0
         self._applied_size = self._batch_size = 0  # of all applied entries, and of the last batch
         self.count_max: float = OUTSTANDING_MAX
@@ -200,7 +205,7 @@ class Admission:
         self._commit = (applied, -inf, 0)  # the run that was applied last
         self._busy_from = (applied, -inf)  # the index and the time at which the backlog began
         self._commit_latency = _Latency(inf)
-        self._apply_latency = _Latency(_FIXED_COST_FIRST * timeout)
+        self._apply_latency = _Latency(_FIXED_COST_FIRST * self._scale)
         self._delay = 0.0
         self.timed_write = inf
         self._write_start = self._write_time = 0.0
@@ -208,22 +213,24 @@ class Admission:
         self.due, self._resumed_at = inf, -inf
         self.urgent_prefixes: tuple[bytes, ...] = ()
         self.urgent: OrderedDict[Request, None] = OrderedDict()
-        self._urgent_count = 0  # in flight
-        self._credit = _URGENT_BURST
+        self._urgent_window = UrgentWindow()
+        self._horizon = _BACKLOG * self._scale
+        self._applied, self._applied_at = applied, -inf
 
     def is_open(self) -> bool:
         """Return whether a new command may bypass the queue."""
         has_room = self.count < self.count_max and self.size < self.size_max
         return has_room and not self.queue.length and self.due == inf
 
-    def try_bypass(self, request: Request, command: bytes) -> bool:
-        """Return whether a command that would have to wait is urgent, and mark its request."""
+    def classify(self, request: Request, command: bytes, *, must_wait: bool) -> bool:
+        """Mark the request of a new command, and return whether it bypasses the queue."""
         if len(command) > URGENT_SIZE_MAX or not command.startswith(self.urgent_prefixes):
             return False
-        # A denied command is charged too and earns nothing, so a flood stays without credit.
-        credit, request.credit = min(self._credit, _URGENT_BURST), 0
-        self._credit = max(credit - 1, -_URGENT_BURST)
-        request.is_urgent = credit > 0
+        window, request.may_bypass = self._urgent_window, True
+        is_periodic = window.on_arrival(command, request.since)
+        if must_wait and window.has_room(self._horizon, self.size_max, is_periodic=is_periodic):
+            window.add(len(request.payload))
+            request.is_urgent = True
         return request.is_urgent
 
     def add(self, request: Request) -> None:
@@ -265,8 +272,9 @@ class Admission:
         """Under overload, leave up to half of the time to a server that is `lag` seconds behind."""
         backlog, turn = self.apply_delay(now), _TURN * self.queue.timeout
         is_allowed = self.due == inf and now - self._resumed_at >= turn / 2
-        # A server without a queue would use the time that the others leave.
-        is_saturated = lag > self.queue.timeout / 2 and backlog > turn / 2
+        # A server that sheds no load would use the time that the others leave.
+        half = self.queue.timeout / 2
+        is_saturated = (lag > half and backlog > turn / 2) or self.queue.longest_wait(now) > half
         if is_allowed and (self.queue.is_overloaded or is_saturated) and lag > backlog + turn:
             self.due = now + min(backlog, turn) + _PAUSE_TURNS * turn
 
@@ -276,10 +284,7 @@ class Admission:
     def on_sent(self, request: Request, entry: bytes, now: float) -> None:
         request.entry, request.sent_at, request.before = entry, now, self._completed
         request.size_before = self._applied_size
-        if request.is_urgent:
-            self._urgent_count += 1
-        else:
-            self._credit += request.credit
+        if not request.is_urgent:
             self.count += 1
             self.size = request.load = self.size + len(entry)
 
@@ -301,26 +306,35 @@ class Admission:
             request.size_before = self._applied_size
             request.load = size = size + len(entry)
         self.count, self.size = self.count + len(run), size
-        self._credit += sum(map(attrgetter("credit"), run))
 
     def release_completed(self, requests: list[Request], entries: list[bytes]) -> Request | None:
         """Like `release` for each request, and return the last one that was in the window."""
-        if self._urgent_count:
+        if any(map(_MAY_BYPASS, requests)):
             for request in requests:
-                self.release(request)
+                self.release_applied(request)
             return next((each for each in reversed(requests) if not each.is_urgent), None)
         self.count -= len(entries)
         self.size -= sum(map(len, entries))
         return requests[-1]
 
+    def release_applied(self, request: Request) -> None:
+        """Like `release`, for a command in the batch that was passed to `on_applied`."""
+        if request.may_bypass:
+            self._urgent_window.on_result()
+        self.release(request)
+
+    def requeue(self, request: Request) -> None:
+        """Queue a command again after its `release`."""
+        if request.is_urgent:
+            self._urgent_window.add(len(request.payload))
+        self.add(request)
+
     def release(self, request: Request) -> None:
         """Forget a command that is in flight or queued."""
         entry, request.entry = request.entry, b""
         if request.is_urgent:
-            if entry:
-                self._urgent_count -= 1
-            else:
-                del self.urgent[request]
+            self._urgent_window.remove(len(request.payload))
+            self.urgent.pop(request, None)
         elif entry:
             self.count -= 1
             self.size -= len(entry)
@@ -361,11 +375,13 @@ class Admission:
         """Record that `size` bytes up to `index` are applied, and return the previous lag."""
         lag = self.apply_delay(now)
         self._applied_size, self._batch_size = self._applied_size + size, size
+        self._urgent_window.on_batch(index - self._applied, min(lag, now - self._applied_at))
+        self._applied, self._applied_at = index, now
         commits = self._commits
-        if commits and not self._completed:
-            (first, since), timeout = self._busy_from, self.queue.timeout
-            if index - first > _SAMPLE_MIN and now - since > _SAMPLE_TIME_MIN * timeout:
-                fitting = (index - first) / (now - since) * _BACKLOG_LINK * timeout
+        if commits and not self._completed:  # First window (rule 5)
+            first, since = self._busy_from
+            if index - first > _SAMPLE_MIN and now - since > _SAMPLE_TIME_MIN * self._scale:
+                fitting = (index - first) / (now - since) * _BACKLOG_LINK * self._scale
                 self.count_max = min(self.count_max, max(_COUNT_MIN, fitting))
         while commits and commits[0][0] <= index:
             self._commit = commits.popleft()
@@ -390,16 +406,17 @@ class Admission:
 
         is_alone = in_flight <= _COUNT_MIN and not (self._commits or queue.is_overloaded)
         target = self._apply_latency.target(to_apply, queue, is_alone)
-        # Without unapplied entries, the application is idle while the next batch commits.
-        fixed = self._apply_latency.base + (to_commit / _AMORTIZED if unapplied else to_commit)
-        target = min(target, max(_BACKLOG * queue.timeout, _AMORTIZED * fixed))
-        if now - self._resumed_at < _PAUSING_ENDS * queue.timeout:
-            target = min(target, max(_BACKLOG_PAUSING * queue.timeout, 2 * fixed))
-        horizon = min(target + to_commit, self._horizon_max(to_commit))
+        # Short backlog (rule 2). Without unapplied entries, the application idles during a commit.
+        fixed = self._apply_latency.base + (_IDLE_SHARE * to_commit if unapplied else to_commit)
+        target = min(target, max(_BACKLOG * self._scale, _AMORTIZED * fixed))
+        if now - self._resumed_at < _PAUSING_ENDS * queue.timeout:  # Pauses (rule 12)
+            target = min(target, max(_BACKLOG_PAUSING * self._scale, 2 * fixed))
+        # Horizon (rule 3), and count (rule 1)
+        horizon = self._horizon = min(target + to_commit, self._horizon_max(to_commit))
         throughput = (self._completed - last.before) / delay
         limit = min(throughput * horizon, _GROWTH * in_flight)
         if limit < OUTSTANDING_MAX and not queue.is_overloaded:
-            # The application's own rate opens the window at once, but all servers share it.
+            # Fast start (rule 4). All servers share the application's rate.
             rate = (self._completed - before) / to_apply
             share = in_flight / max(in_flight, unapplied + count)
             limit = max(limit, min(rate * share * horizon, OUTSTANDING_MAX))
@@ -414,17 +431,17 @@ class Admission:
         to_commit = min(to_commit, 2 * self._commit_latency.base)
         unavoidable = _JITTER * to_commit + self._apply_latency.base
         if queue.patience > _PATIENCE_SERVED * queue.timeout:
-            # On a shared link, the base may include the other servers' traffic.
+            # On a shared link, the base may include other traffic, and so overstate the floor.
             unavoidable = min(unavoidable, USABLE * queue.patience)
         return max(affordable, unavoidable)
 
     def _limit_size(self, last: Request, to_commit: float, delay: float) -> None:
         queue, latency, is_first = self.queue, self._commit_latency, not self._bandwidth
-        traffic, least = self._applied_size - last.size_before, _BACKLOG_LINK * queue.timeout
+        traffic, least = self._applied_size - last.size_before, _BACKLOG_LINK * self._scale
         rate = traffic / max(delay, least)  # A short sample may hold only a burst.
         self._bandwidth = max(self._bandwidth, rate, self._batch_size / to_commit)
         usage = rate / self._bandwidth
-        # The delay is a base delay if little was in flight. Unless the link is half idle or the
+        # Base delay (rule 9). It shows if little was in flight. Unless the link is half idle or the
         # disk explains the delay, that must hold for the other servers' traffic too.
         small = 2 * max(_SIZE_MIN, len(last.payload))
         if (2 * usage < 1 and self.size_max <= small) or _SYNCS * self._write_time > to_commit:
@@ -432,11 +449,13 @@ class Admission:
         else:
             is_unloaded = traffic <= small and to_commit > _NEAR * least
         target = latency.target(to_commit, queue, is_unloaded)
-        backlog = max(least, _SYNCS * latency.base, _AMORTIZED * self._write_time)
+        # Busy link (rule 10)
+        backlog = max(least, _BASE_DELAYS_LINK * latency.base, _AMORTIZED * self._write_time)
         target = min(target, max(backlog, min(delay, least) / usage))
-        if is_first:
-            share = min(1.0, backlog / (_SLOW_COMMIT * queue.timeout))
+        if is_first:  # First size (rule 11)
+            share = min(1.0, backlog / (_SLOW_COMMIT * self._scale))
             self.size_max = min(self.size_max, share * _SIZE_FIRST)
+        # Size (rule 8)
         fitting = last.load * min(target / to_commit, _GROWTH)
         if to_commit > target:
             self.size_max = max(_SIZE_MIN, min(self.size_max, fitting))

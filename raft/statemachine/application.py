@@ -157,8 +157,8 @@ class SupportsUrgency(Protocol):
     """An application with small commands that must not wait under overload, such as renewals.
 
     An urgent command passes the commands that wait for admission at its server. It does not pass
-    those in the log. A command over 1 KiB is never urgent, and in a flood of urgent commands, the
-    excess waits like any other.
+    those in the log. A command over 1 KiB is never urgent, and urgent commands may take up to half
+    of the application's time. The excess waits like any other command.
 
     Attributes:
         urgent_prefixes: A command is urgent if it starts with one of these. It is read at startup.

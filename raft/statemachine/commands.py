@@ -35,6 +35,8 @@ from raft.statemachine.state import ENTRY_OVERHEAD, milliseconds, request_entry
 _ENTRY: Final = attrgetter("entry")
 _SERIAL: Final = attrgetter("serial")
 _SESSION: Final = attrgetter("session")
+#: Places in the session that urgent commands leave to the others, which a flood would starve.
+_SESSION_RESERVE: Final = 32
 
 
 class Commands:
@@ -77,10 +79,8 @@ class Commands:
         """Send the command `payload` under the request number `number`, or queue it."""
         command = self.pending[number] = Request(self, number, payload, context, now, timeout)
         admission = self._admission
-        if (
-            payload.startswith(admission.urgent_prefixes)
-            and (self._outbox.is_congested or not admission.is_open())
-            and admission.try_bypass(command, payload)
+        if payload.startswith(admission.urgent_prefixes) and admission.classify(
+            command, payload, must_wait=self._outbox.is_congested or not admission.is_open()
         ):
             admission.add(command)
             admission.send_urgent(now)
@@ -117,6 +117,8 @@ class Commands:
             self.registration = request_entry(encode_request(Register()), self._rng.getrandbits(63))
             self._outbox.add(self.registration, now)
         if session is None or self.is_paused:
+            return False
+        if command.is_urgent and session.room + self._admission.count <= _SESSION_RESERVE:
             return False
         try:
             command.serial, request = session.command(command.payload)
@@ -205,7 +207,7 @@ class Commands:
             self._fail(command, Failure(FailureCode.SESSION_EXPIRED, reason))
         else:
             self._withdraw(command)
-            self._admission.add(command)
+            self._admission.requeue(command)
 
     def _fail(self, command: Request, failure: Failure) -> None:
         was_sent = command.session is not None

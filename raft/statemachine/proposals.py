@@ -46,7 +46,17 @@ class Proposals:
         self.due = inf
 
     def propose(self, request: Request, entry: bytes, now: float) -> None:
-        """Append a request's entry to the log, or raise `ProposalDropped`."""
+        """Append a new request's entry to the log, or raise `ProposalDropped`."""
+        if not request.is_urgent and self._admission.urgent_prefixes:
+            self._classify(request, must_wait=False)
+        try:
+            self._append(request, entry, now)
+        except ProposalDropped:
+            if request.is_urgent:
+                self._admission.release(request)
+            raise
+
+    def _append(self, request: Request, entry: bytes, now: float) -> None:
         log_id = self._raft.propose(entry, now)
         request.position = position = log_id.term, log_id.index
         self._sent[position] = self.pending[request.number] = request
@@ -55,11 +65,14 @@ class Proposals:
 
     def try_bypass(self, request: Request) -> bool:
         """Return whether a client's request is an urgent command, which need not wait."""
+        return self._classify(request, must_wait=True)
+
+    def _classify(self, request: Request, *, must_wait: bool) -> bool:
         # The test for a substring spares most requests the decoding.
-        if any(prefix in request.payload for prefix in self._admission.urgent_prefixes):
+        if any(map(request.payload.__contains__, self._admission.urgent_prefixes)):
             with suppress(ValueError):
                 if isinstance(decoded := decode_request(request.payload), Command):
-                    return self._admission.try_bypass(request, decoded.payload)
+                    return self._admission.classify(request, decoded.payload, must_wait=must_wait)
         return False
 
     def enqueue(self, request: Request, now: float) -> None:
@@ -69,7 +82,7 @@ class Proposals:
 
     def try_send(self, request: Request, now: float) -> bool:
         try:
-            self.propose(request, request_entry(request.payload, milliseconds(now)), now)
+            self._append(request, request_entry(request.payload, milliseconds(now)), now)
         except ProposalDropped as error:
             self.refuse(request, _LOST if error.reason is Drop.TRANSFERRING else BUSY)
         return True
@@ -101,7 +114,7 @@ class Proposals:
             if request := self._sent.pop((only_term or entries.term_at(index), index), None):
                 del self.pending[request.number]
                 last = last if request.is_urgent else request
-                self._admission.release(request)
+                self._admission.release_applied(request)
                 origin = None if type(result) is bytes else self._origin
                 outcome = result if origin is None else origin.to_client(result)
                 self._emit(RequestCompleted(request.number, outcome, request.context))

@@ -23,7 +23,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from itertools import islice
 from math import inf
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Final, Generic, NamedTuple, Protocol, TypeVar
 
 #: Callers are impatient once this many have given up. As many results make up for one of them.
 _LOSSES: Final = 8
@@ -49,8 +49,9 @@ _TARGET_SHEDDING: Final = 0.05
 _WAIT_SHORT: Final = 0.025
 #: The wait before a refusal, which limits the rate of retries.
 _WAIT_MIN: Final = 0.002
-#: A long queue. A lower value refuses rushes that fit; a higher one slows recovery from a stall.
-_WAIT_LONG: Final = 0.6
+#: A long queue: with the log's backlog, it nearly fills the timeout. A lower value refuses loads
+#: that fit, because the servers' shares vary; a higher one slows recovery from a stall.
+_WAIT_LONG: Final = 0.8
 #: A queue that cannot drain in time, with a margin for the estimate.
 _WAIT_HOPELESS: Final = 1.1
 #: A period of growth: long enough to average random arrivals.
@@ -64,6 +65,14 @@ class Waiter(Protocol):
 
 
 _W = TypeVar("_W", bound=Waiter)
+
+
+class _Suspicion(NamedTuple):
+    """The time at which a queue was found too long, its predicted wait, and its last arrival."""
+
+    since: float
+    wait: float
+    added_at: float
 
 
 class _Growth:
@@ -117,8 +126,7 @@ class WaitQueue(Generic[_W]):
         self.patience = inf
         self.progress_at = self._impatient_until = self._shed_at = self._added_at = -inf
         self._shed_until: float | None = None  # in the past while probing
-        # When the queue was found too long, and the predicted wait and `_added_at` at that time.
-        self._suspicion: tuple[float, float, float] | None = None
+        self._suspicion: _Suspicion | None = None
         self._growth: _Growth | None = None
         self._empty_at = -inf
 
@@ -217,6 +225,9 @@ class WaitQueue(Generic[_W]):
         """Return whether requests complete, so that a long wait is due to load."""
         return now - self.progress_at < self.timeout / 2
 
+    def longest_wait(self, now: float) -> float:
+        return now - self._oldest().since if self.length else 0.0
+
     def has_excess(self, now: float) -> bool:
         """Return whether the load exceeds what completes in time."""
         return self.is_overloaded and self.length > 0 and self.is_moving(now)
@@ -242,12 +253,12 @@ class WaitQueue(Generic[_W]):
         if (wait := self.length / rate + delay) <= _WAIT_HOPELESS * self.timeout:
             self._suspicion = None
         elif self._suspicion is None:
-            self._suspicion = now, wait, self._added_at
-        elif now - max(delay, _WAIT_SHORT * self.timeout) >= self._suspicion[0]:
+            self._suspicion = _Suspicion(now, wait, self._added_at)
+        elif now - max(delay, _WAIT_SHORT * self.timeout) >= self._suspicion.since:
             # These requests were admitted later, so the cause is not a single stall.
-            if wait >= self._suspicion[1] and self._added_at > self._suspicion[2]:
+            if wait >= self._suspicion.wait and self._added_at > self._suspicion.added_at:
                 self._start_shedding(now)
-            self._suspicion = now, wait, self._added_at
+            self._suspicion = _Suspicion(now, wait, self._added_at)
         if self.is_overloaded:
             self._retarget(now)
 

@@ -43,8 +43,12 @@ too.
     pauses          restart_under_flood               the server never catches up
       for backlogs  restart_under_uneven_flood        the same, also without the shorter backlog
     urgency         locks_while_a_server_returns      the locks are lost
-      its credit    writes_beside_renewal_flood       nearly all writes fail
     `ReadWindow`    writes_beside_read_flood          nearly all writes fail
+
+    In raft/statemachine/urgency.py:
+    time            locks_beside_renewal_flood        the locks are lost
+    bytes           locks_beside_large_renewals       the locks are lost
+    reserve         locks_beside_renewal_flood        the flooded server's lock is lost
 
 Two details show only without a `RaftDriver`, in tests/raft/statemachine: the horizon's exception
 for shared links (`test_servers_that_share_a_slow_link...`), and the admission by each arrival
@@ -57,6 +61,7 @@ import multiprocessing
 from asyncio import sleep
 from functools import partial
 
+import kvstore as kv
 from tests.benchmarks.overload_model import (
     DRAW,
     LOOP,
@@ -416,6 +421,34 @@ async def writes_beside_renewal_flood():
     return await writes.healthy()
 
 
+def new_renewal(count=1):
+    ids = tuple(f"{DRAW.getrandbits(64):016x}" for _ in range(count))
+    return kv.encode_command(kv.SessionRenew(ids))
+
+
+@scenario
+async def locks_beside_renewal_flood():
+    """A lock with the default `ttl` at each server, beside twice the capacity in renewals."""
+    cluster = await Cluster(application=Store)
+    flood = Callers(cluster.leader, new_renewal)
+    return await hold_locks(cluster.all, lambda: flood.offer(100, 20), 5)
+
+
+@scenario
+async def locks_beside_large_renewals():
+    """The same, but the renewals have 50 IDs each, and are 2.5 times what 1 Mbit/s carries."""
+    cluster = await Cluster(0, bits=1e6, application=Store)
+    flood = Callers(cluster.leader, lambda: new_renewal(50))
+    return await hold_locks(cluster.all, lambda: flood.offer(180, 12), 5)
+
+
+@scenario
+async def locks_with_long_request_timeout():
+    """A lock with the default `ttl` at each server, beside twice; `request_timeout` is 60 s."""
+    cluster = await Cluster(timeout=60.0, application=Store)
+    return await hold_locks(cluster.all, lambda: Callers(cluster.all, put).offer(100, 20), 5)
+
+
 # --- healthy loads: every call can succeed
 
 
@@ -511,6 +544,25 @@ async def ok_rush():
     """1.4 times the capacity for 15 s, and then half."""
     callers = Callers((await Cluster()).leader)
     await callers.offer(lambda t: 70 if t < 15 else 25, 30)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_worker_pool_at_all_servers():
+    """A pool that grows to 360 workers in 30 s; they call the servers in turn."""
+    callers = Callers((await Cluster()).all)
+    for second in range(30):
+        callers.loop(12, 55 - second)
+        await sleep(1)
+    await sleep(25)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_rush_at_all_servers():
+    """1.5 times the capacity for 15 s, and then 0.4, at all servers."""
+    callers = Callers((await Cluster()).all)
+    await callers.offer(lambda t: 75 if t < 15 else 20, 25)
     return await callers.healthy()
 
 

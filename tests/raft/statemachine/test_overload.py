@@ -43,9 +43,9 @@ def test_goodput_and_recovery(factor, where, limits, options):
     cluster.run(40)
     assert callers.goodput() >= 0.8 * CAPACITY
 
-    callers.offer(CAPACITY / 2, 17)
-    cluster.run(27)
-    assert callers.recovery(cluster.now - 27, 1 + 4 * cluster.sync) < 15
+    callers.offer(CAPACITY / 2, 22)
+    cluster.run(32)
+    assert callers.recovery(cluster.now - 32, 1 + 4 * cluster.sync) < 20
 
 
 @pytest.mark.parametrize(("factor", "patience"), [(10, 2), (4, 1)])
@@ -78,13 +78,13 @@ def test_retries_after_a_disk_stall_subside(sync):
 def test_retries_subside_although_no_caller_cancels(load, where, stall):
     cluster = new_cluster(sync=0.02)
     callers = Callers(targets(cluster, where), cancels=False, **IMPATIENT)
-    callers.offer(load * CAPACITY, 35)
+    callers.offer(load * CAPACITY, 50)
     cluster.run(3)
 
     cluster.stalled_until = cluster.now + stall
-    cluster.run(40)
+    cluster.run(55)
 
-    assert callers.recovery(cluster.stalled_until) < 20
+    assert callers.recovery(cluster.stalled_until) < 30
 
 
 @pytest.mark.parametrize("pause", [0, 1])

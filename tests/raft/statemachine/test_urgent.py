@@ -3,6 +3,7 @@
 import pytest
 
 import kvstore as kv
+from raft import ProposalDropped
 from raft.sessions import Command, Register, encode_request
 from raft.statemachine import Applier, Extended, FailureCode, RequestCompleted, for_extension
 from tests.raft.statemachine.loads import URGENT, Callers, Cluster, Tally
@@ -119,14 +120,43 @@ def test_a_flood_of_urgent_commands_starves_nobody(where, factor):
     assert cluster.all[0].machine.apply_delay() < 3
 
 
-def test_a_burst_of_urgent_commands_is_bounded():
-    _, leader = busy()
-    before = leader.machine.raft.last_index
+def admitted(server, method, commands):
+    """Start the commands, and return how many enter the log at once."""
+    before = server.machine.raft.last_index
+    for data in commands:
+        start(server, method, data)
+    return server.machine.raft.last_index - before
 
-    for _ in range(200):
-        start(leader, "submit", RENEWAL)
 
-    assert leader.machine.raft.last_index - before == 128
+def test_cheap_urgent_commands_fill_the_session_except_for_a_reserve():
+    cluster, leader = busy()
+    in_flight = leader.machine._admission.count
+
+    assert admitted(leader, "submit", [RENEWAL] * 300) == 256 - in_flight
+    cluster.run(3)
+    assert leader.machine._admission.urgent
+    assert leader.machine._admission.count > 1
+
+
+@pytest.mark.parametrize("where", ["leader", "remote"])
+def test_costly_urgent_commands_are_measured_before_an_overload(where):
+    cluster = Cluster(apply=1 / CAPACITY)
+    Callers(targets(cluster, where), prefix=URGENT).offer(10, 4)
+    cluster.run(5)
+    Callers(cluster.all[:1]).offer(8 * CAPACITY, 1, every=1)
+    cluster.run(2)
+
+    assert 8 < admitted(cluster.all[0], "submit", [RENEWAL] * 200) < 16
+
+
+def test_a_dropped_proposal_leaves_the_urgent_window():
+    cluster, leader = busy()
+    leader.machine.raft.transfer(cluster.all[1].machine.raft.id, cluster.now)
+
+    with pytest.raises(ProposalDropped):
+        start(leader, "execute", encode_request(Command(1, 1, 1, RENEWAL)))
+
+    assert leader.machine._admission._urgent_window._count == 0
 
 
 def test_urgent_commands_do_not_open_the_window():
@@ -179,6 +209,7 @@ def test_an_urgent_command_outlives_its_session():
 
     assert list(map(type, outcomes)) == [RequestCompleted]
     assert leader.applier.application.applied[-1] == 1
+    assert leader.machine._admission._urgent_window._count == 0
 
 
 class Subclass(kv.Replica):

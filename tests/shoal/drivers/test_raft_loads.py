@@ -13,8 +13,11 @@ pytestmark = pytest.mark.slow
     "scenario",
     [
         "ok_rush",
+        "ok_rush_at_all_servers",
         "ok_worker_pool",
         "twice_long_request_timeout",
+        "locks_beside_renewal_flood",
+        "locks_with_long_request_timeout",
         "locks_on_slow_links",
         "locks_on_slow_links_impatient",
         "locks_while_a_server_returns",
