@@ -7,6 +7,7 @@ The window limits their number and their bytes, by these rules.
 The number follows the application:
 
 1. Count. The window holds what completes within a target delay, plus the time to commit.
+   A long queue adds a few commands, so that the servers' queues stay even.
 2. Short backlog. The target is short, because urgent commands wait behind the backlog.
 3. Horizon. The whole delay stays within the callers' patience, if a smaller window can achieve it.
 4. Fast start. Without overload, the application's own rate opens the window at once.
@@ -58,6 +59,8 @@ _COUNT_MIN: Final = 2
 _SIZE_MIN: Final = 16 << 10
 #: Bytes. The first window lets a burst complete even if syncs are slow.
 _SIZE_FIRST: Final = 256 << 10
+#: Commands that a queue of a whole timeout adds to the window: enough to even out the queues.
+_SHARE_GAIN: Final = 4
 #: Fewer entries, as in a new cluster, show only the application's fixed cost.
 _SAMPLE_MIN: Final = 16
 #: A limit grows to at most this multiple of the measured load, which says little about more.
@@ -420,7 +423,9 @@ class Admission:
             rate = (self._completed - before) / to_apply
             share = in_flight / max(in_flight, unapplied + count)
             limit = max(limit, min(rate * share * horizon, OUTSTANDING_MAX))
-        self.count_max = limit + 1
+        # The servers' shares follow this increment, so a longer queue gets a larger share.
+        wait = 0.0 if queue.is_overloaded else queue.longest_wait(now)
+        self.count_max = limit + 1 + _SHARE_GAIN * wait / queue.timeout
         self._limit_size(last, to_commit, delay)
         queue.on_progress(count, throughput, delay, now)
 

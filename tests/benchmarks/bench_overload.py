@@ -27,6 +27,7 @@ too.
 
     In raft/statemachine/admission.py:
     count           twice_impatient                   no goodput
+      even queues   ok_workers_start_at_once          half of the calls are refused
     short backlog   locks_beside_slow_syncs           the locks are lost
     horizon         slow_sync_impatient               a quarter less goodput
       its floor     ok_timeouts_below_one_sync        most calls are refused
@@ -555,6 +556,14 @@ async def ok_worker_pool_at_all_servers():
         callers.loop(12, 55 - second)
         await sleep(1)
     await sleep(25)
+    return await callers.healthy()
+
+
+@scenario
+async def ok_workers_start_at_once():
+    """The same pool, but all workers start at once."""
+    (callers := Callers((await Cluster()).all)).loop(360, 26)
+    await sleep(26)
     return await callers.healthy()
 
 

@@ -15,6 +15,7 @@ pytestmark = pytest.mark.slow
         "ok_rush",
         "ok_rush_at_all_servers",
         "ok_worker_pool",
+        "ok_workers_start_at_once",
         "twice_long_request_timeout",
         "locks_beside_renewal_flood",
         "locks_with_long_request_timeout",
