@@ -42,7 +42,8 @@ b'5'
 # - `commands`: `submit`, in the server's own client session (6.3); `outbox`: forwarding and
 #   retries (6.2); `proposals`: `execute` and `hold_versions`; `queries`: `query` (6.4).
 # - `admission`: the window of commands and reads; `waiting`: their queue, and load shedding;
-#   `lag_notices`: backpressure from a server that is behind.
+#   `urgency`: the window of urgent commands; `lag_notices`: backpressure from a server that is
+#   behind.
 # - `tasks`: the order of `Apply` and `Restore` tasks, and their backlog.
 # - `state`: the formats of entries and snapshots, and the session table; `applier`: runs the tasks;
 #   `caller`: calls the application; `calls`: the arguments of its methods; `checkpoints`: durable
