@@ -178,6 +178,7 @@ class ReplicatedStateMachine(NoShallowCopy):
     #: The outputs that `poll` passes to `_run_inline` instead of returning them.
     _INLINE: ClassVar[frozenset[type]] = frozenset()
     _run_inline: Callable[..., None]
+    _has_admission = True  # see `_disable_admission`
 
     def __init__(
         self,
@@ -200,8 +201,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._own_storage, stored = storage, load(storage, stored)
         initial = first_configuration(initial)
         state = first_state(initial, initial_state, first_index, initial_version)
-        self.settings, self.is_managed = settings, False
-        self._has_admission = True
+        self.settings = settings
+        self.is_managed = False
         # Followers forward their control entries, whatever they do with commands.
         self._forwards = settings.forwarding or bool(status.supported or status.digested)
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)

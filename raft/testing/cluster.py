@@ -160,14 +160,14 @@ class Cluster(Network):
         self.crashes: list[tuple[float, str]] = []
         self._storages: dict[str, BirthStorage] = {}
         self.watched = False
-        self.sync, self.poll_delay = sync, poll_delay
+        self.sync = sync
+        self.poll_delay = poll_delay
         self._syncs: dict[str, tuple[float, float]] = {}
         self._make = make
         self._make_disk = make_disk or (lambda _: Disk())
         self._make_application = application
         self._traced = trace
-        self._on_output = on_output
-        self._on_input = on_input
+        self._on_output, self._on_input = on_output, on_input
         self._configs: dict[str, Config] = {}
         self._reloaded: dict[str, Config] = {}
         self._clocks: dict[str, Clock] = {}
