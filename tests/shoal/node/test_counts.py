@@ -83,9 +83,8 @@ def test_the_work_of_three_servers_for_each_operation(monkeypatch):
         assert 4 * entries <= messages < 7 * entries + 1, case
 
 
-@pytest.mark.parametrize(("callers", "calls_max"), [(1, 1060), (64, 210)])
+@pytest.mark.parametrize(("callers", "calls_max"), [(1, 860), (64, 168)])
 def test_the_function_calls_of_three_servers_for_a_put(callers, calls_max):
-    """Each limit is a quarter above the measured number of calls."""
     counts = []
 
     def note(frame, event, _):
