@@ -103,6 +103,17 @@ stage_smoke() {
   smoke /usr/bin/python3
 }
 
+# The README's two commands on Debian's Python and pip, which some dependencies no longer support.
+stage_debian() {
+  debian python3-venv
+  copy "$work/debian"
+  cd "$work/debian"
+  export PATH="/usr/bin:$PATH"
+  python3 --version
+  eval "${commands[0]}"
+  eval "${commands[1]}"
+}
+
 # The default tests, with the newest release of each dependency that `pyproject.toml` allows.
 stage_latest() {
   unset PIP_CONSTRAINT PIP_BUILD_CONSTRAINT
