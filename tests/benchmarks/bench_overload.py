@@ -127,6 +127,13 @@ async def twice_remote():
     return await Callers([Remote(cluster) for _ in range(20)]).overload(50, 2, 30)
 
 
+@scenario
+async def twice_remote_slow_sync():
+    """The same, but a sync takes 0.6 s."""
+    cluster = await Cluster(sync=0.6)
+    return await Callers([Remote(cluster) for _ in range(20)]).overload(50, 2, 30, prompt=3.5)
+
+
 async def after_a_stall(load, seconds, cluster, prompt=1.0, limit=45, **options):
     callers = Callers(cluster.all, **options)
     await callers.offer(load, 3)
