@@ -19,7 +19,7 @@ from itertools import chain
 from typing import Any, Final, NamedTuple
 
 from raft import ReadRefused
-from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine
+from raft.statemachine import Applier, FailureCode, Halted, ReplicatedStateMachine
 from raft.statemachine.admission import BUSY, ReadWindow
 from raft.statemachine.reasons import Failure
 from raft.statemachine.waiting import WaitQueue
@@ -57,12 +57,13 @@ class QuorumCheck(NamedTuple):
 
 
 class _Outcome(NamedTuple):
-    """The results of a job's first reads, the seconds of all and of the slowest, and its start."""
+    """What a job reports to the loop."""
 
-    results: list[object]
-    seconds: float
-    longest: float
+    results: list[object]  # of the reads that ran
+    seconds: float  # of all those reads
+    longest: float  # of the slowest one
     admitted_at: float
+    halted: Halted | None = None  # If set, the linearizable reads were skipped.
 
 
 class Reads:
@@ -171,35 +172,37 @@ class Reads:
         self._worker.run(partial(self._run, reads, now), self._on_run)
 
     def _run(self, reads: list[Read], admitted_at: float) -> _Outcome:
-        """On the application thread, run reads until they have used up the budget.
+        """On the application thread, run reads for up to twice the window's budget.
 
         `_admitted` and the window may change meanwhile. They only decide how many reads run now.
         """
         if self._admitted > 2 * self._window.size:  # The window has shrunk since the admission.
             return _Outcome([], 0.0, 0.0, admitted_at)
-        results, longest, is_halted = [], 0.0, self._applier.halted is not None
+        results, longest, halted = [], 0.0, self._applier.halted
         start = now = time.monotonic()
         end = start + 2 * self._window.budget
         for read in reads:
             read.has_begun, began = True, now
-            results.append(None if is_halted and not read.is_stale else read.run())
+            results.append(None if halted and not read.is_stale else read.run())
             now = time.monotonic()
             longest = max(longest, now - began)
             if now > end:
                 break
-        return _Outcome(results, now - start, longest, admitted_at)
+        return _Outcome(results, now - start, longest, admitted_at, halted)
 
     def _on_run(self, outcome: _Outcome) -> None:
         """Complete the reads that have run, and queue the others again."""
         if not self._jobs:
             return  # The server has stopped.
-        results, seconds, longest, admitted_at = outcome
+        results, seconds, longest, admitted_at, halted = outcome
         reads, now, count = self._jobs.popleft(), self._time(), len(results)
         self._admitted -= len(reads)
         self.pending -= count
         self.longest = max(self.longest, longest)
         self._machine.add_read_time(seconds, now)
-        if failure := self._machine.failure:
+        # A state machine that is lent to the disk thread learns of a halt only later.
+        failure = Failure(FailureCode.HALTED, halted.reason) if halted else self._machine.failure
+        if failure:
             self._reject_all((read for read in reads if not read.is_stale), failure)
         for read, result in zip(reads, results):  # noqa: B905  # fewer if the budget ran out
             read.finish(result)

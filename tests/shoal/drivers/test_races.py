@@ -2,13 +2,14 @@
 
 import asyncio
 import time
+from operator import methodcaller
 from unittest.mock import Mock
 
 import pytest
 
 import kvstore as kv
-from raft.discovery import DiscoveryProblem
-from raft.statemachine import FailureCode
+from raft.discovery import Discovery, DiscoveryProblem
+from raft.statemachine import Applier, FailureCode
 from tests.support.raft_drivers import Disk, Servers, alone, failure, follow, put, run, virtual
 
 pytestmark = pytest.mark.slow
@@ -63,6 +64,29 @@ async def test_a_request_that_waits_for_discovery_fails_at_a_stop(cluster):
         await asyncio.sleep(0.1)
 
     assert await request == STOPPED
+
+
+@pytest.mark.parametrize("read", [methodcaller("query", b""), methodcaller("backup")])
+@virtual
+async def test_a_read_behind_a_task_that_halts_fails_during_discovery(cluster, monkeypatch, read):
+    def halt(applier, task):
+        time.sleep(1)
+        applier.halt(applier.index + 1, ValueError("an unknown entry"))
+        return applier.results()
+
+    async with alone(initial=(), expect=1, announce=str) as server:
+        await server.ready()
+        monkeypatch.setattr(Applier, "run", halt)
+        command = asyncio.create_task(failure(server.submit(b"1")))
+        await asyncio.sleep(0.1)
+        request = asyncio.create_task(failure(read(server)))
+        await asyncio.sleep(0.1)
+        monkeypatch.setattr(Discovery, "may_block", True)
+        await block_discovery(server)
+        monkeypatch.undo()
+
+        assert await request == (FailureCode.HALTED, False)
+        await command
 
 
 @virtual
