@@ -18,15 +18,16 @@
 
 | thread | owns |
 |---|---|
-| the event loop | the state machine, the futures, the timers, and the user's callbacks |
-| `Runner.worker` | the application and its `Applier`: commands, reads, snapshots, watches |
-| `Runner.disk` | the storage: loading, log writes, reading snapshot chunks, closing |
+| the event loop | the state machine, the futures, the timers, `send`, `announce` and `on_event` |
+| `Runner.worker` | the application and its `Applier`: tasks, such as restores; reads; watches |
+| `Runner.disk` | the storage: loading, log writes, chunks for followers, closing |
 | the writer of `Snapshotter` | the snapshot that is being stored, so that the log need not wait |
 
 The loop gives a thread a job with `Worker.run`, and gets the result through the `Mailbox`. Each
 thread runs its jobs in order. No locks are needed: a field has one writer unless its comment says
 otherwise, and other threads read only single values. The loop lends the state machine to the disk
-thread to build it, and for each update of discovery that may block.
+thread to build it, and for each update of discovery that may block. Both can call the user's
+`backup` function there.
 
 A server stops in this order: the loop fails the pending requests, the application thread ends,
 the writer ends, and the disk thread closes the storage. Only an overdue last snapshot, which does

@@ -21,7 +21,7 @@ class Call(asyncio.Future[Any]):
         super().__init__()
         self.is_counted = is_counted
         self._function = function
-        self._error: Exception | None = None
+        self._error: Exception | None = None  # set by the worker, and then read by the loop
 
     def run(self) -> Any:
         try:

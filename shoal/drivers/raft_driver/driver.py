@@ -165,7 +165,7 @@ class RaftDriver(Generic[ApplicationT]):
         self._runner: Runner | None = None
         self._announcements: tuple[list[Any], list[Any]] = [], []
         self._hub: WatchHub | None = None
-        self._thread = 0  # the loop's thread, which owns every field
+        self._thread = 0  # the loop's thread; no worker assigns a field
         self._owner: asyncio.Task[Any] | None = None  # the task inside the `async with`
         self._supervisor: asyncio.Task[None] | None = None  # set once the server has started
         self._is_open = False  # whether requests are accepted
@@ -206,6 +206,7 @@ class RaftDriver(Generic[ApplicationT]):
         return self
 
     def _load(self) -> tuple[str, Stored]:
+        """On the disk thread, return the server's ID and its log."""
         storage: Any = self._storage
         stored = load(storage, NOTHING_STORED)
         if self._expect is not None:
@@ -215,6 +216,7 @@ class RaftDriver(Generic[ApplicationT]):
         return self.name, stored
 
     def _new_applier(self, stored: Stored, files: SnapshotFiles | None) -> Applier[ApplicationT]:
+        """On the application thread."""
         check_application(self._application)
         applier = Applier(self._application, files)
         applier.check(stored)
@@ -223,6 +225,7 @@ class RaftDriver(Generic[ApplicationT]):
     def _build(
         self, id_: str, applier: Applier[ApplicationT]
     ) -> tuple[ReplicatedStateMachine, Discovery | None]:
+        """On the disk thread, as is `_backup_chunks`."""
         is_listed = self._backup is not None and self._expect is None
         machine = ReplicatedStateMachine(
             id_,
@@ -303,6 +306,7 @@ class RaftDriver(Generic[ApplicationT]):
         deadline = self._loop.time() + raft.config.election_timeout
         while runner.is_running and self._loop.time() < deadline:
             has_led = runner.step_down() or has_led
+            # Without a leader, wait only for this server's successor; with one, for the requests.
             if not (has_led if raft.leader is None else runner.pending):
                 break
             await asyncio.sleep(raft.config.heartbeat_interval / 20)

@@ -1,7 +1,7 @@
 """Holds back the requests for an extension that the cluster has not activated.
 
-Its base would receive them. Versions never fall, so a command that is sent after this server has
-applied the activation follows that entry in the log. Any other command is never sent.
+The base would receive them. A command is sent only after this server has applied the activation,
+so it follows that entry in the log. Versions never fall.
 """
 
 from __future__ import annotations

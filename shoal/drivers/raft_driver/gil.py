@@ -24,6 +24,7 @@ class GilSharing:
     """Pauses a busy loop briefly while a thread has work, once a job has outlasted an interval.
 
     The pauses end when the loop is no longer busy. A loop whose threads keep up never pauses.
+    Every method but `watch` runs on the loop.
 
     Attributes:
         threads: For each thread, a function that returns its current job's number, or None.

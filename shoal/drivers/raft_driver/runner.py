@@ -66,20 +66,21 @@ class Runner:
 
     The loop owns the fields, and runs every method but those in the section "on other threads".
     While `_deferred` is a list, the disk thread runs `Discovery.update`, which changes the state
-    machine. The loop then queues the inputs, and no write is running. `stop` does not wait for the
-    update: it discards the state machine, and the storage closes after the update.
+    machine. The loop then queues the inputs, and no write is running. Because the update may never
+    return, the loop still reads the status, calls `add_read_time`, and calls `abandon` at a stop.
+    Nothing orders these with the update. The storage closes after it.
 
     Attributes:
-        applier: Belongs to the application thread. The loop reads only single values, such as
-            `index` and `halted`.
+        applier: Belongs to the application thread from `start` on. The loop reads only single
+            values, such as `index` and `halted`.
         disk: The thread of the storage.
         worker: The application thread.
         is_running: Whether `start` was called, and `stop` was not.
-        is_stopped: Whether `stop` was called. Both flags are false until `start`.
+        is_stopped: Whether `stop` was called, even before `start`.
         failures: The number of failed or cancelled requests, by code.
         syncs: The durations of the storage's writes, which the disk thread adds.
         restores: The number of snapshots that the application was asked to restore.
-        after_task: Called on the application thread after each task that changes the state.
+        after_task: Set by the loop. The application thread calls it after an `Apply` or `Restore`.
         is_removed: Whether this server was a member, and no longer is.
         former_members: The IDs whose removal this run has seen. Under discovery, the configuration
             does not record them.
@@ -122,7 +123,9 @@ class Runner:
         self._closed: asyncio.Future[BaseException | None] = loop.create_future()
         self._unwritten: list[Persist] = []  # the next batch, which waits for the running write
         self._notices = CommitNotices(self._transmit, self._on_notices_due)
-        self._is_writing = self._is_woken = self._is_corked = False
+        self._is_writing = False
+        self._is_woken = False  # whether `_on_wake` is scheduled
+        self._is_corked = False  # whether commands wait for `_flush_inputs`
         self._timer: asyncio.TimerHandle | None = None
         self._armed_for = self._discovery_due = self._close_by = inf
         self._announcements: tuple[list[Any], list[Any]] = [], []
@@ -476,7 +479,7 @@ class Runner:
             self._on_failure(error)
 
     def stop(self) -> None:
-        """Fail the pending requests. The threads finish their jobs, and close the storage."""
+        """Fail the pending requests, and stop the threads. The disk thread closes the storage."""
         if self.is_stopped:
             return
         was_running, self.is_running, self.is_stopped = self.is_running, False, True
@@ -549,8 +552,8 @@ class Runner:
     def _may_wait(self, callback: object) -> bool:
         """On any thread, return whether a task's result can share the running write's wake-up.
 
-        It can if no caller awaits it. The letter is already in the mailbox, so if `_is_writing` is
-        still true, the `_collect` that runs `_on_written` has yet to reach it.
+        It can if no request is pending. The letter is already in the mailbox, so the `_collect`
+        that ends the write also runs it.
         """
         return self._is_writing and not self._requests and callback == self._on_finished
 

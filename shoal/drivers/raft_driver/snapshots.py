@@ -82,12 +82,13 @@ class _Attempt:
 
     def __init__(self, runner: _Runner, task: TakeSnapshot) -> None:
         self._applier, self._worker, self.task = runner.applier, runner.worker, task
+        # The application thread sets these two before it queues the first step.
         self._snapshot: OpenSnapshot | None = None
+        self._is_concurrent = False
         # A step's chunks, which end with None after the last one.
         self._steps: queue.SimpleQueue[list[bytes | None] | Exception] = queue.SimpleQueue()
         self._demand: queue.SimpleQueue[bool] = queue.SimpleQueue()
-        self._error: Exception | None = None
-        self._is_concurrent = False
+        self._error: Exception | None = None  # belongs to the writer
         self.is_serializing = False
         self.writing_since: float | None = None
         self.cost = 0.0
@@ -132,7 +133,10 @@ class _Attempt:
     # --- on the writer's thread
 
     def write(self, files: SnapshotFiles | None) -> object:
-        """Return the task's result, or the application's exception. The storage's is raised."""
+        """Return the snapshot, the application's exception, or None if skipped or cancelled.
+
+        An exception from the storage is raised.
+        """
         self.writing_since = time.monotonic()
         try:
             return b"".join(self._chunks()) if files is None else files.write(self._chunks())
@@ -183,7 +187,7 @@ class Snapshotter:
         self._problem = ""
         self._last: asyncio.Future[Any] | None = None  # the request of `take_last`
         self._turn = asyncio.Lock()  # held by the backup that runs, or that waits for `_attempt`
-        self._close_backup: Callable[[], object] | None = None  # that backup's
+        self._close_backup: Callable[[], object] | None = None  # closes that backup
         self._postponed: TakeSnapshot | None = None  # It came due during that backup's turn.
 
     def problems(self, limit: float) -> Iterator[str]:
@@ -301,7 +305,7 @@ class Snapshotter:
         return runner.is_running and not (is_durable or is_doubtful or runner.is_removed)
 
     def stop(self, then: Callable[[], object]) -> None:
-        """Stop the application's thread and the writer, and call `then` after both."""
+        """Stop the application thread and the writer, whose last job calls `then`."""
         if self._failed is not None:
             self._failed[0].cancel()
         attempt, worker = self._attempt, self._runner.worker

@@ -25,7 +25,7 @@ class _Sample(NamedTuple):
 
 
 class StoreMonitor:
-    """Samples `application.store`. Only `_measure` runs on the application thread, and reads it."""
+    """Samples `application.store`. Only `_measure`, on the application thread, reads from it."""
 
     def __init__(self, application: object, worker: Worker) -> None:
         module = sys.modules.get("kvstore.store")  # Other applications need no kvstore.

@@ -75,7 +75,7 @@ class Worker:
         self._jobs: queue.SimpleQueue[_Job] = queue.SimpleQueue()
         # One item for each job that has not ended. Unlike `+=`, a deque's methods are atomic.
         self._unfinished: deque[None] = deque()
-        self._finished = 0
+        self._finished = 0  # written by the worker, and read by `GilSharing` on the loop
         self._is_stopped = False  # Any thread sets it, and none clears it.
         self.busy_since: float | None = None
         self._gil.threads.append(self._current_job)
