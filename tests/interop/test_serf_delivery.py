@@ -77,10 +77,11 @@ def ping(running, name, count):
 
 
 @pytest.mark.parametrize("contact", ["ours", "theirs"])
-def test_a_new_member_receives_only_new_events_while_it_joins_repeatedly(peers, us, contact):
+def test_a_new_member_receives_only_new_events_while_it_joins_repeatedly(peers, request, contact):
     fire(peers[0], b"old 1", b"old 2")
     until(lambda: all(peer.info("event_time") == "3" for peer in peers))
     until(lambda: all(peer.info("event_queue") == "0" for peer in peers))
+    us = request.getfixturevalue("us")  # An event is old only if it precedes the start.
     if contact == "ours":
         join(us, *peers)
     else:
