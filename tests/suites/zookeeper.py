@@ -92,7 +92,8 @@ def install_aiozk(directory: Path) -> None:
     download = ["download", "--no-deps", "--no-binary=aiozk", f"--dest={directory}", AIOZK]
     install_step(directory / "venv/bin/pip", *download)
     with tarfile.open(next(directory.glob("aiozk-*.tar.gz"))) as archive:
-        archive.extractall(directory, filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # since Python 3.11.4
+        archive.extractall(directory)
 
 
 def run_aiozk(directory: Path, work: Path, side: Side, selection: Selection) -> Results:
