@@ -5,6 +5,8 @@ export PYTEST_ADDOPTS="-p no:cacheprovider" # concurrent stages share one direct
 briefly=(--hypothesis-profile=few --seeds 1)
 node_tests=(tests/shoal/node/test_{node,bootstrap_file,costs,disks,ends,frames,limiter,locks}.py
   tests/shoal/node/test_{networks,quota,races,security,sizes,tags,watching}.py tests/shoal/sync/test_node.py)
+glue_tests=(tests/shoal/{drivers,metrics,net,storage} tests/shoal/test_{errors,platforms,platform_calls}.py
+  tests/shoal/engine/test_fork.py tests/shoal/serf/test_{agent,routing,glue,errors,pool,delivery}.py)
 packages=(--ignore=tests/shoal --ignore=shoal)
 slow='slow and not smoke and not interop'
 
@@ -29,10 +31,10 @@ stage_manual() {
 # The list of durations shows tests that should be marked `slow`.
 stage_tests() { $pytest --durations=15 --durations-min=0.25; }
 
-# The toolkit's slow tests, which `tests` omits. They include an upgrade from the last release.
+# The glue's slow tests, which `tests` omits. They include an upgrade from the last release.
 stage_drivers() {
   $pytest -n 3 "${briefly[@]}" -m "$slow" --durations=10 \
-    tests/shoal/drivers tests/shoal/coordination/test_driver_*.py
+    "${glue_tests[@]}" tests/shoal/coordination/test_driver_*.py
 }
 
 stage_statemachine() {
@@ -141,9 +143,7 @@ stage_packages_coverage() {
 
 stage_glue_coverage() {
   covered glue 100 "$(paste -sd, .ci/glue.txt),shoal/coordination/driver_*.py" \
-    -n 2 -m 'not interop and not simulation' tests/shoal/coordination/test_driver_*.py \
-    tests/shoal/{drivers,metrics,net,storage} tests/shoal/test_{errors,platforms,platform_calls}.py \
-    tests/shoal/engine/test_fork.py tests/shoal/serf/test_{agent,routing,glue,errors,pool,delivery}.py
+    -n 2 -m 'not interop and not simulation' "${glue_tests[@]}" tests/shoal/coordination/test_driver_*.py
 }
 
 stage_runtime_coverage() {
