@@ -39,7 +39,7 @@ jobs:
       matrix:
         stage: ${{ fromJSON(needs.plan.outputs.stages) }}
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 90
     # The real peers are Debian packages, and some tests create network namespaces.
     container:
       image: python:3.11-bookworm
