@@ -52,7 +52,10 @@ def test_a_correct_application_survives_any_scenario(scenario: Any) -> None:
 
 
 @pytest.mark.slow
-def test_an_incomplete_snapshot_is_detected_and_shrinks_to_a_few_steps() -> None:
+def test_an_incomplete_snapshot_is_detected_and_shrinks_to_a_few_steps(monkeypatch) -> None:
+    # At CI's low priority, the default of five minutes can end before the result is minimal.
+    monkeypatch.setattr("hypothesis.internal.conjecture.engine.MAX_SHRINKING_SECONDS", 3600)
+
     def fails(scenario: Any) -> bool:
         try:
             play(scenario, Cluster(seed=1, application=Forgetful))
