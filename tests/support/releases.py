@@ -19,6 +19,7 @@ RELEASES = {
     "0.6.0": "46c94b4c",
     "0.7.0": "3bceaced",
     "0.8.0": "ddd251e2",
+    "1.0.0": "6209b9b0",
 }
 LAST = list(RELEASES)[-1]
 
