@@ -306,6 +306,25 @@ def test_imports_within_a_package_run_one_way(package: str) -> None:
     assert cycle(graph) == []
 
 
+# What each folder of `raft.statemachine` may import of the others, directly or not.
+STATEMACHINE_FOLDERS = {
+    "cluster": {"requests", "replicated"},
+    "requests": {"overload", "replicated"},
+    "overload": {"replicated"},
+    "applying": {"replicated"},
+    "replicated": set(),
+}
+
+
+@pytest.mark.parametrize("folder", STATEMACHINE_FOLDERS)
+def test_a_folder_of_the_state_machine_imports_only_what_it_states(folder):
+    graph = dependencies(dict(modules("raft")))
+    own = [name for name in graph if name.startswith(f"raft.statemachine.{folder}.")]
+    used = {name.removeprefix("raft.statemachine.").split(".")[0] for name in reached(graph, own)}
+
+    assert used & STATEMACHINE_FOLDERS.keys() == {folder, *STATEMACHINE_FOLDERS[folder]}
+
+
 @pytest.mark.parametrize("package", PACKAGES)
 def test_nothing_in_a_package_needs_its_simulator(package: str) -> None:
     graph = dependencies(dict(modules(package)))

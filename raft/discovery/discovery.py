@@ -26,7 +26,7 @@ from raft.discovery.restore import Restore
 from raft.errors import ProposalDropped
 from raft.membership.changes import MEMBERS_MAX
 from raft.statemachine.machine import ReplicatedStateMachine
-from raft.statemachine.state import MEMBERSHIP
+from raft.statemachine.replicated.state import MEMBERSHIP
 
 #: A learner is promoted only if it is seen to catch up within one election timeout.
 _CHECKS_PER_ELECTION_TIMEOUT: Final = 5

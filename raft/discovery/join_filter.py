@@ -14,7 +14,7 @@ from raft.discovery.bootstrap import BootstrapState
 from raft.discovery.peers import Peer, Stage
 from raft.messages import AppendEntries, Heartbeat, HeartbeatResponse, InstallSnapshot, Message
 from raft.raft import Raft
-from raft.statemachine.initial import INDEX_GAP
+from raft.statemachine.cluster.initial import INDEX_GAP
 
 
 class JoinFilter:

@@ -17,9 +17,9 @@ from raft.discovery.bootstrap import BootstrapState, is_bootstrapped
 from raft.discovery.peers import Liveness, Peer, Stage
 from raft.membership.configuration import Configuration
 from raft.server.forcing import begin_log, complete_log
-from raft.statemachine.initial import InitialBackup
+from raft.statemachine.cluster.initial import InitialBackup
 from raft.statemachine.machine import ReplicatedStateMachine
-from raft.statemachine.state import ReplicaStatus
+from raft.statemachine.replicated.state import ReplicaStatus
 from raft.wal.streaming import SnapshotFiles
 
 #: Election timeouts between two attempts to read an unusable backup. The pause doubles up to this.

@@ -18,10 +18,10 @@ from raft.groups.identity import Replica, host_of, rank
 from raft.groups.mover import INITIAL
 from raft.membership.configuration import Configuration
 from raft.raft import Raft
-from raft.statemachine.backups import BackupHeader
-from raft.statemachine.control import RESTORED_ENTRY
-from raft.statemachine.initial import InitialState
-from raft.statemachine.state import ReplicaStatus, is_command
+from raft.statemachine.cluster.initial import InitialState
+from raft.statemachine.replicated.backups import BackupHeader
+from raft.statemachine.replicated.control import RESTORED_ENTRY
+from raft.statemachine.replicated.state import ReplicaStatus, is_command
 from raft.stored import HardState, Snapshot, Stored
 from raft.wal.streaming import SnapshotFiles
 

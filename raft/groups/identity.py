@@ -3,7 +3,7 @@
 A group's identity is its cluster ID, a hash of the arguments of `create`. Names, generations and
 replica IDs can recur, so they may refuse a new replica, but never delete one. Empty hosts can
 repeat the arguments too, and begin a *second history* of the group. That has another origin; see
-`raft.statemachine.origin`.
+`raft.statemachine.replicated.origin`.
 
 A replica's number is the log index of the configuration entry that added it, or 1 for a bootstrap
 member. Numbers therefore never repeat within a generation, and any committed configuration at that

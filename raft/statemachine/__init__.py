@@ -32,40 +32,30 @@ b'5'
 # application. `Applier` calls the application, and never sees `Raft`. The first emits tasks and the
 # second returns their results, so they can run on different threads.
 #
-# A command passes through `machine.submit`, `commands`, `outbox`, the Raft log, `tasks`,
-# `applier.run`, `state` and `machine.finished`, and returns to `commands` for its outcome.
+# A command passes through `machine.submit`, `requests.commands`, `requests.outbox`, the Raft log,
+# `tasks`, `applying.applier`, `replicated.state` and `machine.finished`, and returns to
+# `requests.commands` for its outcome.
 #
-# The modules, in a suggested reading order. Numbers are sections of Ongaro's dissertation.
+# The parts, in a suggested reading order. Each folder's docstring lists its modules.
 #
-# - `application`, `outputs`, `settings`: the interface; `reasons`: why requests fail.
-# - `machine`: the inputs and `poll`, and the construction of the objects that track requests.
-# - `commands`: `submit`, in the server's own client session (6.3); `outbox`: forwarding and
-#   retries (6.2); `proposals`: `execute` and `hold_versions`; `queries`: `query` (6.4).
-# - `admission`: the window of commands and reads; `waiting`: their queue, and load shedding;
-#   `urgency`: the window of urgent commands; `lag_notices`: backpressure from a server that is
-#   behind.
-# - `tasks`: the order of `Apply` and `Restore` tasks, and their backlog.
-# - `state`: the formats of entries and snapshots, and the session table; `applier`: runs the tasks;
-#   `caller`: calls the application; `calls`: the arguments of its methods; `checkpoints`: durable
-#   applications.
-# - `runs`: finds the commands that share their bookkeeping.
-# - `chunks`: chunked and concurrent snapshots; `extended`: two applications on one log.
-# - `inline`: both halves on one thread; `draining`, `driver`: `pump`; `memory`: `MemoryStorage`.
-# - `snapshots`: when to compact the log (5.1); `membership`: adding and removing servers (4.2.1).
-# - `control`: the replicated record of versions and digests; `monitor`: the entries that change it.
-# - `clock`: the cluster's time at a replica; `timekeeper`: the leader's timestamps and deadlines.
-# - `initial`: a cluster's first configuration and snapshot; `preloaded`: data that the applications
-#   hold at bootstrap; `backups`, `tail`: a backup, and the unapplied entries that it includes.
-# - `origin`: tells apart clusters with the same ID; `inbox`: rejects the other cluster's messages.
+# - The interface: `application`, `outputs`, `settings`, and `reasons` for failed requests.
+# - On the machine's thread:
+#   - `machine`: the inputs and `poll`;
+#   - `requests/`: commands and queries; `overload/`: their admission;
+#   - `tasks`: the order of `Apply` and `Restore` tasks; `snapshots`: when to compact the log;
+#   - `cluster/`: members, versions, digests and time.
+# - On the application's thread: `applying/`, and `extended` for two applications on one log.
+# - On both: `replicated/`, the session table and the formats.
+# - For a simple loop: `inline`, both halves on one thread; `draining` and `driver`, `pump`;
+#   `memory`, `MemoryStorage`.
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
 from raft.outputs import DigestMismatch, Halted, VersionActivated
-from raft.statemachine.control import Control
+from raft.statemachine.cluster.initial import advance_backup
 from raft.statemachine.draining import LoadableStorage
-from raft.statemachine.initial import advance_backup
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,
@@ -78,6 +68,7 @@ from raft.statemachine.outputs import (
     TakeSnapshot,
     Task,
 )
+from raft.statemachine.replicated.control import Control
 from raft.statemachine.settings import Settings
 
 if TYPE_CHECKING:
@@ -96,7 +87,7 @@ if TYPE_CHECKING:
         SupportsUrgency,
         SupportsVersions,
     )
-    from raft.statemachine.applier import Applier
+    from raft.statemachine.applying.applier import Applier
     from raft.statemachine.driver import pump
     from raft.statemachine.extended import Extended, for_extension
     from raft.statemachine.inline import InlineStateMachine

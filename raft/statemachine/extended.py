@@ -17,9 +17,9 @@ from warnings import warn
 
 from raft.copying import NoShallowCopy
 from raft.statemachine.application import AnyApplication
-from raft.statemachine.caller import Caller
-from raft.statemachine.calls import has_methods
-from raft.statemachine.state import NEVER
+from raft.statemachine.applying.caller import Caller
+from raft.statemachine.applying.calls import has_methods
+from raft.statemachine.replicated.state import NEVER
 
 _B = TypeVar("_B", bound=AnyApplication)
 _E = TypeVar("_E", bound=AnyApplication)

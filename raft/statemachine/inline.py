@@ -13,7 +13,7 @@ from raft.membership.configuration import Configuration
 from raft.outputs import SnapshotChunkRequested
 from raft.raft import DEFAULT_CONFIG
 from raft.statemachine.application import A_co
-from raft.statemachine.applier import Applier
+from raft.statemachine.applying.applier import Applier
 from raft.statemachine.draining import LoadableStorage, load
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot

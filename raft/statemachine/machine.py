@@ -43,17 +43,12 @@ from raft.outputs import (
     SnapshotNeeded,
 )
 from raft.raft import DEFAULT_CONFIG, Raft
-from raft.statemachine.admission import Admission, Request
-from raft.statemachine.commands import Commands
-from raft.statemachine.control import HOLD, UNDECLARED, Control, control_entry
+from raft.statemachine.cluster.inbox import Inbox
+from raft.statemachine.cluster.initial import InitialState, first_configuration, first_state
+from raft.statemachine.cluster.membership import Goal, Membership, Mode
+from raft.statemachine.cluster.monitor import Monitor
+from raft.statemachine.cluster.timekeeper import Timekeeper
 from raft.statemachine.draining import LoadableStorage, drain, load
-from raft.statemachine.inbox import Inbox
-from raft.statemachine.initial import InitialState, first_configuration, first_state
-from raft.statemachine.lag_notices import LagNotices
-from raft.statemachine.membership import Goal, Membership, Mode
-from raft.statemachine.monitor import Monitor
-from raft.statemachine.origin import Origin
-from raft.statemachine.outbox import Outbox
 from raft.statemachine.outputs import (
     Apply,
     FailureCode,
@@ -65,12 +60,13 @@ from raft.statemachine.outputs import (
     TakeSnapshot,
     Task,
 )
-from raft.statemachine.proposals import Proposals
-from raft.statemachine.queries import Queries
+from raft.statemachine.overload.admission import Admission, Request
+from raft.statemachine.overload.lag_notices import LagNotices
+from raft.statemachine.overload.waiting import WaitQueue
 from raft.statemachine.reasons import REMOVED, WITNESS, Failure, refused, shows_removal
-from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
-from raft.statemachine.snapshots import Snapshots
-from raft.statemachine.state import (
+from raft.statemachine.replicated.control import HOLD, UNDECLARED, Control, control_entry
+from raft.statemachine.replicated.origin import Origin
+from raft.statemachine.replicated.state import (
     ENTRY_OVERHEAD,
     INTERNAL,
     MEMBERSHIP,
@@ -79,10 +75,14 @@ from raft.statemachine.state import (
     milliseconds,
     request_entry,
 )
-from raft.statemachine.tail import LogTail
+from raft.statemachine.replicated.tail import LogTail
+from raft.statemachine.requests.commands import Commands
+from raft.statemachine.requests.outbox import Outbox
+from raft.statemachine.requests.proposals import Proposals
+from raft.statemachine.requests.queries import Queries
+from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
+from raft.statemachine.snapshots import Snapshots
 from raft.statemachine.tasks import Tasks, out_of_order
-from raft.statemachine.timekeeper import Timekeeper
-from raft.statemachine.waiting import WaitQueue
 from raft.stored import (
     NOTHING_STORED,
     SnapshotData,

@@ -16,7 +16,7 @@ from attrs import define, field, frozen
 
 from raft.entries import Entries
 from raft.outputs import Output as RaftOutput
-from raft.statemachine.tail import LogTail
+from raft.statemachine.replicated.tail import LogTail
 from raft.stored import Snapshot, Stored
 
 

@@ -10,8 +10,8 @@ from attrs import evolve
 from raft.entries import Entries
 from raft.raft import Raft
 from raft.statemachine.outputs import Apply, Output, Restore, Task
+from raft.statemachine.replicated.tail import LogTail
 from raft.statemachine.settings import Settings
-from raft.statemachine.tail import LogTail
 from raft.stored import Snapshot, Stored, for_application
 
 

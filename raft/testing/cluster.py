@@ -34,9 +34,9 @@ from raft.outputs import (
     SnapshotInstalled,
 )
 from raft.raft import Raft
-from raft.statemachine.applier import Applier
-from raft.statemachine.control import APPLICATION, UNDECLARED
+from raft.statemachine.applying.applier import Applier
 from raft.statemachine.machine import ReplicatedStateMachine
+from raft.statemachine.replicated.control import APPLICATION, UNDECLARED
 from raft.stored import Snapshot, Stored
 from raft.testing.answers import Answers, ask_for_digest, digest_of
 from raft.testing.birth_storage import BirthStorage

@@ -7,9 +7,9 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar
 from warnings import warn
 
-from raft.statemachine.applier import Applier
-from raft.statemachine.control import UNDECLARED, Control
+from raft.statemachine.applying.applier import Applier
 from raft.statemachine.outputs import Apply, Query, Restore, Task
+from raft.statemachine.replicated.control import UNDECLARED, Control
 from raft.testing.answers import Answers, Release, ask_for_digest, digest_of
 from raft.testing.invariants import InvariantBroken
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from raft.messages import AppendEntries, InstallSnapshot, Message
 from raft.server.window import WINDOW_FIRST
-from raft.statemachine.applier import Applier
+from raft.statemachine.applying.applier import Applier
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.testing.invariants import InvariantBroken
 from raft.testing.observer import find_part

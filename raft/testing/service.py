@@ -9,10 +9,10 @@ from inspect import signature
 from random import Random
 from typing import Any
 
-from raft.statemachine.clock import STAMP
 from raft.statemachine.inline import InlineStateMachine
 from raft.statemachine.outputs import Apply, Output, Query, Task
-from raft.statemachine.state import is_command
+from raft.statemachine.replicated.clock import STAMP
+from raft.statemachine.replicated.state import is_command
 from raft.testing.answers import Answers
 from raft.testing.host import Birth, Host
 from raft.testing.observer import Observer

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raft.statemachine.chunks import SnapshotCancelled
+from raft.statemachine.applying.chunks import SnapshotCancelled
 from raft.statemachine.outputs import TakeSnapshot
 from raft.testing.answers import ask_for_digest
 from raft.testing.observer import Observer

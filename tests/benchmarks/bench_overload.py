@@ -15,7 +15,7 @@ too.
 
     rule            scenario                          without the rule
 
-    In raft/statemachine/waiting.py:
+    In raft/statemachine/overload/waiting.py:
     patience        twice_short_timeouts              no goodput
     turn            patient_beside_impatient          half of the calls fail
     prediction      ten_times                         calls wait for the whole timeout
@@ -25,7 +25,7 @@ too.
     probing         pool_after_flood                  the workers are refused for good
     calm            burst_after_flood                 half of the calls are refused
 
-    In raft/statemachine/admission.py:
+    In raft/statemachine/overload/admission.py:
     count           twice_impatient                   no goodput
       even queues   ok_workers_start_at_once          half of the calls are refused
     short backlog   locks_beside_slow_syncs           the locks are lost
@@ -46,7 +46,7 @@ too.
     urgency         locks_while_a_server_returns      the locks are lost
     `ReadWindow`    writes_beside_read_flood          nearly all writes fail
 
-    In raft/statemachine/urgency.py:
+    In raft/statemachine/overload/urgency.py:
     time            locks_beside_renewal_flood        the locks are lost
     bytes           locks_beside_large_renewals       the locks are lost
     reserve         locks_beside_renewal_flood        the flooded server's lock is lost

@@ -18,7 +18,7 @@ from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
 from kvstore.testing import strategies
 from raft import Config, Configuration, Persist
 from raft.sessions import Command, Register, encode_request
-from raft.statemachine.state import CannotApply
+from raft.statemachine.replicated.state import CannotApply
 from shoal.node.state.replica import Replica, request_entry
 from shoal.node.state.replicated_store import ReplicatedStore
 from shoal.node.wire.framing import FrameParser, WireError

@@ -46,11 +46,11 @@ def trust_every_disk(monkeypatch):
 
 
 def back_up_only_applied_commands(monkeypatch):
-    monkeypatch.setattr("raft.statemachine.applier.without_sessions", lambda *_: ())
+    monkeypatch.setattr("raft.statemachine.applying.applier.without_sessions", lambda *_: ())
 
 
 def ignore_the_hosts_in_a_backup(monkeypatch):
-    monkeypatch.setattr("raft.statemachine.backups._MEMBERS_MAX", 0)
+    monkeypatch.setattr("raft.statemachine.replicated.backups._MEMBERS_MAX", 0)
 
 
 def ignore_rivals(monkeypatch):

@@ -9,7 +9,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from hashlib import sha256
 
-from raft.statemachine.state import CannotApply
+from raft.statemachine.replicated.state import CannotApply
 from shoal.node.state.replica import Replica
 from shoal.node.wire.messages import encode_reply
 

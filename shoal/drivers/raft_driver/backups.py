@@ -8,7 +8,7 @@ from contextlib import suppress
 from functools import partial
 from io import BytesIO
 
-from raft.statemachine.chunks import SnapshotCancelled
+from raft.statemachine.applying.chunks import SnapshotCancelled
 from shoal.drivers.raft_driver.runner import Runner
 from shoal.drivers.raft_driver.snapshots import read_step
 from shoal.drivers.raft_driver.status import is_stalled, problem_after

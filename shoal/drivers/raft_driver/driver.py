@@ -27,10 +27,10 @@ from raft.statemachine import (
     RequestCompleted,
     Settings,
 )
-from raft.statemachine.backups import read_backup
+from raft.statemachine.cluster.initial import first_configuration
 from raft.statemachine.draining import LoadableStorage, load
-from raft.statemachine.initial import first_configuration
 from raft.statemachine.reasons import AWAITS_COMPARISON
+from raft.statemachine.replicated.backups import read_backup
 from raft.statemachine.settings import DEFAULT_SETTINGS
 from raft.stored import NOTHING_STORED
 from shoal.drivers.raft_driver.backups import take_backup

@@ -20,9 +20,9 @@ from typing import Any, Final, NamedTuple
 
 from raft import ReadRefused
 from raft.statemachine import Applier, FailureCode, Halted, ReplicatedStateMachine
-from raft.statemachine.admission import BUSY, ReadWindow
+from raft.statemachine.overload.admission import BUSY, ReadWindow
+from raft.statemachine.overload.waiting import WaitQueue
 from raft.statemachine.reasons import Failure
-from raft.statemachine.waiting import WaitQueue
 from shoal.drivers.raft_driver.calls import Call
 from shoal.drivers.raft_driver.workers import Worker
 

@@ -18,7 +18,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine, TakeSnapshot
-from raft.statemachine.chunks import OpenSnapshot, SnapshotCancelled
+from raft.statemachine.applying.chunks import OpenSnapshot, SnapshotCancelled
 from shoal.drivers.raft_driver.workers import Callback, Worker, ignore
 
 if TYPE_CHECKING:

@@ -9,7 +9,7 @@ from typing import Final
 
 from attrs import define
 
-from raft.statemachine.control import VERSION_MAX
+from raft.statemachine.replicated.control import VERSION_MAX
 
 
 @define

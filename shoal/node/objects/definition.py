@@ -16,7 +16,7 @@ import msgspec
 from msgspec.inspect import AnyType, DateTimeType
 from msgspec.msgpack import Decoder, encode
 
-from raft.statemachine.control import VERSION_MAX
+from raft.statemachine.replicated.control import VERSION_MAX
 from shoal.node.objects.contracts import Code, Command, Contract
 from shoal.node.objects.fingerprints import fingerprint, read_source
 from shoal.node.objects.guards import find_guards

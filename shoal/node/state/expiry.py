@@ -18,7 +18,7 @@ from kvstore.codec.codec import encode_command
 from kvstore.commands import Command, Rebase, Tick
 from raft import ProposalDropped
 from raft.statemachine import ReplicatedStateMachine
-from raft.statemachine.state import milliseconds
+from raft.statemachine.replicated.state import milliseconds
 from shoal.node.state.replica import Replica
 
 #: Minimum seconds between two `Tick` entries, unless the first has left expired keys behind.

@@ -1,7 +1,7 @@
 """The replicated state: a key-value store, and the table of Raft client sessions.
 
-The same entries produce the same state on all replicas. `raft.statemachine.state` defines the
-formats of entries and snapshots. A key-value command inside an entry is encoded by
+The same entries produce the same state on all replicas. `raft.statemachine.replicated.state`
+defines the formats of entries and snapshots. A key-value command inside an entry is encoded by
 `kvstore.encode_command`. A Raft snapshot contains the session table and the key-value store's own
 snapshot. A command uses the timestamp in its entry as the current time, because a replica must not
 read a clock.
@@ -40,8 +40,8 @@ from raft.sessions import (
     decode_request,
 )
 from raft.sessions import Command as SessionCommand
-from raft.statemachine.control import Control
-from raft.statemachine.state import (
+from raft.statemachine.replicated.control import Control
+from raft.statemachine.replicated.state import (
     CONTROL_APPLIED,
     FORMATS,
     REQUEST_OFFSET,
@@ -51,7 +51,7 @@ from raft.statemachine.state import (
     read_control,
     read_header,
 )
-from raft.statemachine.state import request_entry as request_entry  # noqa: PLC0414
+from raft.statemachine.replicated.state import request_entry as request_entry  # noqa: PLC0414
 from shoal.errors import ShoalError
 from shoal.node.state.cached_responses import LARGE, completed, shortened
 from shoal.node.state.digests import PendingDigest

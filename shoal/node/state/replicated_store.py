@@ -50,7 +50,7 @@ from raft.statemachine import (
     Settings,
     TakeSnapshot,
 )
-from raft.statemachine.state import CannotApply, milliseconds
+from raft.statemachine.replicated.state import CannotApply, milliseconds
 from shoal.node.state.expiry import ExpiryProposer
 from shoal.node.state.limits import Limits, Sizes, quota_of
 from shoal.node.state.pacing import STEP_TIME_MIN, Pace

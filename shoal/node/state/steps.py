@@ -10,7 +10,7 @@ from kvstore.steps import Steps
 from kvstore.store import Store
 from kvstore.watches.watches import Watches
 from raft import Entries
-from raft.statemachine.state import CannotApply
+from raft.statemachine.replicated.state import CannotApply
 from shoal.node.state.replica import Replica
 from shoal.node.wire.responses import Done
 

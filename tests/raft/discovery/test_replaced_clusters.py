@@ -11,7 +11,7 @@ from raft import Configuration
 from raft.sessions import CommandFailed, RemoteClient, encode_reply
 from raft.sessions.lineage import is_among, read_lineage
 from raft.statemachine import advance_backup
-from raft.statemachine.backups import read_backup, write_backup
+from raft.statemachine.replicated.backups import read_backup, write_backup
 from tests.raft.discovery.hosts import Hosts
 from tests.raft.discovery.interrupted import Servers
 from tests.support.released_packages import released

@@ -112,7 +112,7 @@ def test_a_replica_that_outlives_its_removal_is_found(monkeypatch):
 
 def test_a_group_that_accepts_no_write_is_found(monkeypatch):
     chaos = GroupChaos(1)
-    monkeypatch.setattr("raft.statemachine.commands.Commands.send", lambda *_: None)
+    monkeypatch.setattr("raft.statemachine.requests.commands.Commands.send", lambda *_: None)
 
     with pytest.raises(InvariantBroken, match="accepts no write"):
         chaos.play(0)

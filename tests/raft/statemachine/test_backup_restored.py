@@ -4,8 +4,8 @@ import warnings
 
 import pytest
 
-from raft.statemachine.backups import read_backup
-from raft.statemachine.control import RESTORED_ENTRY
+from raft.statemachine.replicated.backups import read_backup
+from raft.statemachine.replicated.control import RESTORED_ENTRY
 from raft.testing.group_cluster import Ledger
 from tests.raft.groups import support as groups
 from tests.raft.statemachine.timed import Deferred, Durable, Hosts, Leases

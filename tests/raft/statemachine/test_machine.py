@@ -41,7 +41,7 @@ from raft.statemachine import (
     pump,
 )
 from raft.statemachine.machine import ENTRY_OVERHEAD
-from raft.statemachine.state import request_entry
+from raft.statemachine.replicated.state import request_entry
 from raft.testing import Disk
 from tests.raft.statemachine.support import Lagging, Ledger, Service, inline
 from tests.raft.vocabulary import voters

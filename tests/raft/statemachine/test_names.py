@@ -3,7 +3,7 @@
 import pytest
 
 import raft.statemachine
-from raft.statemachine.applier import Applier
+from raft.statemachine.applying.applier import Applier
 
 
 def test_every_public_name_is_listed_and_no_other_is_loaded():

@@ -21,10 +21,16 @@ from raft.statemachine import (
     Task,
     pump,
 )
-from raft.statemachine.backups import read_backup
-from raft.statemachine.control import ACTIVATE, CHECK, INITIAL_STATE, ORIGIN, control_entry
-from raft.statemachine.state import INTERNAL, CannotApply, SessionState, request_entry
-from raft.statemachine.tail import LogTail
+from raft.statemachine.replicated.backups import read_backup
+from raft.statemachine.replicated.control import (
+    ACTIVATE,
+    CHECK,
+    INITIAL_STATE,
+    ORIGIN,
+    control_entry,
+)
+from raft.statemachine.replicated.state import INTERNAL, CannotApply, SessionState, request_entry
+from raft.statemachine.replicated.tail import LogTail
 from raft.stored import HardState, Snapshot
 from raft.testing import SimulatedDisk
 from raft.wal import StreamingStorage, WalStorage

@@ -7,7 +7,7 @@ import pytest
 from raft import Config, Raft
 from raft.groups import Groups
 from raft.statemachine import InlineStateMachine, ReplicatedStateMachine, Settings, pump
-from raft.statemachine.state import ReplicaStatus
+from raft.statemachine.replicated.state import ReplicaStatus
 from raft.testing import SimulatedDisk
 from raft.wal import GroupStorage, StreamingStorage, WalStorage
 from tests.raft.statemachine.support import Ledger

@@ -9,7 +9,7 @@ import pytest
 from raft import Config, Configuration
 from raft.sessions import ClientSession, Register, encode_request
 from raft.statemachine import Applier, InlineStateMachine, Settings
-from raft.statemachine.clock import STAMP, Clock, stamp
+from raft.statemachine.replicated.clock import STAMP, Clock, stamp
 from tests.raft.statemachine.timed import Deferred, Durable, Hosts, Leases, Untimed, Upgraded
 
 

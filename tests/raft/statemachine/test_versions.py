@@ -28,8 +28,8 @@ from raft.statemachine import (
     VersionActivated,
     pump,
 )
-from raft.statemachine.control import ACTIVATE, CHECK, control_entry
-from raft.statemachine.state import CannotApply, request_entry
+from raft.statemachine.replicated.control import ACTIVATE, CHECK, control_entry
+from raft.statemachine.replicated.state import CannotApply, request_entry
 from raft.testing import Cluster
 from tests.raft.statemachine.support import Ledger
 

@@ -8,7 +8,7 @@ from raft import Config
 from raft.groups import Groups
 from raft.messages import Heartbeat, ProposeResponse
 from raft.statemachine import InlineStateMachine, RequestCompleted
-from raft.statemachine.membership import Mode
+from raft.statemachine.cluster.membership import Mode
 from tests.raft.statemachine.timed import Deferred, Hosts, Untimed
 
 

@@ -19,7 +19,7 @@ from examples.service.client import Client
 from examples.service.tls import context
 from raft.sessions import CommandFailed
 from raft.statemachine import MemoryStorage
-from raft.statemachine.backups import read_backup
+from raft.statemachine.replicated.backups import read_backup
 from shoal.drivers import RaftClient, RaftDriver
 from tests.manual import ROOT, blocks
 from tests.support.driver_recipes import run_virtually

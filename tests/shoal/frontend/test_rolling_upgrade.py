@@ -20,7 +20,7 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 from kazoo.handlers.threading import KazooTimeoutError
 
-from raft.statemachine.control import REPORT, control_entry
+from raft.statemachine.replicated.control import REPORT, control_entry
 from tests.manual import ROOT
 from tests.support import waiting
 from tests.support.ports import free_port

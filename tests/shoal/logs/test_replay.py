@@ -12,7 +12,7 @@ import shoal
 from kvstore import Watches
 from kvstore.steps import complete
 from raft import Entries
-from raft.statemachine.control import ACTIVATE, control_entry
+from raft.statemachine.replicated.control import ACTIVATE, control_entry
 from shoal.consul.state.replica import ConsulReplica
 from shoal.etcd.state.replica import EtcdReplica
 from shoal.node.objects.replica import ObjectReplica

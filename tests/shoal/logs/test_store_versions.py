@@ -10,8 +10,8 @@ import pytest
 import shoal
 from kvstore import Configure, encode_command
 from kvstore.config import FEATURE_LEVEL
-from raft.statemachine.control import ACTIVATE, control_entry
-from raft.statemachine.state import INTERNAL
+from raft.statemachine.replicated.control import ACTIVATE, control_entry
+from raft.statemachine.replicated.state import INTERNAL
 from shoal.node.state import cached_responses, replica
 from shoal.node.state.replica import STORE, Replica
 from shoal.node.state.versions import VERSIONS, Version

@@ -10,7 +10,7 @@ import kvstore as kv
 import shoal
 from raft import Entries
 from raft.sessions import OUTSTANDING_MAX, Command, Register, encode_request
-from raft.statemachine.control import Control
+from raft.statemachine.replicated.control import Control
 from shoal.consul.agent import batching as consul
 from shoal.consul.state.calls import Call, encode_call
 from shoal.consul.state.replica import CALL, ConsulReplica

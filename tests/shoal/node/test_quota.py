@@ -17,7 +17,7 @@ import shoal
 from kvstore import Get, Put, Store, Txn, encode_command
 from raft import Config, Configuration, Persist
 from raft.sessions import Command, Register, encode_request
-from raft.statemachine.control import ACTIVATE, control_entry
+from raft.statemachine.replicated.control import ACTIVATE, control_entry
 from shoal.consul.state.replica import ConsulReplica
 from shoal.node.client.call import Call
 from shoal.node.state import snapshots

@@ -13,8 +13,13 @@ from hypothesis import strategies as st
 from kvstore import Check, Create, Get, Keys, Put, Range, SessionOpen, Txn, TxnFailed
 from kvstore.codec.codec import decode_result, encode_command
 from raft.sessions import Command, Register, encode_request
-from raft.statemachine.control import ACTIVATE, CONTROL, control_entry, is_from_later_release
-from raft.statemachine.state import CannotApply
+from raft.statemachine.replicated.control import (
+    ACTIVATE,
+    CONTROL,
+    control_entry,
+    is_from_later_release,
+)
+from raft.statemachine.replicated.state import CannotApply
 from shoal.node.state.replica import ANSWER_BYTES_MAX, Replica, request_entry
 from shoal.node.wire.messages import encode_reply
 from shoal.node.wire.responses import Done, Oversized, Refused

@@ -32,7 +32,7 @@ from raft import (
 )
 from raft.outputs import Cause, RoleChanged
 from raft.sessions import Close, Command, Register, encode_request
-from raft.statemachine.state import CannotApply
+from raft.statemachine.replicated.state import CannotApply
 from raft.wal.recovered import SnapshotMissing
 from raft.wal.recovery import WalCorrupted
 from shoal.node.server.log_messages import narrate

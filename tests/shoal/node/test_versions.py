@@ -12,7 +12,7 @@ from attrs import evolve
 from kvstore import Config, Configure, ConfigureOk, Unsupported, decode_result, encode_command
 from kvstore.commands import ClaimFirst
 from raft.discovery.peers import Stage
-from raft.statemachine.control import ACTIVATE, control_entry
+from raft.statemachine.replicated.control import ACTIVATE, control_entry
 from shoal.command.main import main
 from shoal.node.cluster.server_tag import ServerTag, parse_server
 from shoal.node.state import replica, replicated_store
