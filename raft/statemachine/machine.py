@@ -171,8 +171,6 @@ class ReplicatedStateMachine(NoShallowCopy):
             Never call its `poll`, `propose`, `propose_many`, `forward`, `read` or `compact`.
         settings: The snapshot policy, timeouts and limits.
         now: The latest time that this object has accepted as a `now` argument, in seconds.
-        is_managed: Whether `raft.groups.Groups` starts this cluster's servers, and so `add_server`
-            and `change` refuse new voters.
     """
 
     #: The outputs that `poll` passes to `_run_inline` instead of returning them.
@@ -284,16 +282,6 @@ class ReplicatedStateMachine(NoShallowCopy):
         """Why this server fails requests: it has halted or diverged. "" if it is ready to serve."""
         return self._monitor.problem.reason if self._monitor.problem else ""
 
-    @property
-    def failure(self) -> Failure | None:
-        """The `problem` with its code, or None."""
-        return self._monitor.problem
-
-    @property
-    def command_queue(self) -> WaitQueue[Request]:
-        """The commands that wait for admission. Do not change it."""
-        return self._admission.queue
-
     def apply_delay(self) -> float:
         """Return the seconds for which the oldest committed entry has waited to be applied."""
         return 0.0 if self._log_tasks.is_halted else self._admission.apply_delay(self.now)
@@ -306,10 +294,6 @@ class ReplicatedStateMachine(NoShallowCopy):
         pending = filter(None, (self._commands.pending, self._proposals.pending))
         oldest = min((next(iter(each.values())).since for each in pending), default=self.now)
         return self._admission.command_delay(oldest, self.now)
-
-    def may_promote(self, server: str) -> bool:
-        """Return whether a learner is known to support the versions that are active."""
-        return self._monitor.unsupported(server) == ""
 
     def check_invariants(self) -> None:
         """Assert the internal invariants; for tests."""
@@ -417,15 +401,12 @@ class ReplicatedStateMachine(NoShallowCopy):
                 return
             message = decoded
         origin, tasks = self._origin, self._log_tasks
-        if (
-            origin is not None
-            and (
-                getattr(message, "origin", 0) != (origin.value or None)
-                or message.to != self._raft_core.id
-            )
-            and not self._raft_inbox.admits(message, origin, now)
-        ):
-            return
+        if origin is not None:
+            # An object that is not a message has no origin. `Raft` raises the `TypeError`.
+            has_our_origin = origin.value and getattr(message, "origin", 0) == origin.value
+            is_for_us = has_our_origin and message.to == self._raft_core.id
+            if not is_for_us and not self._raft_inbox.admits(message, origin, now):
+                return
         if (
             tasks.dispatched > tasks.applied
             and type(message) in _WITH_ENTRIES
@@ -531,64 +512,6 @@ class ReplicatedStateMachine(NoShallowCopy):
             raise TypeError(f"task must be a Task, not {type(task).__name__}")
         self._queries.worked_at = now
 
-    def update(self, status: ReplicaStatus, now: float) -> None:
-        """Report a change of `SessionState.supported` or `digested` that no task has made."""
-        monitor, now = self._monitor, self._clock(now)
-        monitor.update(status, now)
-        self._timekeeper.update(status, self._log_tasks.applied, now)
-        if self._origin is not None:
-            self._origin.update(status, now)
-        self._commands.is_paused = monitor.is_early
-        self._admission.urgent_prefixes = status.urgent_prefixes
-        if monitor.problem:
-            self._commands.fail_all(monitor.problem)
-            self._proposals.fail_all(monitor.problem)
-            if status.halted is not None:
-                self._log_tasks.is_halted = True
-                self._snapshots.fail(monitor.problem)
-        monitor.step(self._log_tasks.applied, now)
-
-    def set_digest_interval(self, seconds: float, now: float) -> None:
-        """Change `Settings.digest_interval` without a restart."""
-        self.settings = evolve(self.settings, digest_interval=seconds)
-        self._monitor.interval = seconds
-        self._monitor.step(self._log_tasks.applied, self._clock(now))
-
-    def report_digest(
-        self, name: str, index: int, digest: bytes, now: float, *, label: str = ""
-    ) -> None:
-        """Report a digest that `SessionState.start_digest` has left to the background.
-
-        Only digests with the same `label` are compared.
-        """
-        check_type(label, str, "label")
-        _check_bytes(digest, "digest")
-        now = self._clock(now)
-        self._monitor.report(name, index, label, digest, now)
-        self._monitor.step(self._log_tasks.applied, now)
-
-    def note_change(self, name: str, now: float) -> None:
-        """Prefer the digest `name` if there are too many to compare all in each interval."""
-        check_type(name, str, "name")
-        self._clock(now)
-        self._monitor.changed.add(name)
-
-    def abandon(self, reason: str, now: float) -> list[RequestCompleted | RequestFailed]:
-        """End every pending request before this server is discarded, and return the outcomes.
-
-        A request whose result is not known fails with `reason` and `FailureCode.STOPPED`. Do not
-        use the server afterwards.
-        """
-        self._clock(now)
-        failure = Failure(FailureCode.STOPPED, reason)
-        self._fail_requests(failure)
-        self._snapshots.fail(failure)
-        self._queries.fail_running(failure)
-        self._proposals.fail_all(failure)
-        outputs = [each for each in self._outputs if isinstance(each, _OUTCOMES)]
-        self._outputs.clear()
-        return outputs
-
     # --- requests
 
     def submit(self, command: bytes, now: float, *, context: Any = None) -> int:
@@ -660,19 +583,6 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._queries.fail_waiting(REMOVED)
         return self._next_number()
 
-    def check_quorum(self, now: float, *, context: Any = None) -> int:
-        """Like `query`, without a task. A read may follow the tasks that precede the outcome."""
-        self._queries.check_room(self.settings.requests_max)
-        self._queries.add(Query(self._number + 1, b"", context), self._clock(now), has_task=False)
-        if self._exclusion is REMOVED:
-            self._queries.fail_waiting(REMOVED)
-        return self._next_number()
-
-    def add_read_time(self, seconds: float, now: float) -> None:
-        """Report the application's time for reads after `check_quorum`, which delays commands."""
-        self._clock(now)
-        self._lag_notices.read_time += seconds
-
     def execute(self, request: bytes, now: float, *, context: Any = None) -> int:
         """Propose a request from a client that has its own `raft.sessions.ClientSession`.
 
@@ -738,23 +648,6 @@ class ReplicatedStateMachine(NoShallowCopy):
                 return is_unsent
         self._queries.cancel(request, now)
         return False
-
-    def propose_internal(self, command: bytes, now: float) -> LogId:
-        """Propose a command that the leader itself generates, such as a clock tick.
-
-        The command is not retried, and no result is reported.
-
-        Raises:
-            ProposalDropped: This server is not the leader (`NotLeader`), or cannot accept the
-                proposal. For example, the proposal is too large, or too many entries are waiting to
-                be committed or applied.
-        """
-        _check_bytes(command, "command")
-        now = self._clock(now)
-        self._check_backlog()
-        if self._monitor.problem or self._monitor.is_early:
-            raise self._monitor.not_serving()
-        return self.raft.propose(INTERNAL + command, now)
 
     def take_snapshot(self, now: float, *, context: Any = None) -> int:
         """Take a snapshot that covers every entry that this server knows to be committed.
@@ -894,7 +787,96 @@ class ReplicatedStateMachine(NoShallowCopy):
         self.raft.reload(self._adjusted(config), self._clock(now))
         self._follow_leader()
 
-    # --- internals: requests
+    # --- hooks for Shoal's drivers, `raft.discovery` and `raft.groups`; programs must not use them
+
+    #: Whether `Groups` starts this cluster's servers, so `add_server` and `change` refuse voters.
+    is_managed: bool
+
+    @property
+    def failure(self) -> Failure | None:
+        """The `problem` with its code, or None."""
+        return self._monitor.problem
+
+    @property
+    def command_queue(self) -> WaitQueue[Request]:
+        """The commands that wait for admission. Do not change it."""
+        return self._admission.queue
+
+    def may_promote(self, server: str) -> bool:
+        """Return whether a learner is known to support the versions that are active."""
+        return self._monitor.unsupported(server) == ""
+
+    def update(self, status: ReplicaStatus, now: float) -> None:
+        """Report a change of `SessionState.supported` or `digested` that no task has made."""
+        monitor, now = self._monitor, self._clock(now)
+        monitor.update(status, now)
+        self._timekeeper.update(status, self._log_tasks.applied, now)
+        if self._origin is not None:
+            self._origin.update(status, now)
+        self._commands.is_paused = monitor.is_early
+        self._admission.urgent_prefixes = status.urgent_prefixes
+        if monitor.problem:
+            self._commands.fail_all(monitor.problem)
+            self._proposals.fail_all(monitor.problem)
+            if status.halted is not None:
+                self._log_tasks.is_halted = True
+                self._snapshots.fail(monitor.problem)
+        monitor.step(self._log_tasks.applied, now)
+
+    def set_digest_interval(self, seconds: float, now: float) -> None:
+        """Change `Settings.digest_interval` without a restart."""
+        self.settings = evolve(self.settings, digest_interval=seconds)
+        self._monitor.interval = seconds
+        self._monitor.step(self._log_tasks.applied, self._clock(now))
+
+    def report_digest(
+        self, name: str, index: int, digest: bytes, now: float, *, label: str = ""
+    ) -> None:
+        """Report a digest that `SessionState.start_digest` has left to the background.
+
+        Only digests with the same `label` are compared.
+        """
+        check_type(label, str, "label")
+        _check_bytes(digest, "digest")
+        now = self._clock(now)
+        self._monitor.report(name, index, label, digest, now)
+        self._monitor.step(self._log_tasks.applied, now)
+
+    def note_change(self, name: str, now: float) -> None:
+        """Prefer the digest `name` if there are too many to compare all in each interval."""
+        check_type(name, str, "name")
+        self._clock(now)
+        self._monitor.changed.add(name)
+
+    def check_quorum(self, now: float, *, context: Any = None) -> int:
+        """Like `query`, without a task. A read may follow the tasks that precede the outcome."""
+        self._queries.check_room(self.settings.requests_max)
+        self._queries.add(Query(self._number + 1, b"", context), self._clock(now), has_task=False)
+        if self._exclusion is REMOVED:
+            self._queries.fail_waiting(REMOVED)
+        return self._next_number()
+
+    def add_read_time(self, seconds: float, now: float) -> None:
+        """Report the application's time for reads after `check_quorum`, which delays commands."""
+        self._clock(now)
+        self._lag_notices.read_time += seconds
+
+    def propose_internal(self, command: bytes, now: float) -> LogId:
+        """Propose a command that the leader itself generates, such as a clock tick.
+
+        The command is not retried, and no result is reported.
+
+        Raises:
+            ProposalDropped: This server is not the leader (`NotLeader`), or cannot accept the
+                proposal. For example, the proposal is too large, or too many entries are waiting to
+                be committed or applied.
+        """
+        _check_bytes(command, "command")
+        now = self._clock(now)
+        self._check_backlog()
+        if self._monitor.problem or self._monitor.is_early:
+            raise self._monitor.not_serving()
+        return self.raft.propose(INTERNAL + command, now)
 
     def cork(self, now: float) -> None:
         """Queue the commands of `submit` until `uncork`, so that they are sent as a run."""
@@ -902,9 +884,28 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._commands.is_corked = True
 
     def uncork(self, now: float) -> None:
+        """Send the commands that were queued since `cork`."""
         self._commands.is_corked = False
         if self._admission.queue.length:
             self._commands.send(self._clock(now))
+
+    def abandon(self, reason: str, now: float) -> list[RequestCompleted | RequestFailed]:
+        """End every pending request before this server is discarded, and return the outcomes.
+
+        A request whose result is not known fails with `reason` and `FailureCode.STOPPED`. Do not
+        use the server afterwards.
+        """
+        self._clock(now)
+        failure = Failure(FailureCode.STOPPED, reason)
+        self._fail_requests(failure)
+        self._snapshots.fail(failure)
+        self._queries.fail_running(failure)
+        self._proposals.fail_all(failure)
+        outputs = [each for each in self._outputs if isinstance(each, _OUTCOMES)]
+        self._outputs.clear()
+        return outputs
+
+    # --- internals: requests
 
     def _disable_admission(self) -> None:
         """Make `execute` propose at once, for an owner that has its own admission control."""
