@@ -1,8 +1,22 @@
 """Admission control: how much work a server passes to the log and to the application.
 
 An entry in the log cannot be taken back, so commands wait in a `WaitQueue` until a window has room.
-The window limits their number and their bytes, by these rules.
-`tests/benchmarks/bench_overload.py` names the scenario that needs each.
+An admitted command passes two stages: the links and disks commit it, and the application applies
+it.
+
+- Window: the most commands, and the most bytes, that a server has admitted and not yet completed.
+- Delay: the seconds that a command spends in a stage, or in both.
+- Base delay: the seconds that a stage takes without a queue, such as those of a sync.
+- Backlog: the seconds of admitted work that a stage has yet to do.
+- Target: the delay, in seconds, that the window aims for in one stage.
+- Horizon: the same for both stages: the application's target plus the time to commit.
+- Patience: the seconds after which callers give up; see `waiting`.
+
+For example, an `apply` of 20 ms completes 50 commands a second. With the default timeout of 10 s,
+its target is 1 s (`_BACKLOG`). If commits are fast, the horizon is also 1 s, so the windows of all
+servers together hold about 50 commands. Shedding load halves the target, and so the windows.
+
+The rules are frozen. `tests/benchmarks/bench_overload.py` names the scenario that needs each.
 
 The number follows the application:
 
@@ -59,15 +73,16 @@ _COUNT_MIN: Final = 2
 _SIZE_MIN: Final = 16 << 10
 #: Bytes. The first window lets a burst complete even if syncs are slow.
 _SIZE_FIRST: Final = 256 << 10
-#: Commands that a queue of a whole timeout adds to the window: enough to even out the queues.
+#: The most commands that a long queue adds to the window. It adds all of them once its oldest
+#: request has waited for the whole timeout.
 _SHARE_GAIN: Final = 4
-#: Fewer entries, as in a new cluster, show only the application's fixed cost.
+#: The entries that a sample of the application's rate needs. Fewer show only its fixed cost.
 _SAMPLE_MIN: Final = 16
-#: A limit grows to at most this multiple of the measured load, which says little about more.
+#: The largest window, as a multiple of the measured load. A light load cannot predict a heavy one.
 _GROWTH: Final = 16
-#: Seconds. A clock may not advance at all during a measurement.
+#: Seconds that are added to each measurement, because the clock may not have advanced.
 _RESOLUTION: Final = 1e-6
-#: A cost that is paid once in this many times its length, such as a sync, is negligible.
+#: The least backlog, as a multiple of a fixed cost such as a sync. It makes that cost negligible.
 _AMORTIZED: Final = 8
 #: The least target, in base delays. A write may wait for the previous sync, and then for its own.
 _BASE_DELAYS: Final = 3
@@ -78,12 +93,17 @@ _SYNCS: Final = 4
 #: The least backlog of a saturated link, in base delays. It exceeds `_BASE_DELAYS`, so that
 #: rule 10 never undoes rule 9.
 _BASE_DELAYS_LINK: Final = 4
-#: A delay from this part of the target on limits the window, so its cause must be known.
+#: The fraction of a link's shortest target above which the base delay is measured again. A
+#: shorter delay does not limit the window.
 _NEAR: Final = 0.8
 #: A margin on the delay that no window removes, so that jitter does not close the window.
 _JITTER: Final = 1.1
 #: Seconds. A longer request timeout does not lengthen the backlogs, since TTLs do not grow with it.
 _SCALE_MAX: Final = 10.0
+#: The length of a pause after the backlog has ended, in turns. A peer gets about half of the time.
+_PAUSE_TURNS: Final = 1.5
+#: The weight that past reads keep after each new one. Their cost is thus a mean of about 20.
+_READ_DECAY: Final = 0.95
 
 # Backlogs, as fractions of the request timeout or of `_SCALE_MAX`, whichever is shorter.
 #: The application's backlog. It leaves a renewal most of a lock's default TTL.
@@ -108,14 +128,10 @@ _PATIENCE_SERVED: Final = 0.05
 _TARGET_MAX: Final = 0.7
 #: A turn between pauses: short enough that a paused command hardly notices.
 _TURN: Final = 0.05
-#: A pause, in turns, after the backlog has ended. It leaves a peer about half of the time.
-_PAUSE_TURNS: Final = 1.5
 #: After this time without a pause, the peer has caught up.
 _PAUSING_ENDS: Final = 0.2
-#: Reads that are queued at the application, and so the time that they may add to a command.
+#: The least time for the reads that are queued at the application. A command may wait for them.
 _READ_BUDGET_MIN: Final = 0.005
-#: What remains of the measured cost of reads after each one, so that it averages about 20.
-_READ_DECAY: Final = 0.95
 
 
 class Sender(Protocol):
@@ -441,31 +457,43 @@ class Admission:
         return max(affordable, unavoidable)
 
     def _limit_size(self, last: Request, to_commit: float, delay: float) -> None:
-        queue, latency, is_first = self.queue, self._commit_latency, not self._bandwidth
-        traffic, least = self._applied_size - last.size_before, _BACKLOG_LINK * self._scale
-        rate = traffic / max(delay, least)  # A short sample may hold only a burst.
-        self._bandwidth = max(self._bandwidth, rate, self._batch_size / to_commit)
-        usage = rate / self._bandwidth
-        # Base delay (rule 9). It shows if little was in flight. Unless the link is half idle or the
-        # disk explains the delay, that must hold for the other servers' traffic too.
-        small = 2 * max(_SIZE_MIN, len(last.payload))
-        if (2 * usage < 1 and self.size_max <= small) or _SYNCS * self._write_time > to_commit:
-            is_unloaded = last.load <= small
-        else:
-            is_unloaded = traffic <= small and to_commit > _NEAR * least
-        target = latency.target(to_commit, queue, is_unloaded)
+        latency = self._commit_latency
+        is_first = not self._bandwidth
+        traffic_bytes = self._applied_size - last.size_before
+        least_seconds = _BACKLOG_LINK * self._scale
+        # A short sample may hold only a burst.
+        bytes_per_second = traffic_bytes / max(delay, least_seconds)
+        self._bandwidth = max(self._bandwidth, bytes_per_second, self._batch_size / to_commit)
+        busy_fraction = bytes_per_second / self._bandwidth
+        # Base delay (rule 9)
+        is_unloaded = self._is_unloaded(last, to_commit, traffic_bytes, busy_fraction)
+        target = latency.target(to_commit, self.queue, is_unloaded)
         # Busy link (rule 10)
-        backlog = max(least, _BASE_DELAYS_LINK * latency.base, _AMORTIZED * self._write_time)
-        target = min(target, max(backlog, min(delay, least) / usage))
+        backlog = max(
+            least_seconds, _BASE_DELAYS_LINK * latency.base, _AMORTIZED * self._write_time
+        )
+        target = min(target, max(backlog, min(delay, least_seconds) / busy_fraction))
         if is_first:  # First size (rule 11)
             share = min(1.0, backlog / (_SLOW_COMMIT * self._scale))
             self.size_max = min(self.size_max, share * _SIZE_FIRST)
         # Size (rule 8)
-        fitting = last.load * min(target / to_commit, _GROWTH)
+        fitting_bytes = last.load * min(target / to_commit, _GROWTH)
         if to_commit > target:
-            self.size_max = max(_SIZE_MIN, min(self.size_max, fitting))
+            self.size_max = max(_SIZE_MIN, min(self.size_max, fitting_bytes))
         else:
-            self.size_max = max(self.size_max, fitting)
+            self.size_max = max(self.size_max, fitting_bytes)
+
+    def _is_unloaded(
+        self, last: Request, to_commit: float, traffic_bytes: int, busy_fraction: float
+    ) -> bool:
+        """Return whether so little was in flight with `last` that it shows the base delay."""
+        small_bytes = 2 * max(_SIZE_MIN, len(last.payload))
+        is_link_idle = busy_fraction < 0.5 and self.size_max <= small_bytes
+        if is_link_idle or _SYNCS * self._write_time > to_commit:
+            return last.load <= small_bytes
+        # The link may have caused the delay, so the other servers' traffic counts too.
+        least_seconds = _BACKLOG_LINK * self._scale
+        return traffic_bytes <= small_bytes and to_commit > _NEAR * least_seconds
 
     def apply_delay(self, now: float) -> float:
         """Return how long the oldest committed entry has waited for the application."""

@@ -5,7 +5,7 @@ this order. `tests/benchmarks/bench_overload.py` names the scenario that needs e
 
 1. Patience. If many callers give up, their wait is the queue's `patience`. Requests that would
    finish later than that yield to the others, and then leave newest first.
-2. Turn. A request that has outlasted all impatient callers goes first, because its caller waits.
+2. Ageing. A request that has outlasted all impatient callers goes first, because its caller waits.
 3. Prediction. The queue sheds load if it cannot drain within the timeout, and still grows.
 4. Growth. It also sheds load if it is long, and has grown for about a timeout. Callers that leave
    without cancelling, and retry, show in no other way.
@@ -160,7 +160,9 @@ class WaitQueue(Generic[_W]):
         return [] if self.is_overloaded else list(islice(self._timely, count))
 
     def remove_front(self, requests: list[_W]) -> None:
-        self.length -= len(list(map(self._timely.pop, requests)))
+        for request in requests:
+            del self._timely[request]
+        self.length -= len(requests)
 
     def _oldest(self) -> _W:
         return next(iter(self._late or self._timely))
