@@ -10,14 +10,14 @@ capacity. The `ok_` loads are healthy: every call can succeed.
     p99       seconds, over the successful calls
     recovery  seconds after the overload or fault until every new call succeeds promptly
 
-Each rule of admission control has a scenario that is clearly worse without it. A new rule needs one
-too.
+Each rule of admission control has a scenario that is clearly worse without it. Their limits are in
+tests/simulation/test_overload_rules.py.
 
     rule            scenario                          without the rule
 
     In raft/statemachine/overload/waiting.py:
     patience        twice_short_timeouts              no goodput
-    turn            patient_beside_impatient          half of the calls fail
+    ageing          patient_beside_impatient          half of the calls fail
     prediction      ten_times                         calls wait for the whole timeout
     growth          stall_uncancelled_light           recovery takes three times as long
     shedding        ten_times                         as for prediction, which starts it
@@ -63,12 +63,14 @@ from asyncio import sleep
 from functools import partial
 
 import kvstore as kv
+import shoal
 from tests.benchmarks.overload_model import (
     DRAW,
     LOOP,
     RENEWAL,
     Callers,
     Cluster,
+    LockService,
     Remote,
     Store,
     command,
@@ -455,6 +457,32 @@ async def locks_with_long_request_timeout():
     """A lock with the default `ttl` at each server, beside twice; `request_timeout` is 60 s."""
     cluster = await Cluster(timeout=60.0, application=Store)
     return await hold_locks(cluster.all, lambda: Callers(cluster.all, put).offer(100, 20), 5)
+
+
+async def lock_requests(limit, factor=2, names=2**60):
+    cluster = await Cluster(application=Store)
+    stores = [await shoal.DriverCoordinator(server).__aenter__() for server in cluster.all]
+    services = [LockService(store, limit) for store in stores]
+    callers = Callers(services, lambda: f"k{DRAW.randrange(names)}", patience=2)
+    return await callers.overload(50 / 3, factor, 30)  # A request has three commands.
+
+
+@scenario
+async def lock_per_request():
+    """Twice, in requests that each lock a new name, read and write; callers wait 2 s."""
+    return await lock_requests(math.inf)
+
+
+@scenario
+async def lock_per_request_limited():
+    """The same, but each server refuses a request while four are in progress."""
+    return await lock_requests(4)
+
+
+@scenario
+async def lock_per_request_limited_one_name():
+    """Like `lock_per_request_limited`, at ten times the capacity and on one name."""
+    return await lock_requests(4, factor=10, names=1)
 
 
 # --- healthy loads: every call can succeed

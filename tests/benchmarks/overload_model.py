@@ -257,6 +257,34 @@ class Remote:
             self.timer = LOOP.call_at(max(due, now()), self.on_timer)
 
 
+class Refused(Exception):
+    code = "refused"
+
+
+class LockService:
+    """Its `submit` locks, reads, writes and releases, unless `limit` requests are in progress."""
+
+    def __init__(self, store, limit):
+        self.store = store
+        self.limit = limit
+        self.active = 0
+
+    async def submit(self, key):
+        if self.active >= self.limit:
+            raise Refused
+        self.active += 1
+        try:
+            async with self.store.lock(f"locks/{key}") as hold:
+                await self.store.get(key)
+                write = shoal.txn.put(key, b"x")
+                if not await self.store.transact(write, when=[shoal.txn.holding(hold)]):
+                    raise Refused
+        except shoal.ShoalError as error:
+            raise Refused from error
+        finally:
+            self.active -= 1
+
+
 def command(size=100, cost=None):
     prefix = b"" if cost is None else b"=%08d" % (cost * 1e6)
     return (prefix + b" %d" % next(NUMBERS)).ljust(size)
@@ -292,7 +320,7 @@ class Callers:
                     await (request(data) if self.cancels else asyncio.shield(request(data)))
                 outcome = "ok"
                 break
-            except (RequestError, CommandFailed) as error:
+            except (RequestError, CommandFailed, Refused) as error:
                 outcome = str(error.code)
             except TimeoutError:
                 outcome = "left"

@@ -1,10 +1,8 @@
 """Scenarios of the overload benchmark, each in a process of its own."""
 
-import subprocess
-import sys
-from pathlib import Path
-
 import pytest
+
+from tests.support.overload import run_scenario
 
 pytestmark = pytest.mark.slow
 
@@ -25,11 +23,7 @@ pytestmark = pytest.mark.slow
     ],
 )
 def test_a_scenario_keeps_its_goodput(scenario):
-    command = [sys.executable, "-m", "tests.benchmarks.bench_overload", scenario]
-    root = Path(__file__).parents[3]
+    result = run_scenario(scenario)
 
-    table = subprocess.run(command, cwd=root, check=True, capture_output=True, text=True).stdout
-
-    _, _, good, failed, *_ = map(str.strip, table.splitlines()[-1].split("|"))
-    assert int(good.removesuffix("%")) >= 95
-    assert not failed
+    assert result["good"] >= 0.95
+    assert not result["failed"]
