@@ -1,23 +1,32 @@
 """Drivers, which run a state machine on an event loop or on threads.
 
 `RaftDriver` runs a replicated application on asyncio, and `RaftClient` calls it from outside the
-cluster. `GossipDiscovery` finds its servers. `asyncio_driver`, `selectors_driver` and
-`threads_driver` run a gossip state machine on UDP and TCP.
+cluster. `CallTransport` carries its messages, and `GossipDiscovery` finds its servers.
+`asyncio_driver`, `selectors_driver` and `threads_driver` run a gossip state machine on UDP and TCP.
 """
 
 from importlib import import_module
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from shoal.drivers.call_transport.transport import CallTransport
     from shoal.drivers.gossip_discovery import GossipDiscovery
     from shoal.drivers.raft_client import RaftClient
     from shoal.drivers.raft_driver.driver import RaftDriver
     from shoal.drivers.raft_driver.errors import RequestError
     from shoal.drivers.raft_driver.status import ServerStatus
 
-__all__ = ["GossipDiscovery", "RaftClient", "RaftDriver", "RequestError", "ServerStatus"]
+__all__ = [
+    "CallTransport",
+    "GossipDiscovery",
+    "RaftClient",
+    "RaftDriver",
+    "RequestError",
+    "ServerStatus",
+]
 
 _HOMES = {
+    "CallTransport": "call_transport.transport",
     "GossipDiscovery": "gossip_discovery",
     "RaftClient": "raft_client",
     "RaftDriver": "raft_driver.driver",

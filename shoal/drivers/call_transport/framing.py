@@ -1,0 +1,217 @@
+"""Packs messages into bodies of a limited size, and restores them. Sans-I/O.
+
+A body is the byte 0xC1, a version byte, the CRC-32 of its records, and the records. MessagePack
+never uses 0xC1, so any other body is a bare message. A record is a kind, a length, and either a
+whole message or a fragment. Integers are big-endian.
+
+A split message consists of two edges and the blocks between them. A fragment has the digest of all
+blocks, their count, the number of its first block, both edges, and consecutive blocks. When Raft
+retransmits an entry, only the edges change, which hold the commit index or the request ID. The copy
+therefore fills the gaps of earlier ones, and a message of many fragments survives a lossy link.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict, deque
+from collections.abc import Iterator
+from hashlib import sha256
+from struct import Struct
+from typing import Final, NamedTuple
+from zlib import crc32
+
+VERSION: Final = 1
+#: The smallest limit of a body's size.
+SIZE_MIN: Final = 1024
+
+_MARKER: Final = b"\xc1"
+_EDGE: Final = 128
+_BLOCK: Final = 512
+_HEADER: Final = Struct(">cBI")
+_RECORD: Final = Struct(">BI")
+_FRAGMENT: Final = Struct(f">32sII{_EDGE}s{_EDGE}s")
+_WHOLE, _SPLIT = range(2)
+#: The approximate memory of a queued message or a stored block, apart from its bytes.
+_OVERHEAD: Final = 128
+_URGENT_BYTES_MAX: Final = 1 << 20
+
+
+class MalformedBody(ValueError):  # noqa: N818
+    """A body is damaged, or has an unknown version."""
+
+
+class Part(NamedTuple):
+    """A whole message or, with a digest, some of its blocks."""
+
+    message: bytes
+    is_urgent: bool
+    digest: bytes = b""
+    blocks: range = range(0)
+
+    @property
+    def size(self) -> int:
+        """An upper bound of the record's size."""
+        if self.digest:
+            return _RECORD.size + _FRAGMENT.size + len(self.blocks) * _BLOCK
+        return _RECORD.size + len(self.message)
+
+    def split(self, count: int) -> tuple[Part, Part]:
+        """Return the first `count` blocks, and the others."""
+        message, is_urgent, digest, blocks = self
+        if not digest:
+            digest = sha256(memoryview(message)[_EDGE:-_EDGE]).digest()
+            blocks = range(_count_blocks(message))
+        first = Part(message, is_urgent, digest, blocks[:count])
+        return first, Part(message, is_urgent, digest, blocks[count:])
+
+    def encode(self) -> bytes:
+        message, _, digest, blocks = self
+        if not digest:
+            return _RECORD.pack(_WHOLE, len(message)) + message
+        edges = message[:_EDGE], message[-_EDGE:]
+        header = _FRAGMENT.pack(digest, _count_blocks(message), blocks.start, *edges)
+        data = memoryview(message)[_EDGE:-_EDGE][blocks.start * _BLOCK : blocks.stop * _BLOCK]
+        return _RECORD.pack(_SPLIT, len(header) + len(data)) + header + data
+
+
+def _count_blocks(message: bytes) -> int:
+    return len(range(_EDGE, len(message) - _EDGE, _BLOCK))
+
+
+def encode_body(parts: list[Part]) -> bytes:
+    records = b"".join(map(Part.encode, parts))
+    return _HEADER.pack(_MARKER, VERSION, crc32(records)) + records
+
+
+class SendQueue:
+    """The messages for one peer. Urgent ones overtake the others, which keep their order."""
+
+    def __init__(self, bytes_max: int) -> None:
+        self._lanes = _Lane(bytes_max), _Lane(_URGENT_BYTES_MAX)
+
+    def __bool__(self) -> bool:
+        return bool(self._lanes[0].parts or self._lanes[1].parts)
+
+    def add(self, message: bytes, *, is_urgent: bool = False) -> None:
+        """Queue a message, or drop it if the queue is full."""
+        self._lanes[is_urgent].append(Part(message, is_urgent))
+
+    def take(self, size_max: int) -> list[Part]:
+        """Remove the parts of one body. Urgent messages get the first half, and what is left."""
+        ordered, urgent = self._lanes
+        parts: list[Part] = []
+        room = size_max - _HEADER.size
+        room -= urgent.take(room // 2, parts)
+        room -= ordered.take(room, parts)
+        urgent.take(room, parts)
+        return parts
+
+    def put_back(self, parts: list[Part]) -> None:
+        for part in reversed(parts):
+            self._lanes[part.is_urgent].prepend(part)
+
+
+class _Lane:
+    def __init__(self, bytes_max: int) -> None:
+        self.parts: deque[Part] = deque()
+        self._free = bytes_max
+
+    def append(self, part: Part) -> None:
+        if self._free > 0:
+            self.parts.append(part)
+            self._free -= part.size + _OVERHEAD
+
+    def prepend(self, part: Part) -> None:
+        self.parts.appendleft(part)
+        self._free -= part.size + _OVERHEAD
+
+    def take(self, room: int, taken: list[Part]) -> int:
+        """Move up to `room` bytes to `taken`, and return their number."""
+        used = 0
+        while self.parts:
+            size = self.parts[0].size
+            count = (room - used - _RECORD.size - _FRAGMENT.size) // _BLOCK
+            if used + size > room and count < 1:
+                break
+            part = self.parts.popleft()
+            self._free += size + _OVERHEAD
+            if used + size > room:
+                part, rest = part.split(count)
+                self.prepend(rest)
+            taken.append(part)
+            used += part.size
+        return used
+
+
+class Reassembler:
+    """Restores the messages of all peers from bodies in any order.
+
+    Attributes:
+        size: The approximate memory of the incomplete messages. Above `bytes_max`, those without a
+            recent fragment are dropped.
+    """
+
+    def __init__(self, bytes_max: int) -> None:
+        self.size = 0
+        self._bytes_max = bytes_max
+        # By digest, the time of the last fragment and the blocks; oldest first.
+        self._incomplete: OrderedDict[bytes, tuple[float, dict[int, bytes]]] = OrderedDict()
+
+    def receive(self, body: bytes, now: float) -> Iterator[bytes]:
+        """Yield the messages that a body completes, or raise `MalformedBody`."""
+        if not body.startswith(_MARKER):
+            yield body
+            return
+        for kind, data in _records(body):
+            if kind == _WHOLE:
+                yield data
+            elif kind != _SPLIT or len(data) <= _FRAGMENT.size:
+                raise MalformedBody(f"a record of kind {kind} and {len(data)} bytes is invalid")
+            elif message := self._add(data, now):
+                yield message
+
+    def expire(self, before: float) -> None:
+        """Drop the messages whose last fragment arrived before this time."""
+        for digest in [digest for digest, (at, _) in self._incomplete.items() if at < before]:
+            self._remove(digest)
+
+    def _add(self, fragment: bytes, now: float) -> bytes | None:
+        digest, count, first, head, tail = _FRAGMENT.unpack_from(fragment)
+        blocks = self._remove(digest) if digest in self._incomplete else {}
+        for number, at in enumerate(range(_FRAGMENT.size, len(fragment), _BLOCK), first):
+            blocks[number] = fragment[at : at + _BLOCK]
+        if len(blocks) >= count:
+            message = b"".join([head, *(blocks[number] for number in sorted(blocks)), tail])
+            if sha256(memoryview(message)[_EDGE:-_EDGE]).digest() != digest:
+                raise MalformedBody("the fragments of a message do not match its digest")
+            return message
+        self._incomplete[digest] = now, blocks
+        self.size += _memory(blocks)
+        while self.size > self._bytes_max:
+            self._remove(next(iter(self._incomplete)))
+        return None
+
+    def _remove(self, digest: bytes) -> dict[int, bytes]:
+        _, blocks = self._incomplete.pop(digest)
+        self.size -= _memory(blocks)
+        return blocks
+
+
+def _memory(blocks: dict[int, bytes]) -> int:
+    return (len(blocks) + 1) * (_BLOCK + _OVERHEAD)
+
+
+def _records(body: bytes) -> Iterator[tuple[int, bytes]]:
+    if len(body) < _HEADER.size:
+        raise MalformedBody("its header is truncated")
+    _, version, checksum = _HEADER.unpack_from(body)
+    if version != VERSION:
+        raise MalformedBody(f"its version is {version}, not {VERSION}")
+    end = _HEADER.size
+    if crc32(memoryview(body)[end:]) != checksum:
+        raise MalformedBody("its checksum is wrong: pass each body whole and unchanged")
+    while end < len(body):
+        kind, start = body[end], end + _RECORD.size
+        end = start + int.from_bytes(body[end + 1 : start])
+        if end > len(body):
+            raise MalformedBody("a record is truncated")
+        yield kind, body[start:end]

@@ -1,0 +1,168 @@
+"""`CallTransport`: the arguments, the start and end, and the inputs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import asynccontextmanager, suppress
+from threading import Semaphore, get_ident
+from typing import Any, Final
+
+from raft.arguments import check_type
+from raft.messages import KINDS, AppendEntries, InstallSnapshot, Propose, TimeoutNow
+from shoal.drivers.call_transport.framing import SIZE_MIN, MalformedBody, Reassembler
+from shoal.drivers.call_transport.link import Link, LinkSettings
+from shoal.drivers.raft_driver.driver import RaftDriver
+from shoal.drivers.raft_driver.log_messages import ServerLog
+
+#: Raft detects losses with empty messages of these kinds, which must not overtake the full ones.
+_ORDERED: Final = (AppendEntries, InstallSnapshot, Propose, TimeoutNow)
+#: The first bytes of the other messages in `raft.codec`: a short array, version 1 and the kind.
+_URGENT: Final = frozenset(
+    bytes([array, 1, number])
+    for array in range(0x90, 0xA0)
+    for number, kind in enumerate(KINDS)
+    if kind not in _ORDERED
+)
+#: Election timeouts after which an unused link or an incomplete message is dropped.
+_IDLE: Final = 20
+#: Bodies from other threads that may wait for the loop.
+_WAITING_MAX: Final = 1024
+
+
+class CallTransport:
+    """Carries the messages of a `RaftDriver` in calls, such as HTTP POSTs or unary RPCs.
+
+    It batches small messages, splits large ones, and sends heartbeats first. Each peer has a queue
+    of 32 MiB. Bodies may be lost, repeated, reordered or damaged. The transport opens no socket, so
+    addresses, encryption and authentication are yours.
+
+    Examples:
+        >>> import asyncio, kvstore as kv
+        >>> from raft.statemachine import MemoryStorage
+        >>> async def call(name, body):
+        ...     await session.post(f"http://{name}/raft", data=body)  # to its `transport.receive`
+        >>> transport = CallTransport(call)
+        >>> async def main():
+        ...     log = MemoryStorage()
+        ...     server = RaftDriver(kv.Replica(), "a", log, send=transport.send, initial=["a"])
+        ...     async with transport.run(server), server:
+        ...         await server.ready()
+        ...         return server.leader
+        >>> asyncio.run(main())
+        'a'
+
+    Args:
+        call: An async function that carries a body to the named server's `receive`. It should
+            return once the body has arrived, and raise otherwise. A failing peer is logged once.
+            A call that is slow overlaps with the next, and is cancelled after five election
+            timeouts.
+        size_max: The largest body in bytes; at least 1,024.
+    """
+
+    def __init__(
+        self, call: Callable[[str, bytes], Awaitable[object]], *, size_max: int = 1_000_000
+    ) -> None:
+        if not callable(call):
+            raise TypeError(f"`call` must be an async function, not {type(call).__name__}")
+        check_type(size_max, int, "size_max")
+        if size_max < SIZE_MIN:
+            raise ValueError(f"size_max must be at least {SIZE_MIN}, not {size_max}")
+        self._call = call
+        self._size_max = size_max
+        self._server: RaftDriver[Any] | None = None
+        self._links: dict[str, Link] = {}
+
+    @asynccontextmanager
+    async def run(self, server: RaftDriver[Any]) -> AsyncIterator[None]:
+        """Carry the messages of `server`: `async with transport.run(server), server`.
+
+        Leaving the block stops the server if it still runs, and sends its last messages for up to
+        an election timeout. Close your client and your endpoint afterwards.
+        """
+        check_type(server, RaftDriver, "server")
+        if self._server is not None:
+            raise RuntimeError("the transport is already running: create one for each server")
+        _, config, _ = server.constructed_with()
+        self._loop = asyncio.get_running_loop()
+        self._thread = get_ident()
+        self._waiting = Semaphore(_WAITING_MAX)
+        self._log = ServerLog(server.name)
+        self._settings = LinkSettings(
+            self._call, self._size_max, config.election_timeout, self._log
+        )
+        largest = max(config.payload_size_max, config.append_size_max, 8 << 20)
+        self._reassembler = Reassembler(8 * largest)
+        self._server = server
+        self._sweep()
+        try:
+            yield
+        finally:
+            try:
+                with suppress(RuntimeError):  # The server has not started.
+                    await server.stop()
+                await self._flush()
+            finally:
+                await self._close()
+
+    def send(self, name: str, data: bytes) -> None:
+        """Queue a message for a server. Pass this method to `RaftDriver` as `send`."""
+        if self._server is None:
+            raise RuntimeError(
+                "the transport is not running: use `async with transport.run(server)`"
+            )
+        if (link := self._links.get(name)) is None:
+            link = self._links[name] = Link(name, self._settings)
+        link.send(data, is_urgent=data[:3] in _URGENT)
+
+    def receive(self, body: bytes | bytearray | memoryview) -> None:
+        """Handle the body of a peer's call, or a bare Raft message. Any thread may call this.
+
+        A malformed body is logged and dropped. Outside `run`, every body is dropped.
+        """
+        data = body if type(body) is bytes else bytes(memoryview(body))
+        if (server := self._server) is None:
+            return
+        if get_ident() != self._thread:
+            if self._waiting.acquire(blocking=False):
+                with suppress(RuntimeError):  # The loop has just closed.
+                    self._loop.call_soon_threadsafe(self._receive_from_thread, data)
+            return
+        now = self._loop.time()
+        try:
+            for message in self._reassembler.receive(data, now):
+                server.receive(message)
+        except MalformedBody as error:
+            self._log.recurring(
+                MalformedBody, f"rejected a body of {len(data)} bytes: {error}", now
+            )
+
+    def _receive_from_thread(self, body: bytes) -> None:
+        self._waiting.release()
+        self.receive(body)
+
+    def _sweep(self) -> None:
+        idle = _IDLE * self._settings.election_timeout
+        before = self._loop.time() - idle
+        self._reassembler.expire(before)
+        for name, link in list(self._links.items()):
+            if link.called_at < before and not (link.is_delivering or link.calls):
+                self._links.pop(name).close()
+        self._sweeper = self._loop.call_later(idle / 4, self._sweep)
+
+    async def _flush(self) -> None:
+        timeout = self._settings.election_timeout
+        with suppress(TimeoutError):
+            async with asyncio.timeout(timeout):
+                while any(link.is_delivering for link in self._links.values()):  # noqa: ASYNC110
+                    await asyncio.sleep(timeout / 200)
+
+    async def _close(self) -> None:
+        self._server = None
+        self._sweeper.cancel()
+        del self._reassembler
+        links, self._links = self._links.values(), {}
+        for link in links:
+            link.close()
+        if calls := [call for link in links for call in link.calls]:
+            await asyncio.wait(calls, timeout=self._settings.election_timeout)
