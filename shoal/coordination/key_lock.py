@@ -500,8 +500,10 @@ async def sweep_lock_keys(store: Backend) -> bool:
     unused = [each for each in markers if _LINES + each.key.removeprefix(_CREATED) not in in_use]
     for marker in unused:
         name = marker.value.decode()
-        entry = expect(await store.read(Get(name), stale=True), GetOk).entry
-        if entry is None or not entry.lock_session:
+        found = expect(await store.read(Txn(then=(Get(marker.key), Get(name))), stale=True), TxnOk)
+        marked, entry = (expect(each, GetOk).entry for each in found.results)
+        # A release since the first read has deleted the marker.
+        if marked is not None and (entry is None or not entry.lock_session):
             delete = Txn((Check(name, "flags", "=", LOCK_ONLY),), (Delete(name),))
             await store.write(Txn((Check(name, "lock", "=", ""),), (delete, Delete(marker.key))))
     return not unused
