@@ -30,6 +30,8 @@ from attrs import frozen
 from kvstore.errors import RulesError
 
 _SPACE: Final = re.compile(r"(?:[ \t\r\n]+|#[^\n]*|//[^\n]*|/\*(?s:.*?)\*/)*")
+_UNIVERSAL_SPACE: Final = re.compile(r"(?:[ \t\r\n\ufeff]+|(?:#|//)[^\r\n]*|/\*(?s:.*?)\*/)*")
+_LONE_CR: Final = re.compile(r"\r(?!\n)")
 _NAME: Final = re.compile(r"[^\W\d][\w.\-]*")
 _NUMBER: Final = re.compile(
     r"-?(?:0[xX][0-9a-fA-F]+|[0-9]+(?:\.[0-9]*)?(?:[eE][+-]?[0-9]+)?)|\.[0-9]+(?:[eE][+-]?[0-9]+)?"
@@ -84,9 +86,13 @@ class Reader:
     Args:
         text: The document. It is parsed as JSON if its first token is `{`, and as HCL otherwise.
         depth_max: The maximum nesting depth of objects and lists.
+        universal: Whether a lone CR also ends a line, and a byte-order mark counts as whitespace.
+            Leave it false for text from a log, which every release must parse alike.
     """
 
-    def __init__(self, text: str, depth_max: int) -> None:
+    def __init__(self, text: str, depth_max: int, *, universal: bool = False) -> None:
+        self._is_universal = universal
+        self._space = _UNIVERSAL_SPACE if universal else _SPACE
         self._text = text
         self._depth_max = depth_max
         self._offset = 0
@@ -114,12 +120,14 @@ class Reader:
         """
         at = self._offset if offset is None else offset
         before = self._text[:at]
-        return RulesError(what, before.count("\n") + 1, at - before.rfind("\n"))
+        if self._is_universal:
+            before = _LONE_CR.sub("\n", before).replace("\ufeff", "")
+        return RulesError(what, before.count("\n") + 1, len(before) - before.rfind("\n"))
 
     # --- delimiters and whitespace
 
     def _skip(self) -> None:
-        match = _SPACE.match(self._text, self._offset)
+        match = self._space.match(self._text, self._offset)
         assert match is not None
         self._offset = match.end()
 

@@ -37,7 +37,8 @@ def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
 
     Args:
         text: The rules, in at most `TEXT_LENGTH_MAX` characters. The text is parsed as JSON if its
-            first token is `{`, and as HCL otherwise.
+            first token is `{`, and as HCL otherwise. Lines end with LF, CRLF or CR, and a
+            byte-order mark is ignored.
         legacy: Whether to use the syntax from before Consul 1.4. In that syntax, `key "web/"` is a
             prefix rule, and if several rules have the same resource type and prefix, only the last
             one applies.
@@ -54,7 +55,7 @@ def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
         raise RulesError(
             f"the document has {len(text)} characters; the limit is {TEXT_LENGTH_MAX}", 1, 1
         )
-    reader = Reader(text, DEPTH_MAX)
+    reader = Reader(text, DEPTH_MAX, universal=True)
     rules = list(_rules(reader, reader.document(), legacy=legacy))
     if legacy:
         # Keep only the last rule for each label, at the list position of the label's first rule.
@@ -62,11 +63,13 @@ def parse_rules(text: str, *, legacy: bool = False) -> tuple[Rule, ...]:
     return tuple(rules)
 
 
-def read_items(text: str, depth_max: int = DEPTH_MAX) -> tuple[Item, ...]:
+def read_items(
+    text: str, depth_max: int = DEPTH_MAX, *, universal: bool = False
+) -> tuple[Item, ...]:
     """Parse a document into names and values, without interpreting them as rules.
 
     Use this function for HCL or JSON documents that `parse_rules` does not accept, such as policies
-    with other rule types.
+    with other rule types. See `Reader` for `universal`.
 
     Raises:
         RulesError: The text cannot be parsed, or is nested deeper than `depth_max`.
@@ -74,7 +77,7 @@ def read_items(text: str, depth_max: int = DEPTH_MAX) -> tuple[Item, ...]:
     >>> read_items('operator = "read"')
     (Item(name='operator', value='read', offset=0),)
     """
-    return Reader(text, depth_max).document()
+    return Reader(text, depth_max, universal=universal).document()
 
 
 def fields(value: Value) -> tuple[Item, ...] | None:

@@ -120,7 +120,7 @@ def read_hcl(text: str) -> dict[str, Any]:
     >>> read_hcl('dns_config { service_ttl { "*" = "5s" } }')
     {'dns_config': {'service_ttl': {'*': '5s'}}}
     """
-    return _fields(_decoded(read_items(text, _DEPTH_MAX)))
+    return _fields(_decoded(read_items(text, _DEPTH_MAX, universal=True)))
 
 
 def _decoded(items: tuple[Item, ...]) -> dict[str, Any]:

@@ -69,9 +69,7 @@ async def need_write(agent: Agent, request: Request) -> None:
 
 
 async def check_rules(agent: Agent, request: Request, text: str, *, legacy: bool = False) -> None:
-    """Reject ACL rules that lack a required block or have an invalid `intentions` level.
-
-    For example, `agent = "read"` lacks a block; the valid form is `agent "" { policy = "read" }`.
+    """Reject ACL rules that only a stored policy may have; see `GrantsNothing`.
 
     This check must run before the write is proposed. Older Shoal versions accept such rules, so a
     check at the time when the log entry is applied would make the servers' states diverge. All

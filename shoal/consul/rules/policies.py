@@ -30,9 +30,9 @@ class BadRules(ValueError):
 class GrantsNothing(BadRules):
     """An invalid ACL rule that is rejected in a new policy, but tolerated in a stored policy.
 
-    Either the rule has a plain value instead of an HCL block, as in `agent = "read"`, or the rule
-    has an invalid `intentions` level. Consul rejects such rules. Policies that Shoal has already
-    stored may contain them, and must remain readable.
+    The rule has a plain value instead of an HCL block, as in `agent = "read"`, has an invalid
+    `intentions` level, or is misread because of a CR or a byte-order mark. Policies that Shoal has
+    already stored must keep their meaning.
     """
 
 
@@ -66,19 +66,19 @@ def read_rules(
             example, `key "a"` then applies to all keys that begin with "a".
         capitals: Whether to accept access levels with capital letters, such as "READ". Older Shoal
             servers reject such levels.
-        is_new: Whether to apply two extra checks for new policies. The first check rejects a plain
-            value where an HCL block is required, such as `agent = "read"`. The second check rejects
-            an invalid `intentions` level. Policies that are already stored may fail these checks.
+        is_new: Whether to apply the checks of `GrantsNothing`, which a stored policy may fail.
 
     Raises:
         BadRules: `text` is neither HCL nor JSON, or a rule has an invalid level.
-        GrantsNothing: `is_new` is true, and a rule fails one of those two checks.
+        GrantsNothing: `is_new` is true, and a rule fails one of those checks.
 
     >>> [str(rule) for rule in read_rules('key "a" { policy = "read" } fish "b" { }')]
     ['key "a" { policy = "read" }']
     >>> [str(rule) for rule in read_rules('Key_Prefix "A" { Policy = "READ" }')]
     ['key_prefix "A" { policy = "read" }']
     """
+    if is_new:
+        _check_characters(text)
     try:
         items = read_items(text)
     except RulesError as error:
@@ -104,6 +104,24 @@ def read_rules(
                 _labelled(name, resource, label, is_prefix, capitals=capitals) for label in labels
             ]
     return tuple(rules)
+
+
+def _check_characters(text: str) -> None:
+    """Reject a text that servers would not parse as an editor shows it."""
+    if _items_or_none(text, universal=True) == _items_or_none(text, universal=False):
+        return
+    if "\ufeff" in text:
+        problem = "the text has a byte-order mark (U+FEFF): save it without one"
+    else:
+        problem = "a comment ends with CR, which hides the text after it: end lines with LF or CRLF"
+    raise GrantsNothing(f"Failed to parse ACL rules: {problem}")
+
+
+def _items_or_none(text: str, *, universal: bool) -> tuple[Item, ...] | None:
+    try:
+        return read_items(text, universal=universal)
+    except RulesError:
+        return None
 
 
 def _check_intentions(form: str, labels: tuple[Item, ...]) -> None:
@@ -167,6 +185,7 @@ def translate(text: str) -> str:
     >>> translate('key "a" { policy = "read" }')
     'key_prefix "a" {\n  policy = "read"\n}'
     """
+    _check_characters(text)
     blocks = []
     for rule in read_rules(text, legacy=True):
         word = rule.level.name.lower()

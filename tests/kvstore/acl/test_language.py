@@ -230,3 +230,22 @@ LABELS = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
 @given(st.lists(st.builds(Rule, st.just("key"), LABELS, st.sampled_from(Level), st.booleans())))
 def test_encoding_and_decoding_round_trip(rules: list[Rule]) -> None:
     assert parse_rules("\n".join(map(str, rules))) == tuple(rules)
+
+
+@pytest.mark.parametrize("mark", ["", "\ufeff"])
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+def test_line_ends_and_byte_order_marks_change_nothing(mark: str, end: str) -> None:
+    def saved(text: str) -> str:
+        return mark + text.replace("\n", end)
+
+    for text in DOCUMENT, '{ // why\n"operator": "read"}':
+        assert parse_rules(saved(text)) == parse_rules(text)
+    assert parse_rules(2 * saved(DOCUMENT)) == 2 * parse_rules(DOCUMENT)
+    for text, place in (" fish = 1", (1, 2)), ("# why\n\n fish = 1", (3, 2)):
+        with pytest.raises(RulesError) as caught:
+            parse_rules(saved(text))
+        assert (caught.value.line, caught.value.column) == place
+
+
+def test_a_label_keeps_a_cr_and_a_byte_order_mark() -> None:
+    assert parse_rules('key "\ufeffa\rb" { policy = "deny" }')[0].label == "\ufeffa\rb"

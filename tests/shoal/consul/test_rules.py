@@ -7,6 +7,7 @@ from uuid import uuid4
 
 import pytest
 
+from shoal.consul.rules.policies import BadRules, read_rules, translate
 from shoal.consul.state import policies, tokens
 from shoal.consul.state.access import READ
 from shoal.consul.testing import server
@@ -66,3 +67,34 @@ def test_a_stored_policy_that_grants_nothing_can_be_read_and_used() -> None:
     access = state.replica.access(secret, 0.0)
     assert access.allows("node", "a", READ)
     assert not access.allows("agent", "a", READ)
+
+
+HIDDEN_RULE = 'node "a" { policy = "read" }\r# closed\rnode "a" { policy = "deny" }\r'
+
+
+@pytest.mark.parametrize(
+    ("rules", "cause"),
+    [
+        (HIDDEN_RULE, "ends with CR"),
+        ('node "a" { // why\rpolicy = "read" }', "ends with CR"),
+        ('\ufeffoperator = "read"', "byte-order mark"),
+    ],
+)
+def test_new_rules_that_would_be_misread_are_refused(ask: Ask, rules: str, cause: str) -> None:
+    for path in ("/v1/acl/policy", f"/v1/acl/policy/{uuid4()}", "/v1/acl/create"):
+        status, message = ask("PUT", path, {"Name": "saved", "Rules": rules})
+        assert status == 500
+        assert cause in message
+    with pytest.raises(BadRules, match=cause):
+        translate(rules)
+
+
+@pytest.mark.parametrize("rules", ['# a\r\nacl = "read"\r\n', 'acl = "read"\r# last\r'])
+def test_a_cr_that_hides_nothing_is_accepted(rules: str) -> None:
+    assert len(read_rules(rules, is_new=True)) == 1
+
+
+def test_logged_rules_are_parsed_as_in_earlier_releases() -> None:
+    assert [rule.level for rule in read_rules(HIDDEN_RULE)] == [READ]
+    with pytest.raises(BadRules, match="a name is missing"):
+        read_rules('\ufeffoperator = "read"')
