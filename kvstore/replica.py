@@ -26,6 +26,7 @@ from kvstore.refusals import Unsupported
 from kvstore.results import AnswerTooLarge, Result
 from kvstore.snapshots.export import Scalar, View
 from kvstore.snapshots.snapshot import SnapshotReader, SnapshotWriter
+from kvstore.snapshots.state_digest import StateDigest
 from kvstore.state.deadlines import Deadlines
 from kvstore.store import Store, StoreImporter
 from kvstore.watches.watches import Watches
@@ -50,9 +51,9 @@ class Replica(NoShallowCopy):
     A new store has the default `Config`; submit `Configure` to change it. The feature level stays
     at 4: a lower one is raised, and a higher one is refused.
 
-    Use `store` and `watches` on the thread that runs the server. To add your own state, use
-    `raft.statemachine.Extended`. The extension may call `apply` and `query`; otherwise, only the
-    server calls the methods.
+    Use `store` and `watches` only on the thread that applies commands: with a `RaftDriver`, through
+    its `read` and `watch`. To add your own state, use `raft.statemachine.Extended`. The extension
+    may call `apply` and `query`; otherwise, only the server calls the methods.
 
     Args:
         watches_max: The limit on this replica's watches and blocking queries.
@@ -68,7 +69,7 @@ class Replica(NoShallowCopy):
     urgent_prefixes: tuple[bytes, ...] = (encode_command(SessionRenew(()))[:3],)
 
     def __init__(self, *, watches_max: int = 1_000_000) -> None:
-        self._store: Store = _ReplicatedStore(Config(feature_level=LEVEL))
+        self._store = _ReplicatedStore(Config(feature_level=LEVEL))
         # Of the last command. It is below the store's index if the data came from another log.
         self._log_index = 0
         # The latest log entry that this replica knows of, and the cluster's time there.
@@ -79,7 +80,10 @@ class Replica(NoShallowCopy):
 
     @property
     def store(self) -> Store:
-        """This replica's data, for reads that may be stale. It is always the same object."""
+        """This replica's data, for stale reads on the thread that applies commands.
+
+        It is always the same object.
+        """
         return self._store
 
     def apply(self, index: int, command: bytes, now: float) -> bytes:
@@ -149,7 +153,7 @@ class Replica(NoShallowCopy):
 
     def state_digest(self) -> bytes:
         """Return `Store.digest` as bytes."""
-        return self._store.digest().to_bytes(8)
+        return self._store.server_digest().to_bytes(8)
 
     def snapshot(self) -> bytes:
         """Return the whole state, in the format of `SnapshotWriter`."""
@@ -236,6 +240,14 @@ class Replica(NoShallowCopy):
 
 class _ReplicatedStore(Store):
     __slots__ = ()
+
+    def __init__(self, config: Config) -> None:
+        super().__init__(config)
+        self._digests.append(StateDigest())
+
+    def server_digest(self) -> int:
+        """Return `digest` from a cache that no read writes, because servers compare the result."""
+        return self._digests[1].value(self.state)
 
     def _refuse(self, *_: object, **__: object) -> NoReturn:
         raise TypeError(

@@ -45,13 +45,13 @@ from kvstore.refusals import Compacted, Future, Malformed, Refusal
 from kvstore.results import Applied, KeysOk, RangeOk, Result
 from kvstore.snapshots.export import Scalar, View
 from kvstore.snapshots.importing import Continuation, Importer
-from kvstore.state.digest import EntriesDigest, header_hash, rows_hash, total
+from kvstore.snapshots.state_digest import StateDigest
+from kvstore.state.digest import EntriesDigest
 from kvstore.state.history import FREED_MAX
 from kvstore.state.invariants import check_invariants
 from kvstore.state.revoking import revoke_sessions
 from kvstore.state.sessions import Session
 from kvstore.state.state import State
-from kvstore.state.tables_digest import TablesDigest
 from kvstore.steps import Steps, complete
 
 CommandT = TypeVar("CommandT", bound=Command)
@@ -111,6 +111,8 @@ _query_txn: Final = _gated(transactions.query)
 class Store(NoShallowCopy):
     """A hierarchical key-value store, implemented as a state machine for a replicated log.
 
+    A store is not thread-safe: read it on the thread that applies its commands.
+
     Args:
         config: The initial configuration, which must be the same on every replica. Use the
             `Configure` command to change it later.
@@ -125,7 +127,7 @@ class Store(NoShallowCopy):
     (1, True, b'80')
     """
 
-    __slots__ = ("_digest", "_first_time", "_pending", "_records", "_state", "_tables_digest")
+    __slots__ = ("_digests", "_first_time", "_pending", "_records", "_state")
 
     def __init__(self, config: Config | None = None) -> None:
         config = Config() if config is None else config
@@ -133,8 +135,8 @@ class Store(NoShallowCopy):
             raise TypeError(f"config must be a Config, not {type(config).__name__}")
         self._state = State(config)
         self._records = self._state.tree.records
-        self._digest = EntriesDigest()
-        self._tables_digest = TablesDigest()
+        # The first serves reads. A replica's store adds one for its server.
+        self._digests = [StateDigest()]
         # This is set to None after the first command that has a `now`.
         self._first_time: FirstTime | None = FirstTime()
         self._pending: list[Change] | None = None
@@ -221,11 +223,12 @@ class Store(NoShallowCopy):
                 self._first_time.check(state)
         if answer_max is not None:
             result = within(result, answer_max)
-        if state.backlog is not None:
+        if state.deferred is not None:
             if state.sliced:
-                state.backlog, self._pending = self._completing(state.backlog, sequence), []
+                self._pending = []
+                state.backlog, state.deferred = self._completing(state.deferred, sequence), None
                 return Applied(index, True, result, ())
-            state.finish()
+            state.run_deferred()
         changes: tuple[Any, ...] = ()
         if changed := history.sequence - sequence:
             made: list[Any] = history.changes  # None of this command's changes is freed yet.
@@ -286,7 +289,7 @@ class Store(NoShallowCopy):
         """Free a few milliseconds' worth of compacted changes. This changes no result."""
         tree = self.state.tree
         first = tree.history.freed
-        self._digest.add_freed(tree, tree.free_changes(), first)
+        self._note_freed(tree.free_changes(), first)
 
     def upgrade(self, config: Config) -> None:
         """Replace the configuration without a command, so without ACLs and without a log index.
@@ -350,7 +353,8 @@ class Store(NoShallowCopy):
             state.tree.history.raise_floor(revision - 1)
         if revoke:
             revoke_sessions(state)
-            self._digest = EntriesDigest()
+            for digest in self._digests:
+                digest.entries = EntriesDigest()
 
     def query(
         self, command: Command, *, actor: str | None = None, answer_max: int | None = None
@@ -371,25 +375,11 @@ class Store(NoShallowCopy):
                 rejected because a field has the wrong type.
             ValueError: `answer_max` is out of range.
         """
-        kind = type(command)
-        handler = _HANDLERS.get(kind)
-        if handler is None:
-            raise _command_error(command)
         if actor is not None:
             check_actor(actor)
         if answer_max is not None and (type(answer_max) is not int or answer_max < 0):
             raise _answer_max_error(answer_max)
-        state = self._state
-        if state.backlog is not None and self.delays(command):
-            state.finish()
-        state.actor = actor
-        state.answer_max = answer_max
-        if type(command) is commands.Txn:
-            result = _query_txn(state, command)
-        else:
-            result = handler(state, command) if kind in transactions.READS else MAY_CHANGE
-        if type(result) in SUSPECT:
-            check_types(command)
+        result = self._query(command, actor, answer_max, guarded=self._state.guarded)
         return result if answer_max is None else within(result, answer_max)
 
     def read(self, command: Command) -> Result:
@@ -399,14 +389,7 @@ class Store(NoShallowCopy):
             TypeError: `command` is not a command, or is rejected because a field has the wrong
                 type.
         """
-        state = self._state
-        if not state.guarded:
-            return self.query(command)
-        state.guarded = False
-        try:
-            return self.query(command)
-        finally:
-            state.guarded = True
+        return self._query(command, None, None, guarded=False)
 
     # --- direct reads, which bypass access control
 
@@ -486,7 +469,7 @@ class Store(NoShallowCopy):
     ) -> int:
         """Count the keys under a prefix or in a range; see `range` for arguments and exceptions.
 
-        Complexity: O(log n) at the current revision.
+        Complexity: O(log n + keys counted / 1000) at the current revision.
         """
         if revision is None and type(bounds := selection(prefix, start, end)) is tuple:
             return self.state.tree.keys.count(*bounds)
@@ -717,18 +700,14 @@ class Store(NoShallowCopy):
         The first call hashes the whole state, except the change history. A later call hashes only
         the keys, TTLs, sessions and tokens that have changed, and small tables such as the quotas.
         """
-        state = self.state
-        large = self._digest.value(state.tree), self._tables_digest.value(state)
-        with View(state) as view:
-            rest = (rows_hash(*batch) for batch in view.small_batches(omit=TablesDigest.SECTIONS))
-            return total(*large, *rest, header_hash(view.header))
+        return self._digests[0].value(self.state)
 
     def view(self) -> View:
         """Open a point-in-time view, which can be exported row by row while writes continue.
 
         Complexity: O(1). The call takes microseconds regardless of the size of the store.
         """
-        return View(self.state, self._digest)
+        return View(self.state, self._digests[0].entries)
 
     def check_invariants(self) -> None:
         """Raise AssertionError if the state is inconsistent. This O(n) check is for tests."""
@@ -766,26 +745,31 @@ class Store(NoShallowCopy):
         """
         if since is None:
             raise ImportRefused("this is a whole store, not changes since an index")
-        return StoreImporter(Continuation(header, since, self.state, self._digest), lambda _: self)
+        source = Continuation(header, since, self.state, self._digests[0].entries)
+        return StoreImporter(source, lambda _: self)
 
     # --- internals
 
     def _limit_history(self, changed: int) -> None:
         state = self._state
         history, limit = state.tree.history, state.config.history_bytes
-        if changed and limit is not None and history.size > limit:
+        if changed and limit is not None and history.measure() > limit:
             history.shrink_to(limit - limit // 8)  # The margin makes trimming rare.
         if history.sequence >= history.trim_at:
             # One log entry may hold hundreds of commands.
             count = min(changed, FREED_MAX) if state.sliced and self.unfreed else None
             first = history.freed
-            self._digest.add_freed(state.tree, state.trim_history(count), first)
+            self._note_freed(state.trim_history(count), first)
+
+    def _note_freed(self, changes: list[Change], first: int) -> None:
+        for digest in self._digests:
+            digest.entries.add_freed(self._state.tree, changes, first)
 
     def _completing(self, steps: Iterator[None], first: int) -> Iterator[None]:
         history = self._state.tree.history
         for _ in steps:
             if self._state.config.history_bytes is not None:
-                _ = history.size  # Measure the new changes in slices too.
+                history.measure()  # in slices too
             yield
         changes, self._pending = self._pending, None
         assert changes is not None
@@ -847,6 +831,27 @@ class Store(NoShallowCopy):
         if refusal is not None:
             raise _error_of(refusal)
 
+    def _query(
+        self, command: Command, actor: str | None, answer_max: int | None, *, guarded: bool
+    ) -> Result:
+        kind = type(command)
+        if (handler := _HANDLERS.get(kind)) is None:
+            raise _command_error(command)
+        state = self._state
+        if state.backlog is not None and self.delays(command):
+            state.finish()
+        if kind is commands.Txn:
+            result = _query_txn(state.for_read(actor, answer_max, guarded=guarded), command)
+        elif kind not in transactions.READS:
+            result = MAY_CHANGE
+        elif state.guarded:
+            result = handler(state.for_read(actor, answer_max, guarded=guarded), command)
+        else:  # Without access control, a single read uses no context.
+            result = handler(state, command)
+        if type(result) in SUSPECT:
+            check_types(command)
+        return result
+
     def _read(
         self, read: Callable[[State, CommandT], ResultT | Refusal], command: CommandT
     ) -> ResultT:
@@ -857,11 +862,9 @@ class Store(NoShallowCopy):
         state = self._state
         if state.backlog is not None and self.delays(command):
             state.finish()
-        guarded, state.guarded = state.guarded, False
-        try:
-            result = read(state, command)
-        finally:
-            state.guarded = guarded
+        if state.guarded:
+            state = state.for_read(None, None, guarded=False)
+        result = read(state, command)
         if isinstance(result, Refusal):
             raise _error_of(result)
         return result

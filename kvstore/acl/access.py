@@ -98,7 +98,7 @@ MANAGEMENT_POLICY: Final = Policy(
     "may do everything, and always exists",
 )
 
-#: Maximum number of cached authorizers. When the cache is full, the oldest is evicted.
+#: Maximum number of cached authorizers. A full cache is cleared.
 _AUTHORIZERS_MAX: Final = 1024
 
 _ANONYMOUS: Final = Token(ANONYMOUS)
@@ -123,7 +123,8 @@ class Acl:
         self._roles: Table[Role] = Table()
         self._tokens: Table[Token] = Table()
         self._by_secret: dict[str, str] = {}
-        # Cached authorizers by accessor ID. The cache is cleared when a table changes.
+        # Cached authorizers by accessor ID. A change replaces the cache last, and `authorizer`
+        # fetches it first, so an overlapping read cannot leave outdated rules for a command.
         self._authorizers: dict[str, Authorizer] = {}
 
     @property
@@ -171,6 +172,7 @@ class Acl:
             actor: The accessor ID of the caller's token, or None for the anonymous token.
             now: The store's logical time in milliseconds, used to check the token's expiry.
         """
+        cache = self._authorizers
         if self._mode is AclMode.OFF:
             return _EVERYTHING
         accessor = ANONYMOUS if actor is None else actor
@@ -181,11 +183,11 @@ class Acl:
             token = _ANONYMOUS
         if token.expires is not None and token.expires <= now:
             return None
-        found = self._authorizers.get(accessor)
+        found = cache.get(accessor)
         if found is None:
-            if len(self._authorizers) >= _AUTHORIZERS_MAX:
-                del self._authorizers[next(iter(self._authorizers))]
-            found = self._authorizers[accessor] = Authorizer(
+            if len(cache) >= _AUTHORIZERS_MAX:
+                cache.clear()
+            found = cache[accessor] = Authorizer(
                 self._policies_of(token),
                 allow=self._mode is AclMode.ALLOW,
                 management=token.management,
@@ -255,8 +257,8 @@ class Acl:
         return f"there is no {missing[0]}" if missing else None
 
     def set_mode(self, mode: AclMode) -> None:
-        self._authorizers = {}
         self._mode = mode
+        self._authorizers = {}
 
     def set_policy(self, policy: Policy) -> None:
         """Add or replace a policy.
@@ -264,8 +266,8 @@ class Acl:
         The caller must first validate the policy: `self.problem(policy)` must return None.
         """
         assert self.problem(policy) is None, self.problem(policy)
-        self._authorizers = {}
         self._policies.assign(policy.name, policy)
+        self._authorizers = {}
 
     def set_role(self, role: Role) -> None:
         """Add or replace a role.
@@ -273,8 +275,8 @@ class Acl:
         The caller must first check that `problem(role)` returns None.
         """
         assert self.problem(role) is None, self.problem(role)
-        self._authorizers = {}
         self._roles.assign(role.name, role)
+        self._authorizers = {}
 
     def set_token(self, token: Token) -> None:
         """Add or replace a token.
@@ -284,6 +286,7 @@ class Acl:
         assert self.problem(token) is None, self.problem(token)
         self.drop_token(token.accessor)
         self._tokens.assign(token.accessor, token)
+        self._authorizers = {}
         if token.secret:
             self._by_secret[token.secret] = token.accessor
 
@@ -294,17 +297,19 @@ class Acl:
         of a removed policy, but that name grants nothing unless a policy with the same name is
         created again.
         """
+        is_dropped = name != GLOBAL_MANAGEMENT and self._policies.discard(name) is not None
         self._authorizers = {}
-        return name != GLOBAL_MANAGEMENT and self._policies.discard(name) is not None
+        return is_dropped
 
     def drop_role(self, name: str) -> bool:
         """Remove a role; return whether it existed. Tokens keep their references to the role."""
+        is_dropped = self._roles.discard(name) is not None
         self._authorizers = {}
-        return self._roles.discard(name) is not None
+        return is_dropped
 
     def drop_token(self, accessor: str) -> bool:
-        self._authorizers = {}
         token = self._tokens.discard(accessor)
+        self._authorizers = {}
         if token is None:
             return False
         self._by_secret.pop(token.secret, None)

@@ -208,6 +208,6 @@ def configure(state: State, command: Configure) -> ConfigureOk | Refusal:
         tree.change_separator(config.separator)
     state.reconfigure(config)
     history = state.tree.history
-    if config.history_bytes is not None and history.size > config.history_bytes:
+    if config.history_bytes is not None and history.measure() > config.history_bytes:
         history.shrink_to(config.history_bytes)
     return ConfigureOk(old)

@@ -132,7 +132,7 @@ def tick(state: State, command: Tick) -> TickOk | Refusal:
         # expiry.
         _end(state, [], keys)
         for id_ in ending:
-            state.finish()
+            state.run_deferred()
             state.next_revision()
             _end(state, [id_])
     else:
@@ -140,7 +140,7 @@ def tick(state: State, command: Tick) -> TickOk | Refusal:
         _end(state, ending, keys)
     sessions.forget_delays(now, _DELAYS)
     if (key_deadline := state.deadlines.next) is not None and key_deadline <= now:
-        state.finish()  # The due keys may belong to the session.
+        state.run_deferred()  # The due keys may belong to the session.
     following = state.next_deadline()
     return TickOk(tuple(ending), len(keys), following is not None and following <= now)
 

@@ -254,7 +254,8 @@ class View:
             raise ValueError(
                 "the view is closed (a SnapshotWriter closes its view): call store.view() again"
             )
-        self._state.finish()
+        if self._state.backlog is not None:
+            self._state.finish()
 
     def _while_open(self, items: Iterator[ItemT]) -> Iterator[ItemT]:
         """Yield each of `items`; raise `ValueError` if the view is closed before the next item."""

@@ -296,7 +296,7 @@ class Importer(_Import):
         self._adders |= {"entries": self._add_entries, "directories": self._add_directories}
         self._with_ttl: set[str] = set()
         history = tree.history
-        history.base = history.freed = history.floor_sequence = self._first
+        history.start_at(self._first)
         history.sequence = self._end
         history.floor = floor
         history.schedule_trim()

@@ -77,11 +77,10 @@ class EntriesDigest:
     """
 
     def __init__(self) -> None:
-        self._sum = 0
-        # The sum includes all changes before this sequence number. None means that the sum has not
-        # been computed yet.
-        self._sequence: int | None = None
-        self._last_used = 0  # `_sequence` at the last `value` or `start`
+        # A sum, and the sequence number of the first change that it lacks. The pair is replaced as
+        # a whole, so that a command never sees half of a read's update.
+        self._known: tuple[int, int] | None = None
+        self._last_used = 0  # the sequence number at the last `value` or `start`
 
     def value(self, tree: Tree) -> int:
         """Return the sum, modulo 2**64, of the hashes of all key-value entries now in `tree`.
@@ -90,13 +89,13 @@ class EntriesDigest:
         """
         history = tree.history
         self._drop_if_wasteful(tree)
-        self._last_used = history.sequence
-        if self._sequence is None:
-            self._sum = sum(map(_record_hash, tree.records.values())) & _MASK
-            self._sequence = history.sequence
+        known, end = self._known, history.sequence
+        if known is None or known[1] < history.freed:
+            value = sum(map(_record_hash, tree.records.values()))
         else:
-            self.add(map(history.at, range(self._sequence, history.sequence)), self._sequence)
-        return self._sum
+            value = known[0] + sum(map(change_hash, history.between(known[1], end)))
+        self.start(value, end)
+        return value & _MASK
 
     @property
     def is_tracking(self) -> bool:
@@ -104,7 +103,7 @@ class EntriesDigest:
 
         If true, later calls of `value` hash only the changed entries instead of every entry.
         """
-        return self._sequence is not None
+        return self._known is not None
 
     def start(self, value: int, sequence: int) -> None:
         """Set the running sum of the key-value entries' hashes to the precomputed `value`.
@@ -112,31 +111,20 @@ class EntriesDigest:
         `sequence` is a position in the store's change history. `value` must be the sum for the
         store's state just before the change at that position.
         """
-        self._sum, self._sequence, self._last_used = value & _MASK, sequence, sequence
+        self._known = value & _MASK, sequence
+        self._last_used = sequence
 
-    def add_freed(self, tree: Tree, changes: Iterable[Change], first: int) -> None:
-        """Account for `changes` before they leave the history of `tree`."""
+    def add_freed(self, tree: Tree, changes: list[Change], first: int) -> None:
+        """Account for `changes`, numbered from `first`, as they leave the history of `tree`."""
         self._drop_if_wasteful(tree)
-        self.add(changes, first)
+        known, end = self._known, first + len(changes)
+        if known is not None and first <= known[1] < end:
+            value, sequence = known
+            self._known = total(value, *map(change_hash, changes[sequence - first :])), end
 
     def _drop_if_wasteful(self, tree: Tree) -> None:
         if 2 * (tree.history.sequence - self._last_used) > len(tree.records):  # two hashes each
-            self._sequence = None
-
-    def add(self, changes: Iterable[Change], first: int) -> None:
-        """Update the sum of the key-value entries' hashes with `changes`.
-
-        Changes that the sum already includes are skipped. The call has no effect unless
-        `is_tracking` is true.
-        """
-        if self._sequence is None:
-            return
-        total = self._sum
-        for sequence, change in enumerate(changes, first):
-            if sequence >= self._sequence:
-                self._sequence = sequence + 1
-                total += change_hash(change)
-        self._sum = total & _MASK
+            self._known = None
 
 
 def change_hash(change: Change) -> int:

@@ -20,14 +20,11 @@ scanning the keys under that prefix.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import Final, TypeAlias
+from typing import Final
 
 from kvstore.keys import prefix_end
 
 NO_DIRECTORY: Final = -1
-
-#: The saved revisions of the directories that changed after a view was opened, by number.
-Saved: TypeAlias = dict[int, int]
 
 #: Maximum number of directory levels that are indexed.
 LEVELS_MAX: Final = 32
@@ -52,6 +49,13 @@ def common_prefix(one: str, other: str) -> str:
         if left != right:
             return one[:place]
     return min(one, other, key=len)
+
+
+class Saved:
+    """The old revisions of the directories that changed after a view was opened, by number."""
+
+    def __init__(self) -> None:
+        self.revisions: dict[int, int] = {}
 
 
 class Directories:
@@ -229,8 +233,8 @@ class Directories:
         overwritten.
         """
         while number >= 0:
-            for saved in self.saved:
-                saved.setdefault(number, self.revisions[number])
+            for saved in self.saved.copy():
+                saved.revisions.setdefault(number, self.revisions[number])
             number = self.parents[number]
 
     def freeze(self) -> Saved:
@@ -240,7 +244,7 @@ class Directories:
         last change to a key with that prefix. The view is copy-on-write, so this method takes O(1)
         time. Pass the result to `index_in` to read the view, and to `thaw` to close the view.
         """
-        saved: Saved = {}
+        saved = Saved()
         self.saved.append(saved)
         return saved
 
@@ -250,7 +254,7 @@ class Directories:
         While a view is open, a change below a directory (a key prefix) first saves the directory's
         old revision in the view. This call stops that copying.
         """
-        self.saved = [view for view in self.saved if view is not saved]
+        self.saved.remove(saved)
 
     def index_in(self, saved: Saved, name: str) -> int:
         """Return the revision of the last change below the directory `name`, as of `saved`.
@@ -259,7 +263,7 @@ class Directories:
         `freeze` was called.
         """
         number = self._numbers[name]
-        return saved.get(number, self.revisions[number])
+        return saved.revisions.get(number, self.revisions[number])
 
     # --- internals
 

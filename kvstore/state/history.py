@@ -18,7 +18,7 @@ from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterable
 from operator import itemgetter
-from typing import Final, cast
+from typing import Final, TypeAlias, cast
 
 from kvstore.change import LINK, NO_LINK, OLD, REVISION, Change
 from kvstore.entry import MOD_REVISION, SEQUENCE, VALUE, Record
@@ -31,6 +31,9 @@ FREED_MAX: Final = 1024
 #: `Config.history_age`. While commands keep advancing logical time, a change is therefore discarded
 #: within about `history_age / MARKS` milliseconds of reaching the age limit.
 MARKS: Final = 16
+
+# A range of sequence numbers, from the first to the exclusive end, and the size of its changes.
+_Span: TypeAlias = tuple[int, int, int]
 
 _NEVER: Final = 1 << 63
 # Freed changes are None, and their revision is never looked up.
@@ -85,8 +88,10 @@ class History:
         self.pins: list[int] = []
         self._limit = limit
         self._age = age
-        # The size of the changes from `floor_sequence` up to the sequence number `_measured`.
-        self._size = self._measured = 0
+        # The measured changes from `floor_sequence` on. Commands rely on `_measured`, so reads keep
+        # their progress in `_reported`.
+        self._measured: _Span = (0, 0, 0)
+        self._reported: _Span = (0, 0, 0)
         self.schedule_trim()
 
     def __len__(self) -> int:
@@ -97,13 +102,19 @@ class History:
 
     @property
     def size(self) -> int:
-        """The size of the changes after `floor` in bytes. Each change is measured only once."""
-        first = self._measured
-        if first < self.floor_sequence:  # noqa: PLR1730  # hot path
-            first = self.floor_sequence
-        self._size += _size_of(self.changes[first - self.base :])  # type: ignore[arg-type]
-        self._measured = self.sequence
-        return self._size
+        """The size of the changes after `floor` in bytes. Commands use `measure` instead."""
+        self._reported = self._extended(max(self._measured, self._reported))
+        return self._reported[2]
+
+    def measure(self) -> int:
+        """Return `size`, from a sum that no read writes."""
+        self._measured = self._extended(self._measured)
+        return self._measured[2]
+
+    def _extended(self, span: _Span) -> _Span:
+        first, end, size = span
+        later = self.changes[end - self.base :]
+        return first, end + len(later), size + _size_of(later)  # type: ignore[arg-type]
 
     def at(self, sequence: int) -> Change:
         """Return the change with this sequence number; the change must still be in memory."""
@@ -191,6 +202,11 @@ class History:
             self.marks.clear()
         self.schedule_trim()
 
+    def start_at(self, sequence: int) -> None:
+        """Make an empty history continue from the sequence number `sequence`."""
+        self.base = self.freed = self.floor_sequence = self.sequence = sequence
+        self._measured = sequence, sequence, 0
+
     def raise_floor(self, revision: int) -> int:
         """Mark the changes up to and including `revision` as compacted.
 
@@ -199,8 +215,10 @@ class History:
         before = self.floor_sequence
         self.floor = revision
         self.floor_sequence = self.first_after(revision)
-        if self._measured > before:
-            self._size -= self._size_between(before, before, self.floor_sequence)
+        reported = self._reported
+        is_ahead = reported[0] == before and reported[1] > self._measured[1]
+        self._measured = self._from_floor(self._measured)
+        self._reported = self._from_floor(reported) if is_ahead else self._measured
         self.schedule_trim()
         return self.floor_sequence - before
 
@@ -221,25 +239,32 @@ class History:
 
     def shrink_to(self, size_max: int) -> None:
         """Discard the oldest revisions, except the newest one, until `size_max` bytes remain."""
-        excess, sequence = self.size - size_max, self.floor_sequence
+        excess, sequence = self.measure() - size_max, self.floor_sequence
         while excess > 0:
             end = self.first_after(self.at(sequence)[REVISION])
-            excess -= self._size_between(self.floor_sequence, sequence, end)
+            excess -= self._size_between(self._measured, sequence, end)
             sequence = end
         floor = min(self.at(sequence - 1)[REVISION], self.at(self.sequence - 1)[REVISION] - 1)
         if floor > self.floor:
             self.raise_floor(floor)
 
-    def _size_between(self, first: int, start: int, end: int) -> int:
-        """Return the size of the measured changes in [`start`, `end`); `_size` begins at `first`.
+    def _from_floor(self, span: _Span) -> _Span:
+        """Return `span` without the changes that have just been compacted."""
+        first, end, size = span
+        start = self.floor_sequence
+        if end <= start:
+            return start, start, 0
+        return start, end, size - self._size_between(span, first, start)
+
+    def _size_between(self, span: _Span, start: int, end: int) -> int:
+        """Return the size of the changes in [`start`, `end`), which is a part of `span`.
 
         This visits those changes or the others, whichever are fewer.
         """
-        last = self._measured
-        end = min(end, last)
+        first, last, size = span
         if 2 * (end - start) <= last - first:
             return _size_of(self.between(start, end))
-        return self._size - _size_of(self.between(first, start) + self.between(end, last))
+        return size - _size_of(self.between(first, start) + self.between(end, last))
 
     def mark(self, clock: int) -> None:
         """Discard the changes that are older than the history's age limit.
@@ -265,7 +290,7 @@ class History:
     @property
     def free_to(self) -> int:
         """The sequence number of the oldest change that reads or snapshot exports may need."""
-        return min(self.floor_sequence, *self.pins) if self.pins else self.floor_sequence
+        return max(self.freed, min([self.floor_sequence, *self.pins]))
 
     def pin(self) -> int:
         """Keep the changes after the oldest readable revision in memory until `unpin` is called.
@@ -273,9 +298,9 @@ class History:
         The oldest readable revision is `floor` at the time of this call. Pass the return value to
         `unpin`.
         """
-        self.pins.append(self.floor_sequence)
-        self.schedule_trim()
-        return self.floor_sequence
+        pin = self.floor_sequence
+        self.pins.append(pin)
+        return pin
 
     def unpin(self, pin: int) -> None:
         """Undo an earlier `pin()` call, so that the changes that it retained can be freed.
@@ -283,7 +308,8 @@ class History:
         The argument `pin` is the value that the call returned.
         """
         self.pins.remove(pin)
-        self.schedule_trim()
+        if self.freed < self.free_to:
+            self.trim_at = 0  # An early trim changes no result, but a late one would.
 
     def free(self, to: int) -> list[Change]:
         """Remove the changes with sequence numbers below `to` from memory, and return them.

@@ -46,6 +46,17 @@ class _SortedList(SortedList):  # type: ignore[misc]  # the library has no annot
                 self._replace(at, [kept] if kept else [])
             start = end
 
+    def count_between(self, low: str, high: str | None) -> int:
+        """Count without the library's positional index, which a read would have to build."""
+        first, skipped = self._locate(low)
+        last, rest = (len(self._lists), 0) if high is None else self._locate(high)
+        return sum(map(len, self._lists[first:last])) - skipped + rest
+
+    def _locate(self, key: str) -> tuple[int, int]:
+        """Return the sublist in which `key` belongs, and its position there."""
+        at = bisect_left(self._maxes, key)
+        return at, bisect_left(self._lists[at], key) if at < len(self._lists) else 0
+
     def _replace(self, at: int, sublists: list[list[str]]) -> None:
         self._len += sum(map(len, sublists)) - len(self._lists[at])
         self._lists[at : at + 1] = sublists
@@ -56,7 +67,8 @@ class _SortedList(SortedList):  # type: ignore[misc]  # the library has no annot
 class OrderedKeys:
     """A sorted set of strings. Callers must add only absent keys and remove only present keys.
 
-    Each call takes O(log n), plus the time for the keys that it returns.
+    Each call takes O(log n), plus the time for the keys that it returns. `count` takes one step
+    for about 1,000 keys.
 
     >>> keys = OrderedKeys(["b", "d"])
     >>> keys.add("c")
@@ -116,9 +128,7 @@ class OrderedKeys:
         If `low` is "", hidden keys (keys that begin with a NUL character) are not counted. If
         `high` is None, there is no upper bound.
         """
-        keys = self._keys
         low = low or VISIBLE
         if high is not None and high <= low:
             return 0
-        found: int = (len(keys) if high is None else keys.bisect_left(high)) - keys.bisect_left(low)
-        return found
+        return self._keys.count_between(low, high)

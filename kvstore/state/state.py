@@ -73,8 +73,9 @@ class State:
         guarded: Whether access control is enabled.
         limited: Whether there are quotas.
         sliced: See `Store.sliced`.
-        backlog: The remaining steps of the last command, or None. Until `finish` has run them,
-            only the current records of the keys that they do not affect may be read.
+        deferred: The remaining steps of the running command, or None. No read runs them.
+        backlog: The steps that a `sliced` store's last command has left, or None. Until `finish`
+            has run them, only the current records of the keys that they do not affect may be read.
         affects: Returns whether the `backlog` may still change a key.
         slice_size: The number of keys that one step changes.
     """
@@ -100,6 +101,7 @@ class State:
         self.acl = Acl(config.acl)
         self.guarded = config.acl is not AclMode.OFF
         self.limited = self.sliced = False
+        self.deferred: Iterator[None] | None = None
         self.backlog: Iterator[None] | None = None
         self.affects: Callable[[str], bool] = bool
 
@@ -111,6 +113,21 @@ class State:
         either class can use `.state`.
         """
         return self
+
+    def for_read(self, actor: str | None, answer_max: int | None, *, guarded: bool) -> State:
+        """Return a `State` that shares the fields that reads use, and has its own context."""
+        state = object.__new__(State)
+        state.config = self.config
+        state.tree = self.tree
+        state.applied = self.applied
+        state.counted_from = self.counted_from
+        state.clock = self.clock
+        state.deadlines = self.deadlines
+        state.acl = self.acl
+        state.actor = actor
+        state.answer_max = answer_max
+        state.guarded = guarded
+        return state
 
     # --- changes by single commands; the parameter name `bonds` is kept for compatibility
 
@@ -149,7 +166,7 @@ class State:
             self.follow(old[KEY], old, None)
 
     def delete_all(self, keys: list[str], cause: int) -> None:
-        """Remove existing keys, which are sorted. Many keys are left to the `backlog`."""
+        """Remove existing keys, which are sorted. The removal of many keys is deferred."""
         if len(keys) > self.slice_size:
             first, last = keys[0], keys[-1]
             self.defer(self.deleting(keys, cause), lambda key: first <= key <= last)
@@ -175,11 +192,18 @@ class State:
     def defer(self, steps: Iterator[None], affects: Callable[[str], bool]) -> None:
         """Make `steps`, which change at least one key, the rest of the current command."""
         self.tree.revision = self.index
-        self.backlog, self.affects = steps, affects
+        self.deferred, self.affects = steps, affects
+
+    def run_deferred(self) -> None:
+        steps, self.deferred = self.deferred, None
+        self._run(steps)
 
     def finish(self) -> None:
         """Run the whole `backlog`."""
         steps, self.backlog = self.backlog, None
+        self._run(steps)
+
+    def _run(self, steps: Iterator[None] | None) -> None:
         for _ in steps or ():
             pass
         self.affects = bool

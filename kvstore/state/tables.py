@@ -85,7 +85,8 @@ class Table(dict[str, ValueT], Generic[ValueT]):
 
     def __init__(self, rows: Mapping[str, ValueT] | None = None) -> None:
         super().__init__(rows or {})
-        self._frozen: list[Frozen[ValueT]] = []
+        # Changed in place, so that closing one view cannot drop another that opens meanwhile.
+        self._frozen: dict[Frozen[ValueT], None] = {}
 
     def assign(self, key: str, value: ValueT) -> None:
         """Set `key` to `value`. Any open point-in-time view of the table keeps the old value."""
@@ -101,19 +102,19 @@ class Table(dict[str, ValueT], Generic[ValueT]):
     def freeze(self, limit: float = inf) -> Frozen[ValueT]:
         """Open a view of the current contents of the table. Complexity: O(1)."""
         frozen = Frozen(self, limit)
-        self._frozen.append(frozen)
+        self._frozen[frozen] = None
         return frozen
 
     def thaw(self, frozen: Frozen[ValueT]) -> None:
         """Close a point-in-time view of the table that `freeze` returned."""
-        self._frozen = [view for view in self._frozen if view is not frozen]
+        self._frozen.pop(frozen, None)
 
     def is_open(self, frozen: Frozen[ValueT]) -> bool:
         """Return whether `frozen` is an open view of this table."""
         return frozen in self._frozen
 
     def _save(self, key: str) -> None:
-        for frozen in self._frozen:
+        for frozen in self._frozen.copy():
             frozen.saved.setdefault(key, self.get(key))
             if len(frozen.saved) > frozen.limit:
                 self.thaw(frozen)

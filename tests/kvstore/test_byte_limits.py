@@ -8,6 +8,7 @@ import attrs
 import pytest
 
 from kvstore import (
+    Compact,
     Config,
     Configure,
     Delete,
@@ -135,3 +136,13 @@ def test_usage_is_exact_up_to_the_quota_and_ignores_hidden_keys():
     assert (store.usage(), store.quota()) == ((2, 100), (None, 100))
     assert store.apply(Put("b")).result == QuotaExceeded("", "bytes", 100, 101)
     store.check_invariants()
+
+
+def test_the_history_size_follows_compactions_without_a_limit() -> None:
+    store = Store()
+    for step in range(1, 30):
+        store.apply(Put("k", bytes(9), force=True))
+        if step % 2:
+            assert store.history_size == 10 * store.stats.history
+        if step > 5:
+            assert store.apply(Compact(step * 2 - 10)).ok

@@ -339,6 +339,5 @@ def test_tokens_whose_rules_are_kept_compiled_are_not_all(monkeypatch: pytest.Mo
     first = [acl.authorizer(name) for name in "ab"]
     third = acl.authorizer("c")
 
-    assert acl.authorizer("b") is first[1]
     assert acl.authorizer("c") is third
     assert acl.authorizer("a") is not first[0]

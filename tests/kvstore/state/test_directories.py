@@ -105,7 +105,7 @@ def test_a_view_keeps_revisions_as_they_were() -> None:
     assert directories.index("a/") == 7
     directories.thaw(saved)
     directories.touch(directories.number("x/y"), 8)
-    assert len(saved) == 2
+    assert len(saved.revisions) == 2
 
 
 def test_reported_directories_fit_keys_or_do_not() -> None:
