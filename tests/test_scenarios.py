@@ -513,3 +513,13 @@ def test_an_example_of_the_guide_passes_and_finds_its_bug(place, correct, wrong,
     run(example, 20)
     with pytest.raises(AssertionError):
         run(example.replace(correct, wrong), 100)
+
+
+@both
+@pytest.mark.slow
+def test_scenarios_without_calls_delay_packets(s):
+    def delays(scenario):
+        return any(isinstance(step, s.Delay) for step in scenario)
+
+    quick = settings(database=None, phases=[Phase.generate])
+    assert find(s.scenarios(), delays, settings=quick, random=Random(1))

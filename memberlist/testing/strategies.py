@@ -560,7 +560,7 @@ def scenarios(
         _, first, (steps, place), *rest = drawn
         return _joined([*chain(*first)], [*chain(*chain(*rest))], steps, place, steps_max)
 
-    stale = _stale_node(use, everyone, duration_max) if uses else nothing
+    stale = _stale_node(use if uses else st.just(Wait(0.0)), everyone, duration_max)
     return st.tuples(_independent(), opening, _placed(outage, stale), *parts).map(join)
 
 

@@ -669,7 +669,7 @@ def scenarios(
         opening = _expanded(first[:2])
         return _joined(opening, _expanded(chain(first[2:], *rest)), steps, place, steps_max)
 
-    stale = nothing if use is None else _stale_node(use, names, duration_max)
+    stale = _stale_node(st.just(Wait(0.0)) if use is None else use, names, duration_max)
     return st.tuples(_independent(), setup, _placed(outage, stale), *parts).map(join)
 
 
