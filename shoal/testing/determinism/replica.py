@@ -1,0 +1,209 @@
+"""Runs an application in a child process: records a log and its outputs, or replays them."""
+
+from __future__ import annotations
+
+import faulthandler
+import random
+from collections.abc import Callable, Iterator, Sequence
+from itertools import count
+from time import monotonic  # bound before `Clock` replaces it
+from traceback import format_exc, format_exception
+from typing import Any, Final, NamedTuple
+
+from raft.entries import Entries, Entry
+from raft.membership.configuration import Configuration
+from raft.sessions.requests import Register, encode_command, encode_request
+from raft.statemachine.applying.applier import Applier
+from raft.statemachine.applying.caller import Caller
+from raft.statemachine.extended import required_version
+from raft.statemachine.outputs import Apply, Query, Restore
+from raft.statemachine.replicated.clock import stamp
+from raft.statemachine.replicated.control import (
+    ACTIVATE,
+    APPLICATION,
+    RESTORED_ENTRY,
+    UNDECLARED,
+    control_entry,
+)
+from raft.statemachine.replicated.state import Results, request_entry
+from raft.stored import Snapshot
+from shoal.testing.determinism.factors import Clock, Factors, shuffle_heap
+from shoal.testing.determinism.values import Value
+
+NO_EXCEPTION: Final = "no exception"
+_SAMPLE: Final = 200
+_SESSION: Final = 1  # the index of the entry that registers it
+_SNAPSHOT_BYTES: Final = 16 << 20  # for a whole log, roughly
+_GAPS: Final = (0.0, 0.0, 0.0, 0.001, 0.01, 0.1, 0.5, 1.0, 3.0, 20.0, 4_000.0, 90_000.0)
+_TIME_MAX: Final = 1e9  # a later deadline means "never"
+
+
+class Step(NamedTuple):
+    entry: bytes
+    place: str
+    outputs: dict[str, Value]
+
+
+class Recording(NamedTuple):
+    steps: dict[int, Step]
+    snapshots: dict[int, bytes]
+    has_upgrades: bool
+    problem: str  # why equal outputs would prove nothing
+
+
+class Difference(NamedTuple):
+    what: str
+    expected: str
+    found: str
+
+
+class Replica:
+    """An application and its `Applier`. The constructor takes over the process's clocks."""
+
+    def __init__(
+        self, factory: Callable[[], Any], queries: Sequence[bytes], factors: Factors, timeout: float
+    ) -> None:
+        self._queries = queries
+        self._factors = factors
+        self._timeout = timeout
+        self._rearm_at = 0.0
+        self._clock = Clock(*factors.clock)
+        self._begin(0)
+        self._heap = shuffle_heap()
+        random.seed(factors.random_seed)
+        self._applier = Applier(factory())
+        self._caller = Caller(self._applier.application)
+        self._query_error: Exception | None = None
+        self._has_answered = False
+        if self._applier.index:
+            raise ValueError(
+                f"{self._caller.name} starts with a checkpoint: the factory must create an empty"
+                " database at each call, such as SQLite's ':memory:'"
+            )
+        self._apply(_SESSION, request_entry(encode_request(Register()), 0))
+
+    def record(self, commands: Sequence[bytes], upgrades: bool) -> Recording:
+        """Run the commands at the highest version, or with `upgrades`, at each version in turn."""
+        lowest, highest = self._caller.versions or UNDECLARED
+        log = self._log(commands, range(lowest if upgrades else highest, highest + 1))
+        length = len(commands) + _SAMPLE
+        steps, snapshots, due = {}, {}, 0
+        for index, (entry, place) in enumerate(log, _SESSION + 1):
+            try:
+                result = self._apply(index, entry)
+                if index >= due:
+                    snapshots[index] = data = self._applier.snapshot()
+                    due = index + min(len(data) * length // _SNAPSHOT_BYTES, length // 4)
+                steps[index] = Step(entry, place, result | self._read(index))
+            except Exception as error:
+                error.add_note(f"Raised {place} (log index {index}).")
+                raise
+        return Recording(steps, snapshots, lowest < highest, self._problem(steps))
+
+    def replay(self, recording: Recording) -> Difference | None:
+        """Return the first output that differs from the recording."""
+        restores, steps = self._factors.restores, recording.steps
+        start = max(restores, default=_SESSION)
+        last = max(steps)
+        for index in (*restores, *range(start + 1, last + 1)):
+            entry, place, expected = steps[index]
+            place += f" (log index {index})"
+            try:
+                if index <= start:
+                    self._restore(index, recording.snapshots[index])
+                outputs = self._apply(index, entry) if index > start else {}
+                if self._factors.takes_snapshots and index in recording.snapshots:
+                    self._applier.snapshot()
+                outputs |= self._read(last - index)
+            except Exception:  # noqa: BLE001
+                return Difference(f"the outcome differs {place}", NO_EXCEPTION, format_exc())
+            for what, value in outputs.items():
+                if not value.matches(expected[what]):
+                    return Difference(f"{what} differs {place}", expected[what].text, value.text)
+        return None
+
+    def _log(self, commands: Sequence[bytes], versions: range) -> Iterator[tuple[bytes, str]]:
+        """Yield entries as a leader would, each after the previous one is applied."""
+        rng = random.Random(1)
+        serials = count(1)
+        for version in versions:
+            time = [True] if version >= self._caller.time_from_version else []
+            place = f"before the command {commands[0]!r:.200}"
+            if version > versions[0]:
+                place = f"at the upgrade to version {version}"
+            yield control_entry(ACTIVATE, APPLICATION, version, *time), place
+            usable = self._usable(commands)
+            sample = rng.choices(usable, k=_SAMPLE) if usable else []
+            # In the first pass, no command finds its lease expired, and deadlines tie.
+            for batch, gaps in (usable, (0.0,)), (sample, _GAPS):
+                for command in batch:
+                    now = max(1.0, self._applier.time + rng.choice(gaps))
+                    for expiry in self._expiries(now, 1):
+                        yield expiry
+                        now = self._applier.time
+                    serial = next(serials)
+                    entry = request_entry(encode_command(_SESSION, serial, serial, command), 0)
+                    prefix = stamp(1, now) if time else b""
+                    yield prefix + entry, f"at the command {command!r:.200}"
+                yield from self._expiries(_TIME_MAX, 10)
+        if self._caller.has("backup_restored"):
+            yield RESTORED_ENTRY, "at `backup_restored`"
+
+    def _expiries(self, until: float, limit: int) -> Iterator[tuple[bytes, str]]:
+        for _ in range(limit):
+            deadline = self._caller.deadline(self._version)
+            if deadline is None or deadline > until:
+                return
+            yield stamp(1, max(deadline, self._applier.time) + 0.001), "at `expire`"
+
+    @property
+    def _version(self) -> int:
+        return self._applier.control.version(APPLICATION)
+
+    def _usable(self, requests: Sequence[bytes]) -> list[bytes]:
+        application = self._applier.application
+        return [each for each in requests if required_version(application, each) <= self._version]
+
+    def _begin(self, index: int) -> None:
+        self._clock.index = index
+        if monotonic() >= self._rearm_at:  # Each call starts a thread.
+            self._rearm_at = monotonic() + 1
+            faulthandler.dump_traceback_later(self._timeout, exit=True, file=2)
+
+    def _apply(self, index: int, entry: bytes) -> dict[str, Value]:
+        self._begin(index)
+        results = self._applier.run(Apply(Entries.of([Entry(1, index, entry)])))
+        (result,) = results.values if isinstance(results, Results) else results
+        return {"the result": Value.of(result)} if isinstance(result, bytes) else {}
+
+    def _restore(self, index: int, data: bytes) -> None:
+        self._begin(index)
+        self._applier.run(Restore(Snapshot(index, 1, Configuration(["n1"]), 1, data)))
+
+    def _read(self, position: int) -> dict[str, Value]:
+        """Return the outputs whose interval divides `position`."""
+        outputs = {}
+        if self._caller.has_deadlines:
+            outputs["the next deadline"] = Value.of(self._caller.deadline(self._version))
+        if self._caller.has("state_digest") and position % self._factors.digest_interval == 0:
+            outputs["the digest"] = Value.of(self._caller.digest(self._version))
+        if position % self._factors.query_interval == 0:
+            for query in self._usable(self._queries):
+                outputs[f"the answer to the query {query!r}"] = self._answer(query)
+        return outputs
+
+    def _answer(self, query: bytes) -> Value:
+        answer = self._applier.run(Query(0, query))
+        if isinstance(answer, Exception):
+            self._query_error = answer
+            return Value(f"raises {type(answer).__name__}")
+        self._has_answered = True
+        return Value.of(answer)
+
+    def _problem(self, steps: dict[int, Step]) -> str:
+        if self._query_error is not None and not self._has_answered:
+            return "every query raises:\n" + "".join(format_exception(self._query_error))
+        outputs = {value.text for step in steps.values() for value in step.outputs.values()}
+        if len(outputs) > 1 or self._queries or self._caller.has("state_digest"):
+            return ""
+        return "its results are all equal: add a method `state_digest`, or pass `queries`"
