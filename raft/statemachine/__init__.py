@@ -9,7 +9,8 @@ promotes and removes servers. See `raft/README.md` for the manual.
 >>> from random import Random
 >>> from raft.statemachine import InlineStateMachine, MemoryStorage, RequestFailed
 >>> class Total:
-...     value = 0
+...     def __init__(self):
+...         self.value = 0
 ...     def apply(self, index, command):
 ...         if not command.isdigit() or len(command) > 9:
 ...             return b"bad command"

@@ -23,7 +23,8 @@ class Application(Protocol):
     protocol to have a type checker verify them.
 
     >>> class Total(Application, SupportsQuery):
-    ...     value = 0
+    ...     def __init__(self) -> None:
+    ...         self.value = 0
     ...     def apply(self, index: int, command: bytes) -> bytes:
     ...         if not command.isdigit() or len(command) > 9:
     ...             return b"bad command"
