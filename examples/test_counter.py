@@ -1,11 +1,13 @@
-"""How to test a custom service. This test of `counter.py` takes about ten seconds.
+"""How to test a custom service. This test of `counter.py` takes about 15 seconds.
 
     pip install '.[test]' && python -m pytest examples/test_counter.py
 
 Servers run in virtual time, and Hypothesis chooses the calls and the faults. The test detects lost
-writes, stale reads, nondeterministic applications, incomplete snapshots and missing fsyncs.
+writes, stale reads, incomplete snapshots and missing fsyncs.
 Hypothesis shrinks each failure to a few reproducible steps. To replay those steps in a browser, put
 the test body inside `with shoal.visualise.filmed(cluster, "failure.html"):`.
+
+Simulated servers share one process, so `check_determinism` compares real ones.
 """
 
 from __future__ import annotations
@@ -21,6 +23,7 @@ from kvstore.testing import UNKNOWN, Model, Operation, Verdict, check
 from raft.testing import Cluster, check_crashes
 from raft.testing.strategies import calls, fast_settings, play, scenarios
 from raft.wal import WalStorage
+from shoal.testing import check_determinism
 
 AMOUNTS = st.integers(1, 9).map(lambda amount: b"%d" % amount)
 
@@ -46,6 +49,11 @@ def test_my_service(scenario: Any) -> None:
     history = [Operation(*asked) for asked in play(scenario, cluster)]
     report = check(OneServer(), history, allow_empty=True)
     assert report.verdict is Verdict.LEGAL, report
+
+
+def test_my_application() -> None:
+    """Results do not depend on the hash seed, the clock, the time zone or a restart."""
+    check_determinism(Tally, [b"1", b"5", b"five"], queries=[b""])
 
 
 def test_my_storage() -> None:

@@ -53,6 +53,7 @@ def check_storage(open_on: Callable[[SimulatedDisk], WalStorage]) -> None:
 @pytest.mark.slow
 def test_correct_code_passes() -> None:
     check_service()
+    recipe()["test_my_application"]()
     check_storage(lambda disk: WalStorage(disk, log_id=bytes(16)))
 
 
