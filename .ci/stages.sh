@@ -6,6 +6,7 @@ briefly=(--hypothesis-profile=few --seeds 1)
 node_tests=(tests/shoal/node/test_{node,bootstrap_file,costs,disks,ends,frames,limiter,locks}.py
   tests/shoal/node/test_{networks,quota,races,security,sizes,tags,watching}.py tests/shoal/sync/test_node.py)
 glue_tests=(tests/shoal/{drivers,metrics,net,storage} tests/shoal/test_{errors,platforms,platform_calls}.py
+  tests/shoal/testing/determinism/test_{check,values}.py
   tests/shoal/engine/test_fork.py tests/shoal/serf/test_{agent,routing,glue,errors,pool,delivery}.py)
 packages=(--ignore=tests/shoal --ignore=shoal)
 slow='slow and not smoke and not interop'
@@ -143,7 +144,8 @@ stage_packages_coverage() {
 
 stage_glue_coverage() {
   covered glue 100 "$(paste -sd, .ci/glue.txt),shoal/coordination/driver_*.py" \
-    -n 2 -m 'not interop and not simulation' "${glue_tests[@]}" tests/shoal/coordination/test_driver_*.py
+    -n 2 -m 'not interop and not simulation' "${glue_tests[@]}" tests/shoal/coordination/test_driver_*.py \
+    tests/shoal/testing/determinism/test_processes.py
 }
 
 stage_runtime_coverage() {
@@ -234,3 +236,5 @@ stage_fuzz() { "$python" -m tests.fuzz all 30 --jobs 2 --seed "${SHOAL_FUZZ_SEED
 stage_planted() { "$python" -m tests.raft.planted; }
 
 stage_catalogue() { "$python" -m tests.raft.catalogue; }
+
+stage_determinism() { "$python" -m tests.raft.catalogue.determinism; }

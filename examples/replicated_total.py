@@ -11,7 +11,8 @@ from raft.wal import WalStorage
 
 
 class Total:
-    value = 0
+    def __init__(self) -> None:
+        self.value = 0
 
     def apply(self, _index: int, command: bytes) -> bytes:
         if not command.isdigit() or len(command) > 9:

@@ -66,7 +66,7 @@ MODULES = {
     "shoal.sync": "Node Member connect Client timeout",
     "shoal.coordination.txn": "",
     "shoal.coordination.watch": "Watch",
-    "shoal.testing": "faults Cluster sometimes",
+    "shoal.testing": "faults Cluster sometimes check_determinism",
     "shoal.testing.strategies": "",
     "shoal.visualise": "",
     "shoal.pytest_plugin": "",

@@ -53,7 +53,8 @@ class Groups(NoShallowCopy, Generic[M]):
         >>> from raft.testing import SimulatedDisk
         >>> from raft.wal import GroupStorage, WalStorage
         >>> class Register:
-        ...     value = b""
+        ...     def __init__(self):
+        ...         self.value = b""
         ...     def apply(self, index, command):
         ...         self.value = command
         ...         return b""

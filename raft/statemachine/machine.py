@@ -112,7 +112,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         >>> from raft import Persist
         >>> from raft.statemachine import Applier, RequestCompleted, RequestFailed, Task
         >>> class Total:
-        ...     value = 0
+        ...     def __init__(self):
+        ...         self.value = 0
         ...     def apply(self, index, command):
         ...         if not command.isdigit() or len(command) > 9:
         ...             return b"bad command"

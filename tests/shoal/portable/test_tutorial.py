@@ -141,6 +141,6 @@ def test_the_property_test_gives_the_right_verdict(
     (tmp_path / f"{module}.py").write_text(program if is_correct else program.replace(right, wrong))
     (tmp_path / "test_it.py").write_text(next(text for text in rest if "@given" in text))
 
-    done = run([sys.executable, "-m", "pytest", "--hypothesis-seed=1"], tmp_path)
+    done = run([sys.executable, "-m", "pytest", "-x", "--hypothesis-seed=1"], tmp_path)
 
-    assert ("1 passed" if is_correct else "InvariantBroken") in done.stdout, done.stdout
+    assert ("2 passed" if is_correct else "InvariantBroken") in done.stdout, done.stdout
