@@ -37,6 +37,7 @@ class PeerStatus:
             does not vote.
         priority: The election priority (`Config.priority`) that the member reported.
         stalled_for: Seconds since the member last acknowledged new entries or a snapshot chunk.
+        losses: How often the entries after `match` were lost on their way to the member.
     """
 
     id: str
@@ -51,6 +52,7 @@ class PeerStatus:
     regressed: bool = False
     priority: int = 0
     stalled_for: float = 0.0
+    losses: int = 0
 
 
 @frozen
@@ -139,6 +141,7 @@ def peer_statuses(core: Core, leader: Leader | None) -> tuple[PeerStatus, ...]:
             peer.is_regressed,
             peer.priority,
             core.now - peer.advanced_at,
+            peer.losses,
         )
         for peer in leader.replication.peers.values()
     )

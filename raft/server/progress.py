@@ -75,6 +75,7 @@ class Progress:
         priority: The election priority (`Config.priority`) that the follower reported.
         window: Limits the entries and snapshot chunks in flight.
         advanced_at: When the follower last acknowledged new entries or a snapshot chunk.
+        losses: The rejections in the REPLICATE state since `match` increased.
         snapshot_backoff: Seconds to wait after the next snapshot that the follower rejects.
         snapshot_after: No snapshot transfer begins before this time.
     """
@@ -90,6 +91,7 @@ class Progress:
         "intent",
         "is_regressed",
         "is_witness",
+        "losses",
         "match",
         "next",
         "paused",
@@ -113,6 +115,7 @@ class Progress:
     def __init__(self, follower: str, next_index: int, now: float) -> None:
         self.id = follower
         self.match = 0
+        self.losses = 0
         self.next = next_index
         self.state: ProgressState = PROBE
         self.paused = False
@@ -173,6 +176,7 @@ class Progress:
         if index <= self.match:
             return False
         self.match = index
+        self.losses = 0
         self.paused = False
         return True
 
@@ -187,6 +191,7 @@ class Progress:
             # The rejection is stale, because the follower has since acknowledged this index.
             if index <= self.match:
                 return False
+            self.losses += 1
             self.window.lost()
             self.probe()
             return True

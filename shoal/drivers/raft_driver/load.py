@@ -10,13 +10,20 @@ from typing import Any, Final, Protocol
 
 from attrs import define, evolve
 
-from raft import ProgressState
+from raft import PeerStatus, ProgressState, Status
 from raft.sessions.requests import OUTSTANDING_MAX
 from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine
 from shoal.drivers.raft_driver.reads import Read, Reads, barrier
 
 #: A follower is reported from this round on, if it has been behind for two request timeouts.
 _ROUNDS_MAX: Final = 3
+#: Losses of the same entries that are unlikely to be chance.
+_LOSSES_MAX: Final = 4
+#: Bytes per second. Entries that are not known to be lost may be crossing a link this slow.
+_RATE_MIN: Final = 16_000
+_SIZE_ADVICE: Final = (
+    "check the transport's size limit, or use `CallTransport` with a `size_max` below it"
+)
 
 
 class _Runner(Protocol):
@@ -62,6 +69,8 @@ class LoadMonitor:
         self._is_slow = self._reads_time_out = False
         self._probe: Read | None = None
         self._followers: dict[str, _CatchUp] = {}
+        self._behind_since: dict[str, float] = {}
+        self._stalls: dict[str, str] = {}
 
     def update(self) -> str:
         """Take a sample. Return a warning if the server is overloaded or slow, and otherwise ""."""
@@ -72,7 +81,9 @@ class LoadMonitor:
             self._applied, self.progress_at = runner.applier.index, now
         self._is_slow = machine.apply_delay() > (timeout / 2 if self._is_slow else timeout)
         self._check_reads()
-        self._check_followers(now)
+        status = machine.raft.status()
+        self._check_followers(status, now)
+        self._check_stalls(status, now)
         self.lag_problem = self._find_lag_problem()
         refusals = runner.failures[FailureCode.BUSY]
         delay = max(machine.command_delay(), machine.apply_delay())
@@ -101,7 +112,9 @@ class LoadMonitor:
         if (is_overloaded or self._is_slow) and not self.lag_problem:
             yield "this server is overloaded"
         for peer, state in self._followers.items():
-            if state.rounds >= _ROUNDS_MAX and time.monotonic() - state.since > 2 * timeout:
+            if stall := self._stalls.get(peer):
+                yield f"{peer!r} responds, but {stall}"
+            elif state.rounds >= _ROUNDS_MAX and time.monotonic() - state.since > 2 * timeout:
                 what = "keeps needing snapshots" if state.snapshots > 2 else "does not catch up"
                 yield f"{peer!r} {what}: check its link, disk and application"
 
@@ -132,8 +145,31 @@ class LoadMonitor:
         self._probe = None
         self._reads_time_out = getattr(probe.exception(), "code", None) is FailureCode.TIMEOUT
 
-    def _check_followers(self, now: float) -> None:
-        status = self._runner.machine.raft.status()
+    def _check_stalls(self, status: Status, now: float) -> None:
+        """Find the followers that respond, but store nothing."""
+        silence_max = 3 * self._runner.machine.raft.config.election_timeout
+        before, self._behind_since = self._behind_since, {}
+        self._stalls = {}
+        for peer in status.peers:
+            if peer.match < status.last_index and peer.silent_for < silence_max:
+                since = self._behind_since[peer.id] = before.get(peer.id, now)
+                seconds = min(now - since, peer.stalled_for)
+                self._stalls[peer.id] = self._explain_stall(peer, seconds)
+
+    def _explain_stall(self, peer: PeerStatus, seconds: float) -> str:
+        machine = self._runner.machine
+        limit = max(machine.settings.request_timeout, 10 * machine.raft.config.election_timeout)
+        if seconds < limit or "rejected" in peer.waiting_for:  # A rejection has its own report.
+            return ""
+        if peer.state is ProgressState.SNAPSHOT:
+            return f"stores no more of its snapshot: {_SIZE_ADVICE}; otherwise, check its disk"
+        if peer.losses >= _LOSSES_MAX:
+            return f"entry {peer.match + 1} does not reach it: {_SIZE_ADVICE}"
+        if seconds < limit + (1 + peer.losses) * peer.inflight_size / _RATE_MIN:
+            return ""
+        return "stores no entries: check its disk, its application and the transport"
+
+    def _check_followers(self, status: Status, now: float) -> None:
         before, self._followers = self._followers, {}
         for peer in status.peers:
             state = before.get(peer.id)
