@@ -13,6 +13,10 @@ cell has the medians of the rounds: requests per second, and the 99th percentile
 Shoal has default settings, the transport of `examples/service` and a `LogDirectory`, which it syncs
 before it answers. PySyncObj has a journal file that it does not sync, and no linearizable reads. It
 runs with short timers, for throughput, and without batches, for latency. Quote the higher rate.
+
+The systems `aiohttp` and `grpc` run the counter on a `CallTransport` of `examples/transports`:
+
+    python -m tests.benchmarks.bench_service --callers 512 --systems counter aiohttp grpc
 """
 
 import argparse
@@ -26,8 +30,9 @@ import tempfile
 import threading
 import time
 from collections import defaultdict
-from contextlib import ExitStack
+from contextlib import ExitStack, asynccontextmanager
 from functools import partial
+from importlib import import_module
 from itertools import cycle
 from pathlib import Path
 from statistics import median
@@ -40,6 +45,7 @@ PYSYNCOBJ = {
     "PySyncObj-unbatched": {"appendEntriesUseBatch": False},
 }
 SYSTEMS = ("counter", "kvstore", *PYSYNCOBJ)
+CALL_TRANSPORTS = ("aiohttp", "grpc")
 
 
 class Total:
@@ -64,7 +70,7 @@ def summary(latencies, start):
 
 def workload(system):
     """Return the application, its commands and its read."""
-    if system == "counter":
+    if system != "kvstore":
         return Total(), [COMMAND], lambda total: total.value
     import kvstore as kv  # noqa: PLC0415
 
@@ -72,11 +78,30 @@ def workload(system):
     return kv.Replica(), puts, lambda replica: replica.store.get("key/0").value
 
 
-async def shoal_server(system, own, places, directory, loads):
+@asynccontextmanager
+async def running(system, application, own, places, directory):
     from examples.service.transport import Transport  # noqa: PLC0415
     from shoal.disk import LogDirectory  # noqa: PLC0415
     from shoal.drivers import RaftDriver  # noqa: PLC0415
 
+    create = partial(RaftDriver, application, own, LogDirectory(directory), initial=places)
+    if system in CALL_TRANSPORTS:
+        example = import_module(f"examples.transports.over_{system}")
+        async with example.open_transport(own, {place: place for place in places}) as transport:
+            server = create(send=transport.send)
+            async with transport.run(server), server:
+                yield server
+    else:
+        addresses = {place: ("127.0.0.1", int(place.rpartition(":")[2])) for place in places}
+        transport = Transport(addresses[own], None, None)
+        server = create(send=transport.send)
+        transport.addresses = addresses
+        transport.on_message = server.receive
+        async with transport, server:
+            yield server
+
+
+async def shoal_server(system, own, places, directory, loads):
     async def measure(request, arguments, callers, seconds):
         async def call():
             now = time.monotonic()
@@ -89,11 +114,7 @@ async def shoal_server(system, own, places, directory, loads):
         return summary(latencies, start)
 
     application, commands, read = workload(system)
-    addresses = {place: ("127.0.0.1", int(place.rpartition(":")[2])) for place in places}
-    transport, log = Transport(addresses[own], None, None), LogDirectory(directory)
-    server = RaftDriver(application, own, log, send=transport.send, initial=places)
-    transport.addresses, transport.on_message = addresses, server.receive
-    async with transport, server:
+    async with running(system, application, own, places, directory) as server:
         while server.leader != own:  # noqa: ASYNC110
             await asyncio.sleep(0.1)
         jobs = {"write": (server.submit, cycle(commands)), "read": (server.read, cycle([read]))}
@@ -187,9 +208,9 @@ def report(names, cells):
     for (job, callers), row in cells.items():
         rates = {name: [rate for rate, _ in rounds] for name, rounds in row.items()}
         texts = [f"{name} {min(each):,.0f} to {max(each):,.0f}" for name, each in rates.items()]
-        if {"counter", "baseline"} <= rates.keys():
-            ratio = median(rates["counter"]) / median(rates["baseline"])
-            texts.append(f"counter / baseline {ratio:.2f}")
+        for name, base in ("counter", "baseline"), *((each, "counter") for each in CALL_TRANSPORTS):
+            if {name, base} <= rates.keys():
+                texts.append(f"{name} / {base} {median(rates[name]) / median(rates[base]):.2f}")
         print(f"{job}, {callers}:", "; ".join(texts))
 
 
@@ -198,7 +219,7 @@ def main():
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--seconds", type=float, default=1)
     parser.add_argument("--callers", type=int, nargs="+", default=[1, 16, 512])
-    parser.add_argument("--systems", nargs="+", choices=SYSTEMS, default=SYSTEMS)
+    parser.add_argument("--systems", nargs="+", choices=SYSTEMS + CALL_TRANSPORTS, default=SYSTEMS)
     parser.add_argument("--baseline", type=Path, help="also run the counter on this checkout")
     options = parser.parse_args()
     clusters = {system: (system, ROOT) for system in options.systems}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from functools import cache
 from typing import Any
+from zlib import crc32
 
 import msgpack
 
@@ -14,6 +15,7 @@ from raft.sessions import Close, Command, Execute, Register, Sessions, encode_re
 from raft.testing import Cluster
 from raft.wal import Recovery
 from raft.wal.records import RecordKind, encode_body, encode_preamble, encode_record, segment_seed
+from shoal.drivers.call_transport import framing
 from tests.fuzz.campaign import Feed, Target
 
 CONFIG = Config(
@@ -173,8 +175,37 @@ def batches() -> Sequence[bytes]:
     return [*alone, joined, bytes(msgpack.packb([]))]
 
 
+def call_records() -> Sequence[bytes]:
+    """Return sample bodies of a `CallTransport`, without their headers."""
+    queue = framing.SendQueue(1 << 20)
+    for count in range(1, 60, 4):
+        queue.add(b"".join(messages()[:count]))
+    samples = []
+    while queue:
+        samples.append(framing.encode_body(queue.take(framing.SIZE_MIN))[6:])
+    return samples
+
+
+def reassembler() -> Feed:
+    """Return a feed function that also tries each input behind a valid header."""
+    receiver = framing.Reassembler(1 << 14)
+
+    def feed(data: bytes) -> str:
+        outcomes = []
+        for header in b"\xc1", b"\xc1\x01" + crc32(data).to_bytes(4):
+            try:
+                outcomes.append(str(len(list(receiver.receive(header + data, 0)))))
+            except framing.MalformedBody as error:
+                outcomes.append(str(error)[:12])
+        assert 0 <= receiver.size <= 1 << 14
+        return " ".join(outcomes)
+
+    return feed
+
+
 TARGETS = {
     "raft": Target("messages to a server", batches, server),
+    "raft-calls": Target("bodies of a `CallTransport`", call_records, reassembler),
     "raft-log": Target("the log on disk", bodies, disk),
     "raft-sessions": Target("requests and tables of sessions", requests, sessions),
 }

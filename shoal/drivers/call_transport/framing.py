@@ -35,7 +35,7 @@ _OVERHEAD: Final = 128
 _URGENT_BYTES_MAX: Final = 1 << 20
 
 
-class MalformedBody(ValueError):  # noqa: N818
+class MalformedBody(ValueError):
     """A body is damaged, or has an unknown version."""
 
 

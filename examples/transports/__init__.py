@@ -1,0 +1,1 @@
+"""`shoal.drivers.CallTransport` on aiohttp and on gRPC, with their default size limits."""
