@@ -85,9 +85,13 @@ class Snapshots:
                 self.fail(Failure(FailureCode.SNAPSHOT_SKIPPED, reason))
             # New servers must not wait for a snapshot that may never come. While the stored log is
             # replayed, however, a durable application skips snapshots because it is ahead.
-            is_replayed = not 1 < index < self._stored_index
-            self._raft.may_replay |= is_replayed and 0 < self.needed <= index
-        self.task, self.needed = None, self.needed if index < self.needed else 0
+            is_replaying = 1 < index < self._stored_index
+            was_awaited = 0 < self.needed <= index
+            if was_awaited and not is_replaying:
+                self._raft.may_replay = True
+        self.task = None
+        if self.needed <= index:
+            self.needed = 0
 
     def fail(self, failure: Failure) -> None:
         """Fail the pending requests."""

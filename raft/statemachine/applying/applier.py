@@ -35,7 +35,7 @@ from raft.statemachine.replicated.control import (
     Control,
     unpack,
 )
-from raft.statemachine.replicated.preloaded import Preloaded
+from raft.statemachine.replicated.preloaded import STATE_TOO_LARGE, STATE_TOO_LATE, Preloaded
 from raft.statemachine.replicated.runs import RUN_MIN, Run, find_runs
 from raft.statemachine.replicated.state import (
     CONTROL_APPLIED,
@@ -335,7 +335,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         control = Control(active={self.name: lowest})
         try:
             found = Preloaded.of(self._application_chunks(control), lowest)
-            if found.state is None and self.digested:
+            if found.state is STATE_TOO_LARGE and self.digested:
                 digest = self._hashed_digest(control)
                 found = evolve(found, digests=(*found.digests, digest))
         except Exception:  # noqa: BLE001  # The first real snapshot raises it again.
@@ -345,14 +345,17 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
     def _compare_preloaded(self, fields: tuple[Any, ...]) -> None:
         match fields:
             case (kind, tuple(digests), state, *rest) if kind == INITIAL_STATE:
-                own = self._preloaded or (None if state is False else self._measure())
+                own = self._preloaded
+                if own is None and state is not STATE_TOO_LATE:
+                    own = self._measure()
                 if own is None or any(digest in digests for digest in own.digests):
                     return
                 version = self._first_version(rest)
                 slack = 0 if self._checkpoints else min(_SIZE_SLACK, own.size // 4)
                 # At a restart or a join, a larger snapshot is that of a later release.
                 may_lose_data = self._bootstraps or self._checkpoints is not None
-                if type(state) is not bytes or (may_lose_data and own.size > len(state) + slack):
+                is_logged = type(state) is bytes
+                if not is_logged or (may_lose_data and own.size > len(state) + slack):
                     raise CannotApply(
                         "the application started with other data than the first leader's: pass the"
                         " data as `initial_state`, or start the cluster with one server. If the"
@@ -552,8 +555,10 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         for index, configuration in entries.marks:
             if configuration is not None:
                 self._configure(configuration)
-                if index == 1 >= self.index and len(configuration.members) > 1:
-                    self._preloaded, self._has_news = self._measure(), True
+                has_initial_state = self.index <= 1
+                if index == 1 and has_initial_state and len(configuration.members) > 1:
+                    self._preloaded = self._measure()
+                    self._has_news = True
         self._batch = entries
         may_have_runs = (
             len(entries.payloads) >= RUN_MIN

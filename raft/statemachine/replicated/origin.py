@@ -31,7 +31,7 @@ from raft.statemachine.replicated.control import (
     control_entry,
     unpack,
 )
-from raft.statemachine.replicated.preloaded import Preloaded
+from raft.statemachine.replicated.preloaded import STATE_TOO_LARGE, STATE_TOO_LATE, Preloaded
 from raft.statemachine.replicated.state import ReplicaStatus, read_control
 from raft.stored import Snapshot
 
@@ -130,20 +130,20 @@ class Origin:
             if self.is_open and not self._index and raft.role is Role.LEADER:
                 self._propose(now)
             elif 0 < self._term == raft.term and self._preloaded is not None:
-                # Commands may precede this entry, and adopting the state would undo them.
                 self._term = 0
-                raft.propose(_state_entry(self._preloaded, False), now)
+                raft.propose(_state_entry(self._preloaded, STATE_TOO_LATE), now)
 
     def _propose(self, now: float) -> None:
         raft, preloaded = self._raft, self._preloaded
         origin = self._rng.getrandbits(_BITS) | 1 << _BITS
         if preloaded is not None and self._state_term != raft.term:
             room = min(raft.config.append_size_max, raft.config.payload_size_max) - _ENTRY_OVERHEAD
-            state = preloaded.state if preloaded.size <= room else None
+            state = preloaded.state if preloaded.size <= room else STATE_TOO_LARGE
             raft.propose(_state_entry(preloaded, state), now)
             self._state_term = raft.term
         self._index = raft.propose(control_entry(CHECK, ORIGIN, [str(origin)]), now).index
-        self._logged, self._term = origin, raft.term if preloaded is None else 0
+        self._logged = origin
+        self._term = raft.term if preloaded is None else 0
 
     def _read(self) -> None:
         raft = self._raft
@@ -163,7 +163,9 @@ class Origin:
         except ValueError:
             return request
         if isinstance(decoded, Command):
-            session = decoded.session ^ mask or mask
+            session = decoded.session ^ mask
+            if session == 0:  # not a valid ID
+                session = mask
             decoded = Command(session, decoded.serial, decoded.acknowledged, decoded.payload)
         elif isinstance(decoded, Close):
             decoded = Close(decoded.session ^ mask)

@@ -16,6 +16,12 @@ from attrs import frozen
 
 _STATE_BYTES_MAX: Final = 1 << 20
 
+#: Logged instead of a state that does not fit into an entry.
+STATE_TOO_LARGE: Final = None
+#: Logged instead of a state that was serialized after the election. Commands may precede the entry,
+#: and adopting the state would undo them.
+STATE_TOO_LATE: Final = False
+
 
 @frozen
 class Preloaded:
@@ -24,7 +30,7 @@ class Preloaded:
     Attributes:
         digests: Two states are equal if they share a digest.
         size: The snapshot's size.
-        state: The snapshot, or None if it is large.
+        state: The snapshot, or `STATE_TOO_LARGE`.
         version: The version of the snapshot's format. Shoal 0.8 does not log it.
     """
 
@@ -41,5 +47,5 @@ class Preloaded:
             size += len(chunk)
             if size <= _STATE_BYTES_MAX:
                 kept.append(chunk)
-        state = b"".join(kept) if size <= _STATE_BYTES_MAX else None
+        state = b"".join(kept) if size <= _STATE_BYTES_MAX else STATE_TOO_LARGE
         return cls((digest.digest(),), size, state, version)

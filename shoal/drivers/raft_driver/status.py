@@ -195,10 +195,11 @@ def families(runner: Runner, status: ServerStatus) -> Iterator[Family]:
     control, application = runner.machine.control, runner.applier.name
     has_diverged = status.id in control.diverged.get(application, ())
     # A hold is deliberate, so it has its own metric, whose alert allows much longer.
-    problems = len(status.problems) - (_held_version(runner) in status.problems)
+    hold = _held_version(runner)
+    problems = [problem for problem in status.problems if problem != hold]
     for name, text, value in (
         ("ready", "Whether this server is ready.", status.is_ready),
-        ("problems", "Conditions that an operator should correct.", problems),
+        ("problems", "Conditions that an operator should correct.", len(problems)),
         ("leads", "Whether this server is the leader.", status.role == "leader"),
         ("has_leader", "Whether a leader is known.", status.leader is not None),
         ("term", "The current term.", status.term),
