@@ -180,6 +180,12 @@ class ReplicaStatus:
         control = self.control
         return control.version(self.name) >= self.time_from_version and not control.has_time
 
+    @property
+    def is_early(self) -> bool:
+        """Whether commands must wait for a new cluster's first activation."""
+        lowest = self.supported.get(self.name, UNDECLARED)[0]
+        return self.control.version(self.name) < lowest or self.awaits_time
+
 
 @frozen
 class Results:
