@@ -110,7 +110,7 @@ FIRST = {
 
 _SERVER_HOOKS = (
     "may_promote update set_digest_interval report_digest note_change abandon propose_internal"
-    " is_managed failure command_queue check_quorum add_read_time cork uncork"
+    " is_managed failure command_queue check_quorum add_read_time cork uncork digest_comparison"
 )
 
 #: Members that only Shoal itself calls. The reference omits them.

@@ -43,6 +43,7 @@ from raft.outputs import (
     SnapshotNeeded,
 )
 from raft.raft import DEFAULT_CONFIG, Raft
+from raft.statemachine.cluster.comparison import Comparison
 from raft.statemachine.cluster.inbox import Inbox
 from raft.statemachine.cluster.initial import InitialState, first_configuration, first_state
 from raft.statemachine.cluster.membership import Goal, Membership, Mode
@@ -280,8 +281,17 @@ class ReplicatedStateMachine(NoShallowCopy):
 
     @property
     def problem(self) -> str:
-        """Why this server fails requests: it has halted or diverged. "" if it is ready to serve."""
+        """Why this server fails requests: it has halted or diverged. "" if it serves them."""
         return self._monitor.problem.reason if self._monitor.problem else ""
+
+    @property
+    def readiness_problem(self) -> str:
+        """Why a rolling restart must not continue past this server, or "".
+
+        This is `problem`, or else the comparison of digests that a server with a `state_digest`
+        awaits after it restarts or joins. Check it once a `query` has completed.
+        """
+        return self.problem or self._monitor.comparison.problem
 
     def apply_delay(self) -> float:
         """Return the seconds for which the oldest committed entry has waited to be applied."""
@@ -799,6 +809,11 @@ class ReplicatedStateMachine(NoShallowCopy):
         return self._monitor.problem
 
     @property
+    def digest_comparison(self) -> Comparison:
+        """The comparison that `readiness_problem` reports. Do not change it."""
+        return self._monitor.comparison
+
+    @property
     def command_queue(self) -> WaitQueue[Request]:
         """The commands that wait for admission. Do not change it."""
         return self._admission.queue
@@ -995,6 +1010,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         """Handle one output of `Raft`, for example by queuing a query or failing a request."""
         match event:
             case ReadReady(read):
+                if self._monitor.comparison.is_open:
+                    self._monitor.on_read(event.index, self.now)
                 self._queries.on_read(read, self._exclusion or self._monitor.problem, self.now)
             case ReadFailed():
                 self._queries.on_read_failed(event, self.now)

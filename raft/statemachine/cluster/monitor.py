@@ -21,6 +21,7 @@ from raft.entries import Entries
 from raft.errors import NotLeader, ProposalDropped, RaftError
 from raft.outputs import DigestMismatch, VersionActivated
 from raft.raft import Raft
+from raft.statemachine.cluster.comparison import Comparison
 from raft.statemachine.outputs import FailureCode, Output
 from raft.statemachine.reasons import AWAITS_COMPARISON, ROLL_BACK, Failure
 from raft.statemachine.replicated.control import (
@@ -31,7 +32,6 @@ from raft.statemachine.replicated.control import (
     FORGET,
     PUBLISH,
     REPORT,
-    UNDECLARED,
     Control,
     control_entry,
     is_about_origin,
@@ -68,6 +68,7 @@ class Monitor:
         interval: See `Settings.digest_interval`.
         due: When `step` must be called next.
         changed: The names whose state has changed since their last check.
+        comparison: The comparison that this server awaits before it is ready.
     """
 
     def __init__(self, raft: Raft, emit: Callable[[Output], None], interval: float) -> None:
@@ -91,6 +92,8 @@ class Monitor:
         # This server's (label, digest) for the recent checks that were logged after its start.
         self._reported: dict[int, tuple[str, bytes]] = {}
         self._recheck_term, self._recheck_at, self._rechecks = 0, -inf, 0
+        self._has_restarted = raft.last_index > 0
+        self.comparison = Comparison(raft, self._propose_check)
 
     def update(self, status: ReplicaStatus, now: float) -> None:
         """Take the replica's new status, and emit the events that it implies."""
@@ -100,8 +103,7 @@ class Monitor:
             if version != before.control.version(each):
                 self._emit(VersionActivated(each, version))
         self._emit_mismatches(before.control, control)
-        lowest = status.supported.get(name, UNDECLARED)[0]
-        self.is_early = control.version(name) < lowest or status.awaits_time
+        self.is_early = status.is_early
         had_diverged = self.problem not in (None, AWAITS_COMPARISON)
         self.problem = None
         if status.halted is not None:
@@ -185,11 +187,22 @@ class Monitor:
         for key in [key for key, sent in self._sent.items() if sent in found]:
             self._outbox.discard(self._sent.pop(key))
 
+    def on_read(self, index: int, now: float) -> None:
+        """Pass a read index to the open comparison."""
+        if self.comparison.on_read(index):
+            self.due = now
+
     def step(self, applied: int, now: float) -> None:
         """Do what the status, the leader, the members and the time require."""
         raft = self._raft
         self.due = inf
         members = raft.configuration
+        if raft.id in members.witnesses or self.status.halted is not None:
+            self.comparison.close()
+        elif APPLICATION in self.status.digested and (
+            self._has_restarted or raft.id in members.learners
+        ):
+            self.comparison.open()
         if raft.id not in members.members or raft.id in members.witnesses:
             while self._sent:
                 self._outbox.discard(self._sent.popitem()[1])
@@ -204,6 +217,9 @@ class Monitor:
             except ProposalDropped:
                 self.due = now + raft.config.heartbeat_interval
         self.due = min(self.due, self._outbox.due, recheck_at)
+        if self.comparison.is_open:
+            compare_at = self.comparison.step(self.status, self._reported, applied, now)
+            self.due = min(self.due, compare_at)
 
     def _recheck(self, now: float) -> float:
         """Start a check if this server awaits a comparison, and return when to start another."""
@@ -214,9 +230,12 @@ class Monitor:
             self._rechecks += 1
             self._recheck_term, self._recheck_at = raft.term, now + self.interval * self._rechecks
             entry = control_entry(CHECK, self.status.name, raft.configuration.all_voters)
-            self._outbox.add(entry, now)
-            self._outbox.discard(entry)  # Each copy would cost every server a digest.
+            self._propose_check(entry, now)
         return self._recheck_at
+
+    def _propose_check(self, entry: bytes, now: float) -> None:
+        self._outbox.add(entry, now)
+        self._outbox.discard(entry)  # Each copy would cost every server a digest.
 
     def _send(self, key: str | None, entry: bytes, now: float) -> None:
         if self._sent.get(key) != entry:

@@ -69,6 +69,7 @@ _T = TypeVar("_T")
 #: Election timeouts after which a server logs why it is not ready.
 _REPORT_AFTER: Final = 10
 _NOT_STARTED: Final = "the server has not started"
+_UNCOMPARED: Final = "stopped waiting for a comparison of digests: too few voters have reported one"
 
 
 class RaftDriver(Generic[ApplicationT]):
@@ -333,6 +334,7 @@ class RaftDriver(Generic[ApplicationT]):
         """Find out when the application has caught up, and log what no event reports."""
         config, probe = runner.machine.raft.config, None
         good_at = self._loop.time()
+        has_warned = False
         while runner.is_running:
             now = self._loop.time()
             if warning := runner.load.update():
@@ -344,6 +346,9 @@ class RaftDriver(Generic[ApplicationT]):
                     self._log.recurring("ready", f"not ready: {reason}", now)
             else:
                 good_at = now
+            if runner.machine.digest_comparison.has_timed_out and not has_warned:
+                has_warned = True
+                self._log.write(WARNING, _UNCOMPARED)
             self._log.problems(unreported_problems(runner))
             runner.reads.expire()
             runner.store.update()
@@ -400,11 +405,13 @@ class RaftDriver(Generic[ApplicationT]):
     async def ready(self) -> None:
         """Wait until this server is a member with a leader, and its application has caught up.
 
-        Under discovery, the server must also have become a voter. A server that had diverged before
-        its restart waits for a new comparison of digests. The call has no timeout.
+        Under discovery, the server must also have become a voter. If the application has a
+        `state_digest`, a server that has restarted or joined also waits for a comparison of
+        digests. The call has no timeout.
 
         Raises:
-            RequestError: The server has stopped, halted or diverged, or is a witness.
+            RequestError: The server has stopped, halted or diverged, or is a witness. The code is
+                also `DIVERGED` if its digest differs from another voter's, and has no majority.
         """
         await self._entered()
         while self.why_not_ready():
@@ -412,6 +419,8 @@ class RaftDriver(Generic[ApplicationT]):
             raft, failure = runner.machine.raft, runner.machine.failure
             if failure not in (None, AWAITS_COMPARISON) or raft.id in raft.configuration.witnesses:
                 await self._catch_up()  # raises with the cause
+            if (comparison := runner.machine.digest_comparison).has_failed:
+                raise RequestError(comparison.problem, FailureCode.DIVERGED)
             await asyncio.sleep(raft.config.heartbeat_interval / 10)
 
     async def submit(self, command: bytes) -> bytes:
@@ -635,7 +644,7 @@ class RaftDriver(Generic[ApplicationT]):
         ):
             if is_missing:
                 return reason
-        return ""
+        return runner.machine.readiness_problem
 
     def status(self) -> ServerStatus:
         """Return this server's role, members, log positions and problems."""

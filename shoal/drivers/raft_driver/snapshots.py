@@ -301,7 +301,9 @@ class Snapshotter:
         """A snapshot of a doubtful state would destroy the log from which it can be rebuilt."""
         runner = self._runner
         is_durable = hasattr(runner.applier.application, "load_checkpoint")
-        is_doubtful = runner.machine.problem or runner.machine.control.disputed
+        machine = runner.machine
+        has_mismatch = machine.control.disputed or machine.digest_comparison.differing
+        is_doubtful = machine.problem or has_mismatch
         return runner.is_running and not (is_durable or is_doubtful or runner.is_removed)
 
     def stop(self, then: Callable[[], object]) -> None:

@@ -143,6 +143,8 @@ def _cluster_problems(runner: Runner) -> Iterator[str]:
             f"the servers differ at index {index}, and no state has a majority: {ROLL_BACK};"
             " otherwise, make the application deterministic, and restore one server's backup"
         )
+    elif runner.machine.digest_comparison.has_failed and not runner.machine.problem:
+        yield runner.machine.digest_comparison.problem
     if held := _held_version(runner):
         yield held
 
