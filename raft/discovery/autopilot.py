@@ -4,7 +4,7 @@ Discovery identifies a member by its name, whereas Raft identifies a server by i
 loses its disk keeps its name, but gets a new server ID.
 
 - A live server that is not in the configuration becomes a learner, unless the server belongs to
-  another cluster or is in `Stage.LOOKING`.
+  another cluster or is in `Stage.LOOKING`. That stage also prevents a promotion.
 - A learner that has caught up is promoted, if `may_vote` allows it. If a voter is dead, the
   learner replaces that voter. If several voters are dead, the learner preferably replaces the one
   that has the same member name. While a voter is unresponsive and no voter has been declared dead,
@@ -282,8 +282,8 @@ class Autopilot:
         self._rounds = {id_: rounds for id_, rounds in self._rounds.items() if id_ in learners}
         self._learner_since = {id_: self._learner_since.get(id_, now) for id_ in learners}
         for id_ in learners:
-            is_behind = id_ in servers and servers[id_].stage is Stage.REGRESSED
-            if not self._has_caught_up(id_, status, now) or is_behind:
+            is_unfit = id_ in servers and servers[id_].stage in (Stage.REGRESSED, Stage.LOOKING)
+            if not self._has_caught_up(id_, status, now) or is_unfit:
                 continue
             name = server_name(id_)
             former = {voter for voter in configuration.voters if server_name(voter) == name}

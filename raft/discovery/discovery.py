@@ -26,6 +26,7 @@ from raft.discovery.restore import Restore
 from raft.errors import ProposalDropped
 from raft.membership.changes import MEMBERS_MAX
 from raft.statemachine.machine import ReplicatedStateMachine
+from raft.statemachine.outputs import FailureCode
 from raft.statemachine.replicated.state import MEMBERSHIP
 
 #: A learner is promoted only if it is seen to catch up within one election timeout.
@@ -58,6 +59,7 @@ class Discovery(NoShallowCopy):
     New servers form one cluster if fewer than `2 * expect` of them are started. A server that
     returns with an empty storage counts as another one. The leader adds each later server as a
     learner, and promotes it once it has caught up, in place of its former ID or of a dead voter.
+    It neither adds nor promotes a server that has announced that it has halted.
 
     The leader also adds a removed server again while that server is alive, so this class turns on
     `Config.reuse_ids`.
@@ -177,6 +179,10 @@ class Discovery(NoShallowCopy):
         reported, self._reported = set(self._reported), outputs
         return [output for output in outputs if output not in reported]
 
+    def _has_halted(self) -> bool:
+        failure = self._server.failure
+        return failure is not None and failure.code is FailureCode.HALTED
+
     def _has_had_leader(self) -> bool:
         raft = self._server.raft
         # A founder commits its backup in term 1, without a leader.
@@ -232,6 +238,8 @@ class Discovery(NoShallowCopy):
             own = state.describe(self._expect, is_led=self._is_led, has_regressed=raft.regressed)
             if is_bootstrapped(peers):  # The cluster's leader may read only format 1.
                 own = own._replace(backup="")
+            if own.stage is Stage.MEMBER and self._has_halted():
+                own = own._replace(stage=Stage.LOOKING)
             peers[raft.id] = own._replace(liveness=liveness)
             self._join_filter.observe(state, peers)
             state = self._next_state(state, peers, now)

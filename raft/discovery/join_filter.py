@@ -34,7 +34,7 @@ class JoinFilter:
         if self._raft.cluster_id:
             return
         self._promised = {state.cluster, *(promise.cluster for promise in state.promises)}
-        stages = {Stage.MEMBER, Stage.REGRESSED}
+        stages = {Stage.MEMBER, Stage.REGRESSED, Stage.LOOKING}
         # A restore has no leader while it reads the backup. A founder ignores such clusters,
         # because it must be able to abandon its own if that is not chosen.
         stages |= set() if state.cluster else {Stage.BOOTSTRAPPING}

@@ -13,6 +13,7 @@ _ANNOUNCEMENT: Final = re.compile(
     re.DOTALL,
 )
 _SIZE_MAX: Final = 512
+BACKUP_DIGITS: Final = 16
 
 
 class Stage(Enum):
@@ -29,7 +30,10 @@ class Stage(Enum):
     REGRESSED = "regressed"
     """The server has lost entries, and must catch up as a learner before it votes again."""
     LOOKING = "looking"
-    """The server may belong to a cluster, but does not participate in Raft."""
+    """The server may belong to a cluster, but must not be added or promoted.
+
+    Under `Discovery`, it has halted. In the runtime, it does not yet participate in Raft.
+    """
 
 
 class Liveness(Enum):

@@ -84,7 +84,8 @@ class Watchdog:
             reason = _explain_no_leader(raft, peers, (now - self._led_at) / timeout)
         else:
             is_due = now >= self._led_at + _REPORT_AFTER * timeout
-            reason = explain_wait(state, peers) if is_due else ""
+            has_halted = peers[raft.id].stage is Stage.LOOKING
+            reason = explain_wait(state, peers) if is_due and not has_halted else ""
         return [reason] if reason and peers[raft.id].is_alive else []
 
     def _check_members(self, status: Status, peers: Mapping[str, Peer], now: float) -> list[str]:
@@ -106,6 +107,14 @@ class Watchdog:
             if id_ in peers and (reason := self._explain_member(status, peers[id_])):
                 blocked[reason] = self._blocked_since.get(reason, now)
         self._blocked_since = blocked
+        problems += (
+            f"{id_!r} has halted, so it cannot become a voter: correct the problem that it reports"
+            for id_, peer in peers.items()
+            if peer.is_alive
+            and peer.stage is Stage.LOOKING
+            and id_ not in status.configuration.voters
+            and not self._explain_member(status, peer)
+        )
         return problems + [reason for reason, since in blocked.items() if now >= since + limit]
 
     def _explain_member(self, status: Status, peer: Peer) -> str:

@@ -14,7 +14,7 @@ from math import inf
 from typing import Final
 
 from raft.discovery.bootstrap import BootstrapState, is_bootstrapped
-from raft.discovery.peers import Liveness, Peer, Stage
+from raft.discovery.peers import BACKUP_DIGITS, Liveness, Peer, Stage
 from raft.membership.configuration import Configuration
 from raft.server.forcing import begin_log, complete_log
 from raft.statemachine.cluster.initial import InitialBackup
@@ -28,7 +28,6 @@ _PAUSE_MAX: Final = 16
 _WAIT_FOR_LEADER: Final = 5
 #: Election timeouts without a leader after which a server reports that it lacks the backup.
 _REPORT_AFTER: Final = 10
-_DIGITS: Final = 16
 _START_AGAIN: Final = "if no server has a log, empty the storages of all first servers"
 
 
@@ -168,7 +167,7 @@ class Restore:
                 yield bytes(chunk)
         except Exception as error:  # The caller's function may raise anything.
             raise ValueError(f"reading it raised {type(error).__name__}: {error}") from error
-        self._digest = digest.hexdigest()[:_DIGITS]
+        self._digest = digest.hexdigest()[:BACKUP_DIGITS]
         if promised not in (None, self._digest):
             raise ValueError(
                 f"it has changed since this server agreed to restore {_describe(promised)}: put"

@@ -184,6 +184,57 @@ def test_a_learner_that_needs_an_upgrade_is_reported():
     assert problem(hosts, "a").endswith("upgrade it")
 
 
+def supporting(*versions):
+    class Versioned(Journal):
+        supported_versions = versions
+
+        def apply(self, index, command, _version):
+            return super().apply(index, command)
+
+    return Versioned
+
+
+@pytest.mark.parametrize("is_added", [False, True])
+def test_a_halted_server_is_reported_and_gets_no_vote(is_added):
+    hosts = Hosts()
+    hosts.start("a", 1, application=supporting(1, 1))
+    hosts.start("b", 0, application=supporting(1, 1))
+    hosts.settle().servers["a"].submit(b"x", hosts.now)
+    hosts.run(1)
+    hosts.left["b"] = hosts.registry["b"]
+    hosts.settle("a").crash("b")
+    hosts.crash("a")
+    hosts.start("a", 1, application=supporting(1, 2))
+    hosts.run(3)
+    leader = hosts.servers["a"].raft
+    stale = hosts.left.pop("b")
+    if is_added:
+        hosts.registry["b"] = stale
+        hosts.run_until(lambda: leader.configuration.learners)
+    hosts.start("b", 0, application=supporting(2, 2))
+    hosts.run(35)
+
+    assert [*leader.configuration.voters] == [leader.id]
+    assert "has halted, so it cannot become a voter" in problem(hosts, "a")
+    assert not hosts.discoveries["b"].problems
+    hosts.crash("b")
+    hosts.start("b", 0, application=supporting(1, 2))
+    hosts.settle()
+
+
+def test_a_halted_voter_keeps_its_vote():
+    hosts = Hosts()
+    for name in "abc":
+        hosts.start(name, application=supporting(1, 2))
+    hosts.settle().run(3)
+    hosts.crash("c")
+    hosts.start("c", application=supporting(1, 1))
+    hosts.run(10)
+
+    assert hosts.servers["c"].problem
+    assert len(hosts.servers["a"].raft.configuration.voters) == 3
+
+
 def test_a_cluster_whose_servers_have_all_left_is_reported():
     discovery = Discovery(new_server("d", new_storage()), expect=1)
     discovery.update([], 30.0, left=["1 3 member ours 1 a.1"])
