@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
+from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
 
 #: The number of event-loop iterations needed to accept a connection and close it again. `close`
@@ -44,6 +45,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self.address = address
         self._on_event = on_event
         self._loop = asyncio.get_running_loop()
+        self._resolver = Resolver()
         self._timer: asyncio.TimerHandle | None = None
         self._armed_for: float | None = None
         self._packets: asyncio.DatagramTransport | None = None
@@ -244,13 +246,21 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     async def _open(self, stream: int, to: Address, limit: float) -> None:
         try:
             async with asyncio.timeout(limit):
-                reader, writer = await asyncio.open_connection(*to)
-        except (OSError, UnicodeError):  # UnicodeError: not a valid host name
+                reader, writer = await self._connect(await self._resolver.resolve(to))
+        except OSError:
             self._input(self.machine.stream_closed, stream)
             return
         self._writers[stream] = writer
         self._input(self.machine.stream_opened, stream)
         await self._serve(stream, reader, writer)
+
+    async def _connect(
+        self, addresses: list[Address]
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        for address in addresses:
+            with suppress(OSError, UnicodeError):  # UnicodeError: not a valid IPv6 scope
+                return await asyncio.open_connection(*address)
+        raise OSError(f"cannot connect to any of {addresses}")
 
     async def _serve(
         self, stream: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
