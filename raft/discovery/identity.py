@@ -7,9 +7,9 @@ from random import Random
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from raft.arguments import check_type
-from raft.discovery.bootstrap import BootstrapState
-from raft.discovery.peers import server_name
-from raft.membership.changes import ID_BYTES_MAX
+from raft.discovery.bootstrap import BootstrapState, Promise
+from raft.discovery.peers import BACKUP_DIGITS, server_name
+from raft.membership.changes import ID_BYTES_MAX, MEMBERS_MAX
 from raft.stored import Stored
 
 _RANDOM_BYTES: Final = 6
@@ -98,3 +98,10 @@ def server_id(name: str, storage: DiscoveryStorage, rng: Random) -> str:
     if load_identity(storage) != Identity(state):
         raise ValueError("`load_discovery` did not return the value passed to `save_discovery`")
     return state.id
+
+
+def restore_announcement(name: str) -> str:
+    """Return a sample of a server's longest announcement: its promise to restore a backup."""
+    id_ = f"{name}.{bytes(_RANDOM_BYTES).hex()}"
+    promise = Promise(ballot=999, servers=(id_,), backup="0" * BACKUP_DIGITS)
+    return BootstrapState(id_, (promise,)).describe(MEMBERS_MAX, is_led=False).announcement

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from inspect import signature
 from logging import ERROR, INFO, WARNING
 from random import Random
@@ -14,12 +13,22 @@ from typing import Any, ClassVar, Final, Self, TypeVar
 import memberlist
 from memberlist import Address
 from memberlist.arguments import check_address, check_seed, check_seeds, check_type
-from memberlist.node import is_resolved
-from serfevents import Member, MembersChanged, NameConflictDecided, Status
+from raft.discovery.identity import restore_announcement
+from serfevents import (
+    Left,
+    Member,
+    MembersChanged,
+    NameConflictDecided,
+    PayloadTooLarge,
+    RotationStopped,
+    Status,
+    encode_tags,
+)
 from shoal.drivers.asyncio_driver import Driver
 from shoal.drivers.raft_driver.checks import check_functions, check_not_coroutine
 from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.raft_driver.log_messages import ServerLog
+from shoal.drivers.retirement import ensure_removal, is_member
 from shoal.errors import NameTaken, NotRunning
 from shoal.serf.agent import DEFAULT_CONFIG, SerfAgent, SnapshotFailed
 
@@ -27,6 +36,10 @@ _T = TypeVar("_T")
 
 _TAG: Final = "raft"
 _NAME_TAKEN: Final = "another member of the gossip pool has this name"
+_STOPPED_EARLY: Final = (
+    "has retired, but stops before it has seen its removal: if the leader still lists it, call"
+    " `remove_server`"
+)
 
 
 class GossipDiscovery:
@@ -56,7 +69,8 @@ class GossipDiscovery:
             have several IP addresses. A seed that is down is retried.
         advertise: The IP address and port at which the others reach this member; by default the
             bound address. It is required for the host `0.0.0.0` or `::`.
-        tags: This member's other tags, such as the port of your transport.
+        tags: This member's other tags, such as the port of your transport. A warning is logged if
+            they leave too little room for the announcement during a restore.
         keyring: The encryption keys. Without them, any host can join the pool.
         config: The settings of `memberlist`. Derive them with `GossipDiscovery.CONFIG.changed`.
         on_members: Called with all members, each a `serfevents.Member`, whenever one changes. They
@@ -100,6 +114,7 @@ class GossipDiscovery:
             raise ValueError(f"the tag {_TAG!r} is reserved for the announcement")
         if advertise is None and host in ("", "0.0.0.0", "::"):  # noqa: S104
             raise ValueError(f"the others cannot reach the host {host!r}: pass `advertise`")
+        # The agent is created in `run`; reject an unknown option now.
         signature(SerfAgent).bind("", None, config, rng=None, now=None, **options)
         listed: Any = seeds if isinstance(seeds, str) else list(seeds)
         self._seeds = check_seeds(listed, check_seed) if listed else []
@@ -110,6 +125,7 @@ class GossipDiscovery:
         self._agent: SerfAgent | None = None
         self._driver: Driver[SerfAgent] | None = None
         self._block: asyncio.Timeout | None = None
+        self._removal: asyncio.Task[None] | None = None
         self._has_run = False
 
     @asynccontextmanager
@@ -137,6 +153,7 @@ class GossipDiscovery:
         try:
             async with asyncio.timeout(None) as self._block:
                 self._driver = driver
+                self._check_room()
                 self._publish()
                 for event in early:
                     self._on_event(event)
@@ -150,6 +167,10 @@ class GossipDiscovery:
             raise
         finally:
             self._driver = None
+            if self._removal is not None:
+                self._removal.cancel()
+            if self.agent.events.is_leaving and is_member(server):
+                self._log.write(WARNING, _STOPPED_EARLY)
             await driver.close()
 
     def _make_agent(self, bound: Address, now: float) -> SerfAgent:
@@ -172,9 +193,26 @@ class GossipDiscovery:
         """
         if self._driver is None:
             raise NotRunning("the gossip is not running: use `async with gossip.run(server)`")
-        if method == self.agent.set_tags and self._announcement:
+        sets_tags = method == self.agent.set_tags
+        if sets_tags and self._announcement:
             args = ({**args[0], _TAG: self._announcement}, *args[1:])
-        return self._driver.call(method, *args, **options)
+        result = self._driver.call(method, *args, **options)
+        if sets_tags:
+            self._check_room()
+        return result
+
+    def _check_room(self) -> None:
+        tags = {**self.agent.events.own.tags, _TAG: restore_announcement(self._server.name)}
+        try:
+            size = len(encode_tags(tags, self.agent.events.config.protocol_version))
+        except PayloadTooLarge as error:
+            size = error.size
+        if (excess := size - self.agent.membership.config.meta_size_max) > 0:
+            warning = (
+                "the tags leave too little room for the announcement during a restore: shorten"
+                f" them by {excess} bytes"
+            )
+            self._log.recurring("tags", warning, asyncio.get_running_loop().time())
 
     def announce(self, text: str) -> None:
         """Publish the server's announcement. Pass this method as the driver's `announce`."""
@@ -185,6 +223,8 @@ class GossipDiscovery:
         """Leave the pool, so that the leader removes this server from the cluster.
 
         Keep the server running until the leader's status omits it. If it restarts, it rejoins.
+        If the leader misses the leave, the server requests its removal through Raft, by default
+        every 15 seconds, and logs a failure.
         """
         if not self._has_left:
             self.call(self.agent.leave)
@@ -205,6 +245,10 @@ class GossipDiscovery:
                 [each.tags.get(_TAG) for each in members if each.status is Status.LEFT],
             )
             self._notify("on_members", self._on_members, members)
+        elif isinstance(event, Left) and self._removal is None:
+            interval = self.agent.membership.config.probe_interval
+            removal = ensure_removal(self._server, lambda: self._has_left, interval)
+            self._removal = asyncio.create_task(removal)
         else:
             self._report(event)
         self._notify("on_event", self._user_on_event, event)
@@ -232,6 +276,8 @@ class GossipDiscovery:
                 warning = f"{existing.address} and {other.address} both use the name {other.name!r}"
             case SnapshotFailed(reason):
                 warning = f"could not write the gossip snapshot: {reason}"
+            case RotationStopped():
+                self._log.write(WARNING, f"the key rotation has stopped: {event.reason}")
             case NameConflictDecided(kept=False):
                 self._log.write(ERROR, f"stopping, because {_NAME_TAKEN}")
                 assert self._block is not None
@@ -243,18 +289,16 @@ class GossipDiscovery:
 class _Driver(Driver[SerfAgent]):
     """Connects to a random address of a host name, preferring one that is not yet a member.
 
-    `open_connection` would always pick the first, which may be this member's own.
+    The first address may be this member's own.
     """
 
-    async def _open(self, stream: int, to: Address, limit: float) -> None:
-        if not is_resolved(to):
-            with suppress(OSError, UnicodeError):  # The attempt to connect reports it.
-                async with asyncio.timeout(limit):
-                    found = await self._loop.getaddrinfo(*to, type=socket.SOCK_STREAM)
-                known, random = {each.address for each in self.machine.members}, Random().random
-                is_ipv6 = ":" in self.machine.membership.node.address[0]
-                to = min(
-                    ((str(each[4][0]), to[1]) for each in found),
-                    key=lambda it: ((":" in it[0]) != is_ipv6, it in known, random()),
-                )
-        await super()._open(stream, to, limit)
+    async def _connect(
+        self, addresses: list[Address]
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        known = {each.address for each in self.machine.members}
+        is_ipv6 = ":" in self.machine.membership.node.address[0]
+        random = Random().random
+        ranked = sorted(
+            addresses, key=lambda it: ((":" in it[0]) != is_ipv6, it in known, random())
+        )
+        return await super()._connect(ranked[:1])

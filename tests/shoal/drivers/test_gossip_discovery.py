@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import time
 from contextlib import AsyncExitStack
 from unittest import mock
 
@@ -13,12 +14,15 @@ import serfevents
 import shoal
 from raft.statemachine import MemoryStorage
 from shoal.drivers import GossipDiscovery, RaftDriver
+from shoal.serf.agent import StoreKeys
 from tests.support.driver_recipes import run_virtually
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 HOST = "127.0.0.1"
 PORTS = {"a": 7001, "b": 7002, "c": 7003, "d": 7004}
 SEEDS = [(HOST, PORTS[name]) for name in "abc"]
+OLD = b"o" * 32
+NEW = b"n" * 32
 
 
 def driver(gossip, name="a", storage=None, send=print, expect=1):
@@ -117,6 +121,134 @@ async def test_a_new_server_joins_and_the_leader_retires(pool):
     await asyncio.sleep(10)
     gossip.retire()
     gossip.announce("too late")
+    await asyncio.sleep(40)
+    await pool.stop(leader)
+    assert "has retired" not in pool.log()
+
+
+@pytest.mark.parametrize(("is_leader", "seconds"), [(False, 3), (True, 3), (False, 40)])
+def test_a_retirement_takes_effect_although_its_gossip_is_lost(is_leader, seconds):
+    async def test(pool):
+        cut = []
+        await pool.form(hears=lambda _: not cut)
+        name = next(each for each in "abc" if (each == pool.servers["a"].leader) == is_leader)
+        await asyncio.sleep(3)
+        cut.append(True)
+        pool.gossips[name].retire()
+        await asyncio.sleep(seconds)
+        cut.clear()
+        await asyncio.sleep(20)
+        await pool.has_voters("abc".replace(name, ""))
+        await pool.stop(name)
+        assert "has retired" not in pool.log()
+
+    in_pool(test)()
+
+
+@in_pool
+async def test_a_retirement_that_cannot_take_effect_is_logged(pool):
+    await pool.form()
+    await pool.stop("b")
+    await asyncio.sleep(3)
+    pool.gossips["c"].retire()
+    await asyncio.sleep(45)
+    assert "has retired, but cannot confirm its removal" in pool.log()
+    assert sorted(pool.servers["a"].status().voters) == [*"abc"]
+    await pool.stop("c")
+    assert "stops before it has seen its removal" in pool.log()
+
+
+@in_pool
+async def test_a_server_that_never_started_may_retire(pool):
+    gossip = GossipDiscovery((HOST, 0))
+    tasks = asyncio.all_tasks()
+    async with gossip.run(driver(gossip)):
+        gossip.retire()
+        await asyncio.sleep(20)
+    assert not pool.log()
+    assert asyncio.all_tasks() <= tasks
+
+
+@in_pool
+async def test_tags_that_would_prevent_a_restore_are_logged(pool):
+    await pool.start("a", [], expect=1, tags={"large": "x" * 440})
+    excess = int(pool.log().partition("shorten them by ")[2].split()[0])
+    await pool.servers["a"].ready()
+    backup = await pool.servers["a"].backup()
+    await pool.stop("a")
+
+    gossip = GossipDiscovery((HOST, 0), tags={"large": "x" * (440 - excess)})
+    options = {"send": print, "expect": 2, "announce": gossip.announce, "backup": lambda: backup}
+    server = RaftDriver(kv.Replica(), "b", MemoryStorage(), **options)
+    async with gossip.run(server), server:
+        await pool.start("c", [gossip.agent.membership.node.address], expect=2)
+        await asyncio.sleep(3)
+        assert gossip.agent.events.own.tags["raft"].startswith("2 ")  # with the backup's digest
+        assert pool.log().count("too little room") == 1
+        gossip.call(gossip.agent.set_tags, {"large": "x" * (442 - excess)})
+        assert "shorten them by 2 bytes" in pool.log()
+
+
+@in_pool
+async def test_a_dns_outage_costs_one_look_up_at_a_time(pool):
+    def getaddrinfo(host, port, **options):
+        if host == HOST:
+            return resolve(host, port, **options)
+        asked.append(host)
+        time.sleep(25)
+        raise socket.gaierror(socket.EAI_AGAIN, "no response")
+
+    resolve = socket.getaddrinfo
+    asked = []
+    pool.enter_context(mock.patch.object(socket, "getaddrinfo", getaddrinfo))
+    await pool.start("a", [("down.test", 7000)])
+    await asyncio.sleep(45)
+    assert asked == ["down.test"] * 2
+
+
+@in_pool
+async def test_three_rolling_restarts_rotate_the_key(pool):
+    await pool.form(keyring=memberlist.Keyring([OLD]))
+    for keys in [OLD, NEW], [NEW, OLD], [NEW]:
+        for name in "abc":
+            await pool.stop(name)
+            await pool.start(name, keyring=memberlist.Keyring(keys))
+            await pool.has_voters("abc")
+    assert "decrypt" not in pool.log()
+    await pool.start("d", expect=0, keyring=memberlist.Keyring([OLD]))
+    await asyncio.sleep(3)
+    assert sorted(pool.members["a"]) == [*"abc"]
+
+
+@in_pool
+async def test_a_running_pool_rotates_its_key_and_logs_an_interruption(pool):
+    async def start(name):
+        await pool.start(name, keyring=memberlist.Keyring(stored[name]), stores_keys=True)
+
+    def on_event(item):
+        name, event = item
+        if isinstance(event, StoreKeys):
+            stored[name] = event.keys
+            pool.gossips[name].call(pool.gossips[name].agent.keys_stored, event.number)
+
+    stored = dict.fromkeys("abc", (OLD,))
+    pool.events = mock.Mock(append=on_event)
+    for name in "abc":
+        await start(name)
+    await pool.has_voters("abc")
+    await pool.stop("c")
+    gossip = pool.gossips["a"]
+    gossip.call(gossip.agent.rotate_keys, NEW)
+    await asyncio.sleep(10)
+    assert "the key rotation has stopped" in pool.log()
+    await start("c")
+    await asyncio.sleep(3)
+    gossip.call(gossip.agent.rotate_keys, NEW)
+    await asyncio.sleep(10)
+    assert set(stored.values()) == {(NEW,)}
+    await pool.stop("b")
+    await start("b")
+    await pool.has_voters("abc")
 
 
 @in_pool
@@ -170,22 +302,24 @@ async def test_a_member_that_binds_all_interfaces_advertises_another_address(poo
 
 @in_pool
 async def test_a_seed_may_be_a_name_of_all_servers_that_resolves_late(pool):
-    loop, hosts = asyncio.get_running_loop(), [f"127.0.0.{number}" for number in (1, 2, 3)]
-    resolve, records = loop.getaddrinfo, []
+    hosts = [f"127.0.0.{number}" for number in (1, 2, 3)]
+    resolve = socket.getaddrinfo
+    records = []
 
-    async def getaddrinfo(host, port, **options):
+    def getaddrinfo(host, port, **options):
         if host != "servers.test":
-            return await resolve(host, port, **options)
+            return resolve(host, port, **options)
         if not records:
             raise socket.gaierror(socket.EAI_NONAME, "not known")
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (each, port)) for each in records]
 
-    with mock.patch.object(loop, "getaddrinfo", getaddrinfo):
+    with mock.patch.object(socket, "getaddrinfo", getaddrinfo):
         for name, host in zip("abc", hosts, strict=True):
             await pool.start(name, [("servers.test", 7000)], address=(host, 7000))
         await asyncio.sleep(5)
         records += ["::1", *hosts]
         await pool.has_voters("abc")
+        await pool.aclose()
     kind = memberlist.JoinFinished
     assert {event.contacted for _, event in pool.events if isinstance(event, kind)} == {0}
 
