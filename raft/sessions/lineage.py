@@ -33,3 +33,11 @@ def is_among(lineage: Lineage, clusters: Container[Cluster]) -> bool:
     any_origin = lineage[0][0], 0
     # A restore may keep a cluster ID that the user has chosen.
     return lineage[0] in clusters or (any_origin in clusters and any_origin not in lineage[1:])
+
+
+def continues(lineage: Lineage, previous: Lineage) -> bool:
+    """Return whether a cluster may be `previous`, or descend from one of its backups."""
+    if not lineage or not previous:
+        return True
+    id_, origin = previous[0]
+    return any(each[0] == id_ and (not origin or each[1] in (0, origin)) for each in lineage)

@@ -22,9 +22,9 @@ from attrs import define, field, frozen
 
 from raft.arguments import check_time, check_type
 from raft.copying import NoShallowCopy
-from raft.errors import RaftError
+from raft.errors import Drop, RaftError
 from raft.sessions.client import ClientSession
-from raft.sessions.lineage import Cluster, Lineage, is_among
+from raft.sessions.lineage import Cluster, Lineage, continues, is_among
 from raft.sessions.replies import Reply, Status, decode_reply
 from raft.sessions.requests import Register, encode_request
 
@@ -127,12 +127,17 @@ class RemoteClient(NoShallowCopy):
     Once it has used a restored cluster, the client refuses the cluster that the backup came from.
 
     Args:
-        servers: All servers' IDs or, with `raft.discovery`, their names. The collection is read for
+        servers: All servers' IDs or, with `raft.discovery`, their names. If the servers relay
+            requests to the leader, one name of your choice is enough. The collection is read for
             each attempt, so it may be a `dict` of addresses that you keep up to date.
         rng: Chooses the first server, and the jitter of retries.
         request_timeout: Seconds after which a command fails.
         retry_timeout: Seconds without a reply after which the client tries another server. The
             client waits longer while results prove to take longer.
+
+    Attributes:
+        cluster_changes: How often the client has moved to a cluster that is not a restore of its
+            previous one. That usually means that a server's address is wrong.
     """
 
     def __init__(
@@ -149,6 +154,7 @@ class RemoteClient(NoShallowCopy):
         for name, value in ("request_timeout", request_timeout), ("retry_timeout", retry_timeout):
             if not 0 < value < inf:
                 raise ValueError(f"{name} must be positive and finite, not {value!r}")
+        self.cluster_changes = 0
         self._servers = servers
         self._rng = rng
         self._request_timeout = request_timeout
@@ -228,9 +234,7 @@ class RemoteClient(NoShallowCopy):
         if number in self._in_flight:
             if is_served:
                 self._on_served(number)
-            elif (
-                decoded.status is Status.DROPPED and self._listed(decoded.leader) == attempt.server
-            ):
+            elif self._is_busy(attempt.server, decoded):
                 self._on_busy(number, decoded)
             else:
                 self._try_another(decoded.reason, decoded.leader)
@@ -325,6 +329,8 @@ class RemoteClient(NoShallowCopy):
 
     def _on_registered(self, reply: Reply) -> None:
         self._session, self._registration = ClientSession(reply.session), self._number
+        if not continues(reply.lineage, self._lineage):
+            self.cluster_changes += 1
         self._lineage = reply.lineage
         self._replaced += [each for each in reply.lineage[1:] if each not in self._replaced]
 
@@ -402,6 +408,11 @@ class RemoteClient(NoShallowCopy):
         limit = self._reply_timeout if attempt in self._in_flight else self._request_timeout / 2
         self._reply_timeout = max(self._retry_timeout, min(3 * round_trip, limit))
 
+    def _is_busy(self, server: str, reply: Reply) -> bool:
+        """Return whether a refusal names no better server. An unlisted leader's may be relayed."""
+        is_refusal = reply.status is Status.DROPPED and reply.leader is not None
+        return is_refusal and self._listed(reply.leader) in (server, None)
+
     def _on_busy(self, attempt: int, reply: Reply) -> None:
         """The leader has refused one attempt, and will still answer the others."""
         self._window = max(1, min(self._window, len(self._in_flight)) - 1)
@@ -430,7 +441,7 @@ class RemoteClient(NoShallowCopy):
         self._in_flight.clear()
         self._last_failure = f"{self._server}: {reason}"
         listed = self._listed(leader)
-        if leader is not None and listed is None:
+        if leader is not None and listed is None and reason.startswith(Drop.NOT_LEADER.value):
             self._last_failure = f"the leader {leader!r} is not among the client's servers"
         self._server = listed or self._rotate()
         self._is_confirmed = False

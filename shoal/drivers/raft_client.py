@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Awaitable, Callable, Collection
+from math import inf
 from random import Random
-from typing import Self
+from typing import Final, Self
 
 from raft.sessions import Attempt, CommandFailed, CommandFinished, RemoteClient
+
+_LOGGER: Final = logging.getLogger("shoal.raft")
+#: Minimum seconds between two warnings about a change of cluster.
+_REPEAT_INTERVAL: Final = 60.0
 
 
 class RaftClient:
     """Submits commands to a cluster from outside it, over your transport.
 
     The client finds the leader, and retries without applying a command twice. It belongs to the
-    event loop that first uses it. Close it with `async with` or `aclose`.
+    event loop that first uses it. Close it with `async with` or `aclose`. If a server leads it to
+    an unrelated cluster, it continues there, and logs a warning to `shoal.raft`.
 
     Examples:
         >>> import asyncio, kvstore as kv
@@ -29,7 +36,8 @@ class RaftClient:
         b'1'
 
     Args:
-        servers: The servers' names. It may be a `dict` of addresses that you keep up to date.
+        servers: The names to pass to `call`: any one if the servers relay requests to the leader,
+            and otherwise those of all servers. It may be a `dict` that you keep up to date.
         call: An async function that carries bytes to the named server's `RaftDriver.execute`, and
             returns the result. It must not retry, and needs no timeout. An exception counts as a
             lost reply; one caused by `ConnectionRefusedError`, as an undelivered request.
@@ -56,6 +64,7 @@ class RaftClient:
         self._pending: dict[int, asyncio.Future[CommandFinished]] = {}
         self._calls: set[asyncio.Task[None]] = set()
         self._last_error: Exception | None = None
+        self._quiet_until = -inf
         self._is_closed = False
 
     async def __aenter__(self) -> Self:
@@ -135,5 +144,13 @@ class RaftClient:
         except Exception as error:  # noqa: BLE001  # Each transport has its own exceptions.
             self._last_error, cause = error, error.__cause__
             reply = cause if isinstance(cause, ConnectionRefusedError) else error
-        self._client.receive(attempt, reply, self._own_loop().time())
+        now = self._own_loop().time()
+        changes = self._client.cluster_changes
+        self._client.receive(attempt, reply, now)
+        if self._client.cluster_changes > changes and now >= self._quiet_until:
+            self._quiet_until = now + _REPEAT_INTERVAL
+            _LOGGER.warning(
+                "the client has moved to an unrelated cluster through %r: check its addresses",
+                attempt.server,
+            )
         self._pump()

@@ -377,7 +377,42 @@ def test_a_timeout_names_a_leader_that_the_client_does_not_know():
     assert "the leader 'z.1f' is not among the client's servers" in str(drain(client)[-1].outcome)
 
 
+@pytest.mark.parametrize(
+    ("before", "after", "changes"),
+    [
+        ([("x", 1)], [("x", 1)], 0),
+        ([("x", 1)], [("y", 2), ("x", 1)], 0),
+        ([("x", 1)], [("y", 2), ("x", 0)], 0),
+        ([("x", 0)], [("x", 1)], 0),
+        ([("x", 1)], [], 0),
+        ([("x", 1)], [("x", 2)], 1),
+        ([("y", 2), ("x", 1)], [("z", 3), ("x", 1)], 1),
+    ],
+)
+def test_only_moves_to_unrelated_clusters_are_counted(before, after, changes):
+    client = RemoteClient(SERVERS, rng=Random(1))
+    client.submit(b"1", 0.0)
+    (command,) = answer(client, client.poll(), SessionRegistered(7, (), lineage=tuple(before)))
+    (register,) = answer(client, command, SessionExpired(7, 1))
+    answer(client, register, SessionRegistered(8, (), lineage=tuple(after)))
+
+    assert client.cluster_changes == changes
+
+
 # --- overload
+
+
+def test_a_relayed_refusal_shrinks_the_window_and_repeats_no_other_command():
+    client, (first, second, third) = started(b"x", b"y", b"z", servers=["balancer"])
+    busy = ProposalDropped(Drop.TOO_MANY)
+
+    assert answer(client, third, busy, leader="a") == []
+    _, again = answer(client, first, b"1")
+    assert decode_request(again.data).payload == b"z"
+    answer(client, second, b"2")
+    answer(client, again, busy, 9.9, leader="a")
+    client.handle_timeout(10.0)
+    assert f"balancer: {busy}" in str(drain(client)[-1].outcome)
 
 
 BUSY = RequestFailed(1, "overloaded", False)

@@ -82,6 +82,26 @@ async def test_closing_fails_the_pending_commands_and_leaves_no_task(cluster):
         assert asyncio.all_tasks() <= tasks
 
 
+@virtual
+async def test_a_move_to_an_unrelated_cluster_is_logged_at_a_limited_rate(cluster, caplog):
+    async def warnings_after(server):
+        route["x"] = server
+        await client.submit(b"1")
+        return caplog.text.count("moved to an unrelated cluster through 'x'")
+
+    route = {}
+    client = RaftClient(route, lambda name, data: route[name].execute(data))
+    async with alone() as first, alone() as other, client:
+        assert await warnings_after(first) == 0
+        backup = await first.backup()
+        async with alone(backup=lambda: backup) as restored:
+            assert await warnings_after(restored) == 0
+            assert await warnings_after(other) == 1
+            assert await warnings_after(restored) == 1
+            await asyncio.sleep(60)
+            assert await warnings_after(other) == 2
+
+
 def test_misuse_raises():
     with pytest.raises(TypeError, match="`call` must be an async function"):
         RaftClient(NAMES, "http://a")
