@@ -1,8 +1,6 @@
-"""A remote client, whose commands take effect at most once although servers fail.
+"""A remote client that increments a counter at most once, although servers fail."""
 
-python -m examples.service.client KEY NAME=URL...     increment a counter
-"""
-
+import argparse
 import asyncio
 import sys
 from contextlib import aclosing
@@ -12,17 +10,23 @@ from typing import Any
 import aiohttp
 
 import kvstore as kv
+from raft.sessions import CommandFailed
 from shoal.drivers import RaftClient
 
 from .tls import context
 
 
+def connect(secrets: Path) -> aiohttp.ClientSession:
+    """Return an HTTP session with the clients' certificate."""
+    tls = context(secrets, "client", "server", listens=False)
+    return aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls, limit=0))
+
+
 class Client:
-    """A `RaftClient` over HTTP. `urls` maps the servers' names to URLs."""
+    """A `RaftClient` over HTTP. `urls` maps names to the URLs of servers or of a load balancer."""
 
     def __init__(self, secrets: Path, urls: dict[str, str]) -> None:
-        tls = context(secrets, "client", "server", listens=False)
-        self.http = aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls, limit=0))
+        self.http = connect(secrets)
         self._urls, self._client = urls, RaftClient(urls, self._post)
 
     async def submit(self, command: kv.Command) -> Any:
@@ -35,15 +39,30 @@ class Client:
 
     async def _post(self, name: str, data: bytes) -> bytes:
         async with self.http.post(f"{self._urls[name]}/execute", data=data) as response:
+            if not response.ok:
+                raise OSError(f"HTTP {response.status}: {await response.text()}")
             return await response.read()
 
 
-async def main(key: str, *servers: str) -> None:
-    """Increment a counter, and print its value."""
-    urls = dict(server.split("=", 1) for server in servers)
+async def main(key: str, *servers: str, read: bool = False) -> None:
+    """Increment or read a counter, and print its value."""
+    urls = {server.split("=", 1)[0]: server.split("=", 1)[-1] for server in servers}
     async with aclosing(Client(Path("secrets"), urls)) as client:
-        print((await client.submit(kv.Increment(key))).entry.value.decode())
+        result = await client.submit(kv.Get(key) if read else kv.Increment(key))
+    if isinstance(result, kv.Refusal):
+        sys.exit(str(result))
+    print(result.entry.value.decode() if result.entry else 0)
 
 
 if __name__ == "__main__":
-    asyncio.run(main(*sys.argv[1:]))
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("key")
+    parser.add_argument("servers", nargs="+", help="[NAME=]URL of a server or a load balancer")
+    parser.add_argument("--read", action="store_true", help="only read the counter")
+    options = parser.parse_args()
+    try:
+        asyncio.run(main(options.key, *options.servers, read=options.read))
+    except CommandFailed as error:
+        sys.exit(str(error))
+    except KeyboardInterrupt:
+        sys.exit(130)

@@ -1,5 +1,6 @@
-"""The HTTP front: keys for `curl`, `/execute` for `client.py`, and the operator's pages."""
+"""The HTTP front: keys for `curl`, a lock, and the operator's pages."""
 
+import asyncio
 import json
 from collections.abc import Callable
 from contextlib import suppress
@@ -14,6 +15,7 @@ import shoal
 from shoal.drivers import RaftDriver, RequestError
 
 WATCH: dict[str, Any] = {"may_lag": True, "progress_interval": 1.0, "actor": None}
+LOCK_REQUESTS_MAX = 4
 
 
 def accepted(data: bytes) -> Any:
@@ -79,21 +81,20 @@ def store_routes(server: RaftDriver[kv.Replica]) -> web.RouteTableDef:
                         rows = []
         return response
 
-    @routes.post("/execute")
-    async def execute(request: web.Request) -> web.Response:
-        return web.Response(body=await server.execute(await request.read()))
-
     return routes
 
 
 def lock_routes(store: shoal.Coordinator) -> web.RouteTableDef:
     """Return a route that appends to a key under a lock, and responds with the fencing token."""
     routes = web.RouteTableDef()
+    slots = asyncio.Semaphore(LOCK_REQUESTS_MAX)
 
     @routes.post("/append/{key:.+}")
     async def append(request: web.Request) -> web.Response:
         key, suffix = request.match_info["key"], await request.read()
-        async with store.lock(f"locks/{key}", timeout=10) as hold:
+        if slots.locked():  # Under overload, requests that waited here would time out halfway.
+            raise web.HTTPServiceUnavailable(text="too many lock requests are in progress")
+        async with slots, store.lock(f"locks/{key}", timeout=10) as hold:
             entry = await store.get(key)
             put = shoal.txn.put(key, (entry.value if entry else b"") + suffix)
             if not await store.transact(put, when=[shoal.txn.holding(hold)]):

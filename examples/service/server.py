@@ -4,7 +4,7 @@ import argparse
 import asyncio
 import logging
 import signal
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 
 from aiohttp import web
@@ -16,7 +16,9 @@ from shoal import DriverCoordinator, StoreLimits
 from shoal.disk import LogDirectory
 from shoal.drivers import GossipDiscovery, RaftDriver
 
+from .client import connect
 from .front import lock_routes, operator_routes, report_failures, store_routes
+from .relay import relay_routes
 from .tls import context
 from .transport import Address, Transport
 
@@ -26,9 +28,11 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
     (host, port), secrets = options.address, options.secrets
     peers = [context(secrets, "server", "server", listens=listens) for listens in (True, False)]
     transport = Transport((host, port + 1), *peers)
+    urls: dict[str, str] = {}
 
     def on_members(members: tuple[Member, ...]) -> None:
         transport.addresses |= {m.name: (m.address[0], m.address[1] + 1) for m in members}
+        urls.update({m.name: https_url(*m.address) for m in members})
 
     keyring = Keyring([(secrets / "gossip").read_bytes()])
     gossip = GossipDiscovery((host, port), options.seeds, keyring=keyring, on_members=on_members)
@@ -51,6 +55,8 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
     async with AsyncExitStack() as stack:  # The server stops first, while its peers can hear it.
         await stack.enter_async_context(transport)
         await stack.enter_async_context(gossip.run(server))
+        http = await stack.enter_async_context(connect(secrets))
+        front.add_routes(relay_routes(server, http, urls))
         await site.setup()
         stack.push_async_callback(site.cleanup)
         await stack.enter_async_context(server)
@@ -58,6 +64,12 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
         tls = context(secrets, "server", "client", listens=True)
         await web.TCPSite(site, host, port + 2, ssl_context=tls).start()
         await stop.wait()
+
+
+def https_url(ip: str, gossip_port: int) -> str:
+    """Return the URL of a server's HTTP front."""
+    host = f"[{ip}]" if ":" in ip else ip
+    return f"https://{host}:{gossip_port + 2}"
 
 
 def address(text: str) -> Address:
@@ -88,4 +100,5 @@ async def main() -> None:
 
 if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s")
-    asyncio.run(main())
+    with suppress(KeyboardInterrupt):
+        asyncio.run(main())

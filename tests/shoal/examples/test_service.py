@@ -5,6 +5,7 @@ import json
 import os
 import re
 import signal
+import socket
 import subprocess
 import sys
 from contextlib import ExitStack, aclosing, suppress
@@ -29,6 +30,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 GUIDE = "how-to/asyncio-service.md"
+CLIENT = [sys.executable, "-m", "examples.service.client"]
 ENVIRONMENT = os.environ | {
     "PYTHONPATH": str(ROOT),
     "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
@@ -146,6 +148,9 @@ def test_a_cluster_moves_retires_its_leader_and_is_restored(tmp_path):
         servers.call("a", "keys/k", b"kept")
         with pytest.raises(OSError, match=r"(?i)closed|reset|alert|eof|pipe"):
             servers.call("a", "keys/k", role="server")
+        for name, options, printed in ("a", [], 1), ("b", [], 2), ("c", ["--read"], 2):
+            command = [*CLIENT, "n", f"https://127.0.0.1:{servers.ports[name] + 2}", *options]
+            assert int(subprocess.check_output(command, cwd=tmp_path, env=ENVIRONMENT)) == printed
         servers.stop("b")
         servers.start("b")  # at another address
         servers.start("d", "--expect=0")
@@ -162,6 +167,33 @@ def test_a_cluster_moves_retires_its_leader_and_is_restored(tmp_path):
         servers.wait_for_voters(*"xyz")
 
         assert servers.call("z", "keys/k") == b"kept"
+
+
+def test_the_programs_print_their_usage(tmp_path):
+    server = [sys.executable, "-m", "examples.service.server"]
+    for command in server, CLIENT, [ROOT / "examples/service/secrets.sh"]:
+        output = subprocess.check_output([*command, "--help"], cwd=tmp_path, env=ENVIRONMENT)
+        assert output.startswith(b"usage:")
+    assert not [*tmp_path.iterdir()]
+
+
+def test_ctrl_c_prints_no_traceback(tmp_path, capfd):
+    with Servers(tmp_path) as servers, socket.create_server(("127.0.0.1", 0)) as silent:
+        # The children of a background job would otherwise ignore the signal.
+        previous = signal.signal(signal.SIGINT, signal.default_int_handler)
+        servers.callback(signal.signal, signal.SIGINT, previous)
+        servers.start("a", "--expect=1")
+        command = [*CLIENT, "n", f"https://127.0.0.1:{silent.getsockname()[1]}"]
+        silent.settimeout(60)
+        with subprocess.Popen(command, cwd=tmp_path, env=ENVIRONMENT) as client, silent.accept()[0]:
+            client.send_signal(signal.SIGINT)
+            assert client.wait(30) == 130
+        servers.wait_for_voters("a")
+        servers.processes["a"].send_signal(signal.SIGINT)
+        assert servers.processes["a"].wait(30) == 0
+    log = capfd.readouterr().err
+    assert "a: stopped" in log
+    assert "Traceback" not in log
 
 
 def test_the_service_limits_its_store(tmp_path):
@@ -185,7 +217,8 @@ def test_a_rolling_upgrade_and_its_rollback_lose_no_command(tmp_path):
         servers.wait_for_voters(*"abc")
         wanted = len(values) + 300
         wait_until(lambda: len(values) >= wanted)
-        words = ["examples.service.client", "counter", *map("=".join, urls.items())]
+        listed = urls if code == old else {"balancer": urls[name]}  # A new server relays.
+        words = ["examples.service.client", "counter", *map("=".join, listed.items())]
         environment = ENVIRONMENT | {"PYTHONPATH": str(old)}
         command = [sys.executable, "-m", *words]
         values.append(int(subprocess.check_output(command, cwd=tmp_path, env=environment)))
