@@ -10,7 +10,6 @@ import subprocess
 import sys
 from contextlib import ExitStack, aclosing, suppress
 from pathlib import Path
-from unittest.mock import AsyncMock, Mock
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import pytest
@@ -19,10 +18,10 @@ import kvstore as kv
 from examples.service.client import Client
 from examples.service.tls import context
 from raft.sessions import CommandFailed
-from raft.statemachine import MemoryStorage
 from raft.statemachine.replicated.backups import read_backup
-from shoal.drivers import RaftClient, RaftDriver
+from shoal.drivers import RaftClient
 from tests.manual import ROOT, blocks
+from tests.support import raft_drivers
 from tests.support.driver_recipes import run_virtually
 from tests.support.ports import free_port
 from tests.support.releases import unpack
@@ -57,21 +56,19 @@ def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
     assert output == blocks(GUIDE, "text")[number]
 
 
-def test_the_guide_keeps_the_list_of_a_client_current():
+def test_the_client_of_the_guide_reads_through_a_follower():
     async def main():
-        scope, urls = {"asyncio": asyncio, "logging": Mock()}, {"gone": "url"}
-        exec(blocks(GUIDE, "python")[3], scope)
-        fetch = AsyncMock(side_effect=[ValueError, {}, {"a": "url"}])
-        server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a"])
+        def call(name, data, is_relayed=True):
+            return scope["handle"](servers[name], data, is_relayed, call)
 
-        async def call(name, data):
-            return await {"a": server}[name].execute(data)
-
-        async with server, RaftClient(urls, call, request_timeout=14) as client:
-            task = asyncio.create_task(scope["refresh"](urls, fetch))
-            assert kv.decode_result(await client.submit(kv.encode_command(kv.Put("k"))))
-            task.cancel()
-        assert urls == {"a": "url"}
+        scope = {"kv": kv, "RaftClient": RaftClient}
+        exec(next(each for each in blocks(GUIDE, "python") if "is_relayed" in each), scope)
+        async with raft_drivers.Servers(kv.Replica) as servers:
+            leader, follower, _ = await servers.form()
+            await servers[leader].submit(kv.encode_command(kv.Put("colour", b"blue")))
+            assert (
+                await scope["read_colour"](lambda _, data: call(follower, data, False)) == b"blue"
+            )
 
     run_virtually(main)
 
