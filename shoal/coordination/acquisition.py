@@ -206,6 +206,7 @@ class Acquisition:
         self.ended = Latch()
         self.loss: str | None = None
         self._is_released = False
+        self._awaits_executors = False
         self._granted_at = 0.0
         self._abandoned = Latch()
         self._monitor: asyncio.TimerHandle | asyncio.Task[None] | None = None
@@ -303,7 +304,7 @@ class Acquisition:
 
     def _start_cleanup(self, claim: Claim) -> None:
         if claim.session.is_alive:
-            self._cleanup = self.resource.store.spawn(claim.release())
+            self._cleanup = self.resource.store.spawn(self._release_claim(claim))
             self._cleanup.add_done_callback(lambda _: claim.close())
             self.resource.store.drain.add(self._cleanup)
             self._cleanup.add_done_callback(self.resource.store.drain.discard)
@@ -311,6 +312,14 @@ class Acquisition:
             for session in claim.sessions:
                 session.remove_user()
             claim.close()
+
+    async def _release_claim(self, claim: Claim) -> bool | None:
+        drain = self.resource.store.drain
+        if drain.is_stopping and claim is self.claim and not claim.is_finished:
+            self._awaits_executors = True
+            await drain.wait_for_executors()
+            self._awaits_executors = False
+        return await claim.release()
 
     def _start_monitor(self) -> None:
         if self.is_held:
@@ -384,12 +393,14 @@ class Acquisition:
         cleanup = self._cleanup
         if cleanup is None or cleanup.get_loop() is not asyncio.get_running_loop():
             return  # the node has stopped
+        if self.resource.store.drain.is_stopping and not self.claim.is_finished:
+            timeout = min(timeout, RELEASE_TIMEOUT)  # An executor may be waiting for this call.
         await asyncio.wait([cleanup], timeout=timeout)
         was_held = cleanup.result() if cleanup.done() and not cleanup.cancelled() else None
         if self.loss is None and was_held is False:
             self.loss = "another client has deleted or acquired its key, or the store was restored"
             self._report_loss()
-        elif self.loss is None and was_held is None:
+        elif self.loss is None and was_held is None and not self._awaits_executors:
             text = "%s: the store has not acknowledged the release of the %s"
             LOGGER.warning(text, self.resource.store.name, self.resource.label)
 

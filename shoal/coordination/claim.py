@@ -411,6 +411,11 @@ class Claim(Ticket):
                 found = expect(await self.store.read(Get(key)), GetOk)
                 entry, revision = found.entry, found.revision
 
+    @property
+    def is_finished(self) -> bool:
+        """Whether the release deletes the resource, a job, so that it has no next holder."""
+        return False
+
     def record_failure(self, error: BaseException) -> None:
         """Note the exception that ended the holder's block, without keeping its traceback alive."""
 

@@ -83,7 +83,7 @@ class DriverBackend(KvstoreBackend):
         self._replica, self.timeout = _replica_of(application), settings.request_timeout
         self.small_value_max = min(self.small_value_max, config.payload_size_max // 2)
         self._loop: asyncio.AbstractEventLoop | None = None
-        self.drain = DriverDrain()
+        self.drain = DriverDrain(server.name)
         self._stopped = Latch()
         self._writes = 0  # in flight, without renewals
         # The cancelled writes that may still be applied, with their keys; None stands for all.

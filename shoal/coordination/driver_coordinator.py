@@ -76,9 +76,11 @@ class DriverCoordinator(Coordinator):
         """Release the holds of `async with` blocks, and end the watches. The driver keeps running.
 
         Waiters raise `NotRunning`. The blocks of locks, semaphores, elections and jobs in other
-        tasks are cancelled, and raise `LockLost`. A block that awaits `asyncio.to_thread` finishes
-        that call first. Each hold is released once its block has exited, which this call awaits
-        for up to 5 seconds, even if it is cancelled. Other holds, and registrations, expire.
+        tasks are cancelled, and raise `LockLost`. Each hold is released once its block has exited.
+        Both steps wait until no executor of the process is busy, as with `asyncio.to_thread`.
+
+        This call waits up to 5 seconds, even if it is cancelled. The remaining holds, and all
+        registrations, then expire.
         """
         await self._backend.stop()
 

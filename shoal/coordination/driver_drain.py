@@ -1,17 +1,27 @@
-"""Releases the holds of a stopping `DriverCoordinator`."""
+"""Releases the holds of a stopping `DriverCoordinator`.
+
+Any work in an executor may belong to any hold. The executors must therefore be idle before a block
+is cancelled, and again before its hold is released. Otherwise the hold expires.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
+import logging
+import time
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from functools import cache
 from typing import Final
 
-from shoal.coordination.drain import Drain
+from shoal.coordination.drain import Drain, Interrupt
+from shoal.coordination.driver_executors import ExecutorMonitor
 from shoal.engine.latch import Latch
 from shoal.errors import NotRunning
 
-#: Maximum seconds that a stop waits for the holders' blocks and their releases.
+LOGGER = logging.getLogger("shoal.node")
+
+#: Maximum seconds that a stop waits for the executors, the holders' blocks and their releases.
 DRAIN_TIMEOUT: Final = 5.0
 
 _POLL_INTERVAL: Final = 0.01
@@ -22,13 +32,15 @@ STOPPED: Final = "the coordinator has stopped"
 class DriverDrain(Drain):
     """Tracks the waiters, the `async with` blocks and the releases of one coordinator."""
 
-    def __init__(self) -> None:
+    def __init__(self, name: str) -> None:
+        self._name = name
         self._stopping = Latch()
-        self._users: dict[object, Callable[[str], bool] | None] = {}
+        self._users: dict[object, Interrupt | None] = {}
+        self._executors_idle: asyncio.Event | None = None  # while a release waits for it
 
     @asynccontextmanager
     async def acquiring(self) -> AsyncIterator[None]:
-        if self._stopping.is_set:
+        if self.is_stopping:
             await asyncio.sleep(0)  # A caller that retries at once must not block the loop.
             raise NotRunning(STOPPED)
         self.add(waiter := object())
@@ -37,14 +49,18 @@ class DriverDrain(Drain):
                 yield
         finally:
             self.discard(waiter)
-        if self._stopping.is_set:
+        if self.is_stopping:
             raise NotRunning(STOPPED)
 
-    def add(self, user: object, interrupt: Callable[[str], bool] | None = None) -> None:
+    def add(self, user: object, interrupt: Interrupt | None = None) -> None:
         self._users[user] = interrupt
 
     def discard(self, user: object) -> None:
         self._users.pop(user, None)
+
+    async def wait_for_executors(self) -> None:
+        self._executors_idle = self._executors_idle or asyncio.Event()
+        await self._executors_idle.wait()
 
     async def run(self) -> None:
         """Interrupt the waiters and the blocks, and wait for their releases.
@@ -52,20 +68,31 @@ class DriverDrain(Drain):
         A cancellation is raised afterwards: in a `TaskGroup`, the first block's `LockLost` causes
         one, and the other holds must still be released.
         """
+        self.is_stopping = True
         self._stopping.set()
-        now, cancellation = asyncio.get_running_loop().time, None
-        deadline = now() + DRAIN_TIMEOUT
-        while self._interrupt() and now() < deadline:
+        executors = ExecutorMonitor()
+        cancellation = None
+        deadline = time.monotonic() + DRAIN_TIMEOUT
+        while (began := time.monotonic()) < deadline and self._poll(executors):
+            now = time.monotonic()
+            pause = max(_POLL_INTERVAL, now - began)  # Scans of a large heap must not starve Raft.
             try:
-                await asyncio.sleep(min(_POLL_INTERVAL, deadline - now()))
+                await asyncio.sleep(min(pause, deadline - now))
             except asyncio.CancelledError as error:
                 cancellation = error
+        if self._users and executors.was_busy:
+            text = "%s: an executor is still busy, so the remaining holds expire"
+            LOGGER.warning(text, self._name)
         if cancellation is not None:
             raise cancellation
 
-    def _interrupt(self) -> bool:
-        """Return whether any user remains."""
+    def _poll(self, executors: ExecutorMonitor) -> bool:
+        """Advance the blocks and the releases, and return whether any user remains."""
+        is_busy = cache(executors.is_busy)
         for user, interrupt in list(self._users.items()):
-            if interrupt is not None and not interrupt(STOPPED):
+            if interrupt is not None and not interrupt(STOPPED, is_busy):
                 self.discard(user)
+        if self._executors_idle is not None and not is_busy():
+            self._executors_idle.set()
+            self._executors_idle = None
         return bool(self._users)

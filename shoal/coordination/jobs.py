@@ -147,7 +147,7 @@ class JobClaim(Claim):
                 f"failed in attempt {slot.attempts + 1} ({self._error!r}), and blocks"
                 " later jobs: pass retry=shoal.RetryPolicy(...) to `queue`",
             )
-        if self._is_finished and self.session.is_alive:
+        if self.is_finished and self.session.is_alive:
             with suppress(ShoalError):  # a client that has to reconnect checks again
                 await self.store.detect_restore()
         was_held = await super().release()
@@ -190,7 +190,7 @@ class JobClaim(Claim):
         return Txn((self._is_ours(),), operations)
 
     @property
-    def _is_finished(self) -> bool:
+    def is_finished(self) -> bool:
         return self.has_succeeded and self.verdict is None
 
     def cleanup(self) -> Txn:
@@ -198,7 +198,7 @@ class JobClaim(Claim):
         assert self.held is not None
         assert self.job is not None
         release = Delete(self.held.key)
-        if not self._is_finished:
+        if not self.is_finished:
             return self._if_ours(release)
         # A restore of PostgreSQL may undo the job's effects. It voids the proof, but not the value.
         return Txn((self._is_ours(), self.proof()), (Delete(self.job.key), release))
@@ -266,7 +266,7 @@ class JobClaim(Claim):
             self._log(logging.WARNING, "stays in place, because the store refused to move it")
         count = self.store.metrics.count_job
         if self.is_delivered and not isinstance(self.verdict, int):
-            count(self._keys.name, "finished" if self._is_finished else "failed")
+            count(self._keys.name, "finished" if self.is_finished else "failed")
         if is_moved and self._is_dead:
             count(self._keys.name, "dead")
         return True

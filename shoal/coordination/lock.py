@@ -5,14 +5,12 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from types import TracebackType
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Generic, TypeVar
 
 from shoal.coordination.acquisition import RELEASE_TIMEOUT, Acquisition, Resource
 from shoal.coordination.arguments import check_timeout
 from shoal.coordination.errors import LockLost
 from shoal.engine.public import PublicObject, add_aliases, renamed_argument
-
-_TO_THREAD: Final = asyncio.to_thread.__code__
 
 
 class HoldState(PublicObject):
@@ -83,12 +81,12 @@ class _Block:
         if self._task is not None:
             self._cancellations += self._task.cancel()
 
-    def _interrupt(self, reason: str) -> bool:
+    def _interrupt(self, reason: str, is_busy: Callable[[], bool]) -> bool:
         """Cancel the task once; return whether the caller can wait for it to release the hold."""
         if self._acquisition.ended.is_set or self._task is _current_task():
             return False
         if self.interruption is None:
-            if _awaits_thread(self._task):  # The thread would continue after the release.
+            if is_busy():  # A cancellation would not stop the work, and could hide it.
                 return True
             self.interruption = reason
             self._cancel()
@@ -278,18 +276,6 @@ def make_lock(kind: type[_Lock], resource: Resource) -> _Lock:
     lock = kind.__new__(kind)
     Acquirable.__init__(lock, resource, Hold)
     return lock
-
-
-def _awaits_thread(task: object) -> bool:
-    """Return whether a task is in `asyncio.to_thread`, or awaits a task that is."""
-    if not isinstance(task, asyncio.Task):
-        return False
-    call: Any = task.get_coro()
-    while (code := getattr(call, "cr_code", None)) is not None:
-        if code is _TO_THREAD:
-            return True
-        call = call.cr_await
-    return _awaits_thread(getattr(task, "_fut_waiter", None))  # as `Queue.work` awaits a handler
 
 
 def _current_task() -> asyncio.Task[object] | None:

@@ -93,7 +93,8 @@ def test_a_hold_is_not_released_while_its_thread_works(kind, work):
     @on_followers()
     async def test(one, two):
         async def handle(_):
-            await asyncio.to_thread(lambda: (time.sleep(work), finished.append(True)))
+            call = asyncio.to_thread(lambda: (time.sleep(work), finished.append(True)))
+            await asyncio.gather(call)
             await asyncio.Event().wait()
 
         async def locked():
@@ -185,3 +186,56 @@ async def test_a_refused_acquisition_yields_so_that_a_retry_loop_cannot_block_th
     with pytest.raises(shoal.NotRunning):
         await hold(one)
     assert other.is_set()
+
+
+@pytest.mark.parametrize("kind", RECIPES)
+def test_a_hold_expires_if_a_thread_of_its_cleanup_outlasts_the_stop(kind, caplog):
+    @on_followers()
+    async def test(one, two):
+        async def cleanup(_):
+            asyncio.get_running_loop().run_in_executor(None, time.sleep, 9)
+
+        await two.queue("it").put(b"")
+        holder = await started(inside(RECIPES[kind](one), cleanup))
+
+        assert await seconds(one.stop()) == pytest.approx(5)
+        assert await errors(holder) == [shoal.LockLost]
+        stopped = time.monotonic()
+        async with RECIPES[kind](two):
+            assert time.monotonic() - stopped > 15
+
+    test()
+    assert "an executor is still busy" in caplog.text
+    assert "has not acknowledged" not in caplog.text
+
+
+@on_followers()
+async def test_a_busy_executor_delays_neither_a_finished_job_nor_a_waiter(one, two):
+    async def finish():
+        async with RECIPES["job"](one):
+            await asyncio.sleep(2)
+
+    await two.queue("it").put(b"")
+    async with RECIPES["lock"](two):
+        tasks = [await started(finish()), await started(inside(RECIPES["lock"](one)))]
+        unrelated = await started(asyncio.to_thread(time.sleep, 9))
+
+        assert await seconds(one.stop()) < 2
+    assert await errors(*tasks) == [type(None), shoal.NotRunning]
+    assert await two.lock("it").acquire(timeout=0)
+    await unrelated
+
+
+@on_followers()
+async def test_an_executors_thread_can_release_its_lock_during_the_stop(one, two):
+    def handle():
+        time.sleep(1)
+        asyncio.run_coroutine_threadsafe(lock.release(), loop).result()
+
+    loop, lock = asyncio.get_running_loop(), RECIPES["lock"](one)
+    await lock.acquire()
+    holder = await started(hold(one))
+
+    assert await seconds(asyncio.gather(asyncio.to_thread(handle), one.stop())) < 2.2
+    assert await errors(holder) == [shoal.LockLost]
+    assert await two.lock("it").acquire(timeout=0)
