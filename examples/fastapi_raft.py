@@ -6,9 +6,11 @@ The servers authenticate each other with `SECRET`, in plain text: use a private 
 is the size of a new cluster (default: 3), or 0 for a server that joins later.
 """
 
+import argparse
 import asyncio
 import logging
 import os
+import re
 import sys
 from collections.abc import AsyncIterator
 from contextlib import suppress
@@ -17,7 +19,7 @@ from typing import Any
 
 import uvicorn
 import websockets
-from fastapi import FastAPI, Request, Response, WebSocket
+from fastapi import FastAPI, HTTPException, Request, Response, WebSocket
 from fastapi.responses import StreamingResponse
 
 import kvstore as kv
@@ -27,6 +29,7 @@ from shoal.drivers import RaftDriver, RequestError
 from shoal.metrics import CONTENT_TYPE
 
 CLIENT_TIMEOUT = 5  # seconds after which the HTTP clients give up
+LOCK_REQUESTS_MAX = 4  # concurrent ones on each server
 DIAL: dict[str, Any] = {"compression": None, "proxy": None, "close_timeout": 0.1}
 DIAL |= {"open_timeout": 2, "ping_interval": 1, "ping_timeout": 3}  # to notice a dead host
 
@@ -86,6 +89,7 @@ class Peers:
 def make_app(server: RaftDriver[kv.Replica], store: shoal.Coordinator) -> FastAPI:
     """Return the HTTP API. Its endpoints are `async`, so they run on the driver's thread."""
     app = FastAPI()
+    lock_requests = asyncio.Semaphore(LOCK_REQUESTS_MAX)
 
     @app.exception_handler(RequestError)
     async def failed(_: Request, error: RequestError) -> Response:
@@ -113,7 +117,9 @@ def make_app(server: RaftDriver[kv.Replica], store: shoal.Coordinator) -> FastAP
 
     @app.post("/reports")
     async def report() -> int:
-        async with asyncio.timeout(CLIENT_TIMEOUT), store.lock("report") as hold:
+        if lock_requests.locked():  # Under overload, waiting would use up the request's timeout.
+            raise HTTPException(503, "too many concurrent lock requests")
+        async with lock_requests, asyncio.timeout(CLIENT_TIMEOUT), store.lock("report") as hold:
             await asyncio.sleep(1)  # the work
             return hold.fencing
 
@@ -139,13 +145,12 @@ async def run_background(store: shoal.Coordinator) -> None:
             async with store.election("scheduler").lead():
                 await asyncio.Event().wait()  # the leader's work
         except shoal.ShoalError as error:
-            logging.getLogger(__name__).warning("restarting the background task: %s", error)
+            logging.getLogger(__name__).warning("the background task was interrupted: %s", error)
             await asyncio.sleep(5)
 
 
-async def main(name: str, directory: str, *servers: str) -> None:
+async def main(name: str, directory: str, addresses: dict[str, str]) -> None:
     """Serve until a signal arrives, or the server fails."""
-    addresses = dict(each.split("=") for each in servers)
     host, _, port = addresses.pop(name).rpartition(":")
     if not (secret := os.environ.get("SECRET")):
         sys.exit("set SECRET to the same value on all servers")
@@ -161,8 +166,8 @@ async def main(name: str, directory: str, *servers: str) -> None:
 
     class WebServer(uvicorn.Server):
         async def shutdown(self, sockets: Any = None) -> None:
-            background.cancel()
             await store.stop()  # releases the other tasks' locks
+            background.cancel()
             await server.stop()  # while the sockets are open
             await super().shutdown(sockets)
 
@@ -173,6 +178,24 @@ async def main(name: str, directory: str, *servers: str) -> None:
         transport.cancel()
 
 
+def parse_arguments() -> tuple[str, str, dict[str, str]]:
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument("name", help="this server's name")
+    parser.add_argument("directory", help="its data directory")
+    parser.add_argument("servers", nargs="+", metavar="NAME=HOST:PORT", help="all servers")
+    arguments = parser.parse_args()
+    for each in arguments.servers:
+        if not re.fullmatch(r"[^=]+=[^=]*:\d+", each):
+            parser.error(f"expected NAME=HOST:PORT, not {each!r}")
+    addresses = dict(each.split("=") for each in arguments.servers)
+    if arguments.name not in addresses:
+        parser.error(f"the servers must include {arguments.name!r}")
+    return arguments.name, arguments.directory, addresses
+
+
 if __name__ == "__main__":
     logging.basicConfig(level=logging.INFO)
-    asyncio.run(main(*sys.argv[1:]))
+    with suppress(KeyboardInterrupt):
+        asyncio.run(main(*parse_arguments()))

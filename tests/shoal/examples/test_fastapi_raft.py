@@ -1,18 +1,22 @@
 """`examples/fastapi_raft.py` under uvicorn, in real processes."""
 
+import asyncio
 import os
 import shutil
+import signal
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor, as_completed
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from textwrap import indent
+from types import SimpleNamespace
 
 import httpx
 import pytest
 from websockets import InvalidStatus
 from websockets.sync.client import connect
 
+from examples.fastapi_raft import make_app
 from tests.manual import ROOT, blocks
 from tests.support.ports import free_port
 from tests.support.waiting import wait_until
@@ -72,12 +76,13 @@ def test_a_leader_with_an_open_stream_hands_over_and_a_lost_disk_is_replaced(tmp
         assert servers.http.post(servers.url(leader)).json() == 3
 
 
-def test_a_clean_stop_releases_the_holds(tmp_path, capfd):
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGINT])
+def test_a_clean_stop_releases_the_holds(tmp_path, capfd, stop):
     with Servers(tmp_path, "a") as servers, ThreadPoolExecutor() as pool:
         servers.start("a")
         reports = [pool.submit(servers.http.post, servers.url("a", "reports")) for _ in range(3)]
         next(as_completed(reports))
-        servers.processes["a"].terminate()
+        servers.processes["a"].send_signal(stop)
         servers.processes["a"].wait(30)
 
     assert {each.result().status_code for each in reports} == {200, 504}
@@ -85,6 +90,43 @@ def test_a_clean_stop_releases_the_holds(tmp_path, capfd):
     assert "gave up the leadership" in log
     assert "lost the" not in log
     assert "has not acknowledged" not in log
+    assert "Traceback" not in log
+
+
+def test_a_fifth_concurrent_lock_request_is_refused_without_waiting():
+    @asynccontextmanager
+    async def lock(_):
+        await granted.wait()
+        yield SimpleNamespace(fencing=1)
+
+    async def main():
+        transport = httpx.ASGITransport(make_app(None, SimpleNamespace(lock=lock)))
+        async with httpx.AsyncClient(transport=transport, base_url="http://localhost") as http:
+            responses = asyncio.as_completed([http.post("/reports") for _ in range(5)])
+            assert (await next(responses)).status_code == 503
+            granted.set()
+            assert [(await each).status_code for each in responses] == [200] * 4
+            assert (await http.post("/reports")).status_code == 200
+
+    granted = asyncio.Event()
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("arguments", "code", "text"),
+    [
+        ("--help", 0, "SECRET"),
+        ("a data a=localhost", 2, "not 'a=localhost'"),
+        ("a data b=localhost:1", 2, "must include 'a'"),
+    ],
+)
+def test_help_and_wrong_arguments_print_the_usage(arguments, code, text):
+    command = [sys.executable, PROGRAM, *arguments.split()]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert result.returncode == code
+    assert (output := result.stdout + result.stderr).startswith("usage:")
+    assert text in output
 
 
 def test_a_failure_of_the_application_ends_the_process_with_an_error(tmp_path):
