@@ -392,6 +392,18 @@ class Backend(ABC):
         return None
 
 
+def mark_unsent(cancellation: asyncio.CancelledError) -> None:
+    """Record that the cancelled write has no effect, and so needs no cleanup.
+
+    A subclass would not do: Python 3.11's `asyncio.timeout` compares the exact type.
+    """
+    vars(cancellation)["is_unsent"] = True
+
+
+def is_unsent(cancellation: asyncio.CancelledError) -> bool:
+    return "is_unsent" in vars(cancellation)
+
+
 def now_ms() -> int:
     return int(time.time() * 1000)
 

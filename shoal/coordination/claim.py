@@ -34,7 +34,7 @@ from kvstore.entry import Entry
 from kvstore.keys import prefix_end
 from kvstore.refusals import NoSession
 from kvstore.results import GetOk, PutOk, RangeOk, Result, TxnOk
-from shoal.coordination.backend import Backend, expect, one_key, refusals, under
+from shoal.coordination.backend import Backend, expect, is_unsent, one_key, refusals, under
 from shoal.coordination.errors import NoAnswer, NoSpace, OutcomeUnknown
 from shoal.coordination.lease import Lease
 from shoal.errors import Refused
@@ -98,7 +98,7 @@ class Ticket:
             result = await self.store.write(txn)
         except asyncio.CancelledError as error:
             # Under overload, cleaning up after writes that were never sent would fill the log.
-            if getattr(error, "is_unsent", False):
+            if is_unsent(error):
                 self.is_written, self.is_in_doubt = before
             raise
         except OutcomeUnknown as error:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
 from random import SystemRandom
 from typing import Any, Final, TypeVar
 
@@ -35,7 +36,7 @@ from kvstore.store import Store
 from kvstore.watches.values import UNRESTRICTED, WatchSpec, check_whole
 from kvstore.watches.wait import selected_by
 from raft.statemachine import Extended, FailureCode
-from shoal.coordination.backend import Position, expect
+from shoal.coordination.backend import Position, expect, mark_unsent
 from shoal.coordination.barrier import sweep_barriers
 from shoal.coordination.driver_drain import STOPPED, DriverDrain
 from shoal.coordination.errors import (
@@ -49,6 +50,7 @@ from shoal.coordination.key_lock import sweep_lock_keys
 from shoal.coordination.kvstore_backend import RECIPE_KEYS, SWEEP_INTERVAL, KvstoreBackend
 from shoal.drivers import RaftDriver, RequestError
 from shoal.engine.latch import Latch
+from shoal.engine.mailbox import resolve
 from shoal.errors import NotRunning, ShoalError
 
 _T = TypeVar("_T")
@@ -193,13 +195,17 @@ class DriverBackend(KvstoreBackend):
                 with _before_sending():
                     await asyncio.wait(earlier)
         future = self.server.start_command(data)
+        # On Python 3.14, `asyncio.shield` would log the failure of each abandoned write.
+        ended = future.get_loop().create_future()
+        future.add_done_callback(partial(resolve, ended))
         self._writes += 1
         try:
-            return await asyncio.shield(future)
+            await ended
+            return future.result()
         except asyncio.CancelledError as error:
-            future.add_done_callback(asyncio.Future.exception)
+            future.add_done_callback(asyncio.Future.exception)  # marks an exception as retrieved
             if self.server.withdraw_command(future):
-                vars(error)["is_unsent"] = True
+                mark_unsent(error)
             else:
                 self._abandoned[future] = None if self._writes == 1 else _keys_written(command)
                 future.add_done_callback(self._abandoned.pop)
@@ -296,11 +302,11 @@ def _keys_written(command: Command) -> set[str]:
 
 @contextmanager
 def _before_sending() -> Iterator[None]:
-    """Mark a cancellation as `is_unsent`, so that a `Ticket` writes no cleanup."""
+    """Mark a cancellation as unsent, so that a `Ticket` writes no cleanup."""
     try:
         yield
     except asyncio.CancelledError as error:
-        vars(error)["is_unsent"] = True
+        mark_unsent(error)
         raise
 
 

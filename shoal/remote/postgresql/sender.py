@@ -238,7 +238,9 @@ class Sender(Generic[_L]):
             return self.connection
         if self._connecting is None or self._connecting.done():
             self._connecting = self._backend.spawn(self._replace_connection())
-        return await asyncio.shield(self._connecting)
+        attempt = self._connecting
+        await asyncio.wait([attempt])  # On Python 3.14, `shield` logs an abandoned failure.
+        return attempt.result()
 
     async def _replace_connection(self) -> _L:
         self.connection = await self._connect()

@@ -64,3 +64,22 @@ def test_a_write_that_raised_no_answer_is_never_sent():
         assert [await second] == database.received == [{"op": "b"}]
 
     asyncio.run(story())
+
+
+def test_a_connection_that_fails_after_its_caller_left_reports_nothing_to_the_loop():
+    async def story():
+        async def connect():
+            await database.is_up.wait()
+            raise Failure("refused")
+
+        database, reports = Database(), []
+        asyncio.get_running_loop().set_exception_handler(lambda _, it: reports.append(it))
+        sender = Sender(database, connect, "s", 60)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(sender.connect(), 0.001)
+        database.is_up.set()
+        with pytest.raises(Failure):
+            await sender.connect()
+        assert not reports
+
+    asyncio.run(story())
