@@ -32,7 +32,7 @@ class ExecutorMonitor:
         found = find_futures() + [it for it in find_threads() if it.name == "AnyIO worker thread"]
         is_unchanged = self._idle.issuperset(found)
         self._busy = [each for each in found if _is_working(each)]
-        self._idle = set(found).difference(self._busy)
+        self._idle = set[object](found).difference(self._busy)
         self.was_busy = bool(self._busy) or not is_unchanged
         return self.was_busy
 
