@@ -618,7 +618,11 @@ class Exchanges:
             case PushPull():
                 self._close(stream)
                 incarnation = self._table.own.incarnation
-                reason = self._membership.merge(message, stream.peer)
+                try:
+                    reason = self._membership.merge(message, stream.peer)
+                except BaseException as error:  # from `accept` or `accept_merge`
+                    self._joined(stream, f"the merge raised {error!r}")
+                    raise
                 if self._table.own.incarnation != incarnation:
                     self._announce(stream.peer)
                 self._joined(stream, reason or "")

@@ -194,17 +194,19 @@ class Membership:
         """Add unknown members as alive, except those that an admission check rejects."""
         accepted: list[Node] = []
         emit, refusal, members = self._core.outputs.append, self._refusal, len(self._table)
-        for node in nodes:
-            if reason := refusal(node, None, members):
-                self._refuse(node, reason)
-            else:
-                accepted.append(node)
-                members += 1
-                emit(MemberJoined(node))
-        if accepted:  # New members have no timers, so `_store` would have nothing to cancel.
-            self._table.add(accepted)
-            self._news.announce_newcomers(accepted)
-            self._introduce(accepted)
+        try:
+            for node in nodes:
+                if reason := refusal(node, None, members):
+                    self._refuse(node, reason)
+                else:
+                    accepted.append(node)
+                    members += 1
+                    emit(MemberJoined(node))
+        finally:  # `accept` may raise after some members have been reported.
+            if accepted:  # New members have no timers, so `_store` would have nothing to cancel.
+                self._table.add(accepted)
+                self._news.announce_newcomers(accepted)
+                self._introduce(accepted)
 
     def _introduce(self, nodes: list[Node]) -> None:
         if self._core.state is not None:

@@ -206,7 +206,8 @@ class Messages:
         """
         request = self._requests.pop(stream, None)
         if request is not None:
-            del self._awaited[request.to, request.exchange]
+            # The request was never sent if `user_state` raised.
+            self._awaited.pop((request.to, request.exchange), None)
             self._core.timers.cancel(request.timer)
             self._buffered -= request.response.size
 
@@ -281,10 +282,12 @@ class Messages:
 
     def _serve(self, key: tuple[str, int], attempt: int, data: bytes, streams: Streams) -> None:
         stream = streams.accepted((key[0], 0))
-        streams.received(stream, data)
-        streams.closed(stream)
-        response = b"".join(self._response)
-        self._response.clear()
+        try:
+            streams.received(stream, data)
+            response = b"".join(self._response)
+        finally:  # A callback may raise.
+            streams.closed(stream)
+            self._response.clear()
         self._send_chunks(RESPONSE, key, attempt, response)
         config = self._core.config
         fits = self._cached + len(response) <= config.streams_buffered_max
@@ -339,4 +342,4 @@ class Messages:
         assert sum(each.size for each in parts) == self._buffered <= limit
         responses = [each.response or b"" for each in self._served.values()]
         assert sum(map(len, responses)) == self._cached <= limit
-        assert len(self._awaited) == len(self._requests)
+        assert len(self._awaited) == sum(bool(each.data) for each in self._requests.values())

@@ -218,8 +218,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         current time.
         """
         self._timer = self._armed_for = None
-        self.machine.handle_timeout(max(at, self._loop.time()))
-        self.pump()
+        try:
+            self.machine.handle_timeout(max(at, self._loop.time()))
+        finally:  # One of the state machine's callbacks may raise.
+            self.pump()
 
     # --- streams: one task each ---------------------------------------------------------------
 
