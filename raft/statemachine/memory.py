@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Iterable
 from itertools import chain
+from typing import NamedTuple
 
 from attrs import evolve
 
@@ -12,6 +12,16 @@ from raft.entries import Entries
 from raft.outputs import Persist
 from raft.stored import NOTHING_STORED, HardState, Snapshot, Stored
 from raft.wal.guard import WriteGuard
+
+
+class _Contents(NamedTuple):
+    """A write replaces this value in one step, so that `KeyboardInterrupt` cannot tear it."""
+
+    guard: WriteGuard
+    hard_state: HardState
+    snapshot: Snapshot | None
+    batches: list[Entries]  # the entries after the snapshot
+    length: int  # Any later batches belong to an interrupted write.
 
 
 class MemoryStorage:
@@ -29,16 +39,14 @@ class MemoryStorage:
     """
 
     def __init__(self) -> None:
-        self._guard = WriteGuard(NOTHING_STORED)
-        self._hard_state = HardState()
-        self._snapshot: Snapshot | None = None
-        self._batches: deque[Entries] = deque()  # the entries after the snapshot
+        self._contents = _Contents(WriteGuard(NOTHING_STORED), HardState(), None, [], 0)
         self._discovery: bytes | None = None
 
     def load(self) -> Stored:
         """Return the stored state, including every write."""
-        entries = Entries.of(chain.from_iterable(self._batches))
-        return Stored(hard_state=evolve(self._hard_state), snapshot=self._snapshot, entries=entries)
+        _, hard_state, snapshot, batches, length = self._contents
+        entries = Entries.of(chain.from_iterable(batches[:length]))
+        return Stored(hard_state=evolve(hard_state), snapshot=snapshot, entries=entries)
 
     def write(self, persists: Iterable[Persist]) -> None:
         """Store the `Persist`s in order.
@@ -48,16 +56,21 @@ class MemoryStorage:
             WriteRefused: See `raft.wal.WriteGuard.admit`. Nothing is stored.
         """
         persists = tuple(persists)
-        self._guard.admit(persists)
+        guard, hard_state, snapshot, batches, length = self._contents
+        guard = guard.copy()
+        guard.admit(persists)
+        del batches[length:]
         for persist in persists:
-            self._hard_state = persist.hard_state
+            hard_state = persist.hard_state
             if persist.truncate_from:
-                self._truncate(persist.truncate_from)
+                batches = _before(batches, persist.truncate_from)
             if persist.snapshot is not None:
-                self._compact(persist.snapshot)
+                snapshot = persist.snapshot
+                batches = _after(batches, snapshot)
             if persist.entries:
-                self._truncate(persist.entries.first_index)
-                self._batches.append(persist.entries)
+                batches = _before(batches, persist.entries.first_index)
+                batches.append(persist.entries)
+        self._contents = _Contents(guard, hard_state, snapshot, batches, len(batches))
 
     def load_discovery(self) -> bytes | None:
         """Return the state of `raft.discovery`, or None."""
@@ -67,19 +80,23 @@ class MemoryStorage:
         """Store the state of `raft.discovery`."""
         self._discovery = data
 
-    def _truncate(self, index: int) -> None:
-        batches = self._batches
-        while batches and batches[-1].last_index >= index:
-            if (last := batches.pop()).first_index < index:
-                batches.append(last.between(last.first_index, index - 1))
 
-    def _compact(self, snapshot: Snapshot) -> None:
-        batches, index = self._batches, snapshot.index
-        while batches and batches[0].first_index <= index:
-            if (first := batches.popleft()).last_index < index:
-                continue
-            if first.term_at(index) != snapshot.term:
-                batches.clear()  # The later entries conflict with the leader's snapshot.
-            elif first.last_index > index:
-                batches.appendleft(first.between(index + 1, first.last_index))
-        self._snapshot = snapshot
+def _before(batches: list[Entries], index: int) -> list[Entries]:
+    if not batches or batches[-1].last_index < index:
+        return batches
+    kept = [each for each in batches if each.first_index < index]
+    if kept:
+        kept[-1] = kept[-1].between(kept[-1].first_index, index - 1)
+    return kept
+
+
+def _after(batches: list[Entries], snapshot: Snapshot) -> list[Entries]:
+    index = snapshot.index
+    kept = [each for each in batches if each.last_index >= index]
+    if kept and kept[0].first_index <= index:
+        first = kept.pop(0)
+        if first.term_at(index) != snapshot.term:
+            return []  # The later entries conflict with the leader's snapshot.
+        if first.last_index > index:
+            kept.insert(0, first.between(index + 1, first.last_index))
+    return kept
