@@ -100,7 +100,7 @@ class Raft(NoShallowCopy):
         ValueError, TypeError: An argument is out of range, or of the wrong type.
     """
 
-    __slots__ = ("_core", "_group_record", "_queue", "_server")
+    __slots__ = ("_core", "_group_record", "_queue", "_server", "pump_state")
 
     def __init__(
         self,
@@ -118,6 +118,7 @@ class Raft(NoShallowCopy):
         self._core = self._server.core
         self._queue = self._core.outputs
         self._group_record = stored.group_record
+        self.pump_state: Any = None  # for `raft.statemachine.pump`
 
     def __repr__(self) -> str:
         core = self._core

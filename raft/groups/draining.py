@@ -3,24 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
 
-from raft.groups.outputs import GroupOutput, Output, SendFrame
+from raft.groups.outputs import GroupOutput, SendFrame
 from raft.outputs import PersistGroups
-from raft.statemachine.outputs import RequestCompleted, RequestFailed, Task
-
-
-class _Host(Protocol):
-    """What `pump` needs of `Groups`."""
-
-    def poll(self) -> Output | None:
-        """Return the next output."""
-
-    def handle_timeout(self, now: float, /) -> None:
-        """Fire the timers that are due."""
-
-    def persisted(self, seq: int, now: float, /) -> None:
-        """Report a durable write."""
+from raft.statemachine.draining import OUTCOMES, Pump, Server
 
 
 class Storage(Protocol):
@@ -30,33 +17,25 @@ class Storage(Protocol):
         """Write the batches in order; they must be durable when this returns."""
 
 
-def drain(
-    groups: _Host,
-    now: float,
-    send: Callable[[str, bytes], object],
-    storage: Storage,
-    handle: Callable[[Output], object] | None,
-) -> list[RequestCompleted | RequestFailed]:
-    outcomes: list[RequestCompleted | RequestFailed] = []
-    groups.handle_timeout(now)
-    while True:
-        persists: list[PersistGroups] = []
-        while (output := groups.poll()) is not None:
-            inner = output.output if isinstance(output, GroupOutput) else None
+class HostPump(Pump):
+    """A `Pump` for the outputs of `Groups`."""
+
+    def _poll(
+        self,
+        server: Server,
+        send: Callable[[str, bytes], object],
+        handle: Callable[[Any], object] | None,
+    ) -> list[Any]:
+        persists = []
+        while (output := server.poll()) is not None:
             if isinstance(output, SendFrame):
-                send(output.to, output.data)
+                self._send(send, output.to, output.data)
             elif isinstance(output, PersistGroups):
                 persists.append(output)
-            elif isinstance(inner, (RequestCompleted, RequestFailed)):
-                outcomes.append(inner)
-            elif handle is not None:
-                handle(output)
-            elif isinstance(inner, Task):
-                raise TypeError(
-                    "a group returned a Task, but `handle` is None: pass `handle` to run the "
-                    "tasks, or use an InlineStateMachine"
-                )
-        if not persists:
-            return outcomes
-        storage.write(persists)
-        groups.persisted(persists[-1].seq, now)
+            elif not isinstance(output, GroupOutput):
+                self._handle(handle, output, server, output)
+            elif isinstance(output.output, OUTCOMES):
+                self._outcomes.append(output.output)
+            elif not self._handle(handle, output, output.machine, output.output):
+                break
+        return persists

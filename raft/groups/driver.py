@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from raft.groups.draining import Storage, drain
+from raft.groups.draining import HostPump, Storage
 from raft.groups.groups import Groups
 from raft.groups.outputs import Output
 from raft.statemachine.outputs import RequestCompleted, RequestFailed
@@ -25,7 +25,7 @@ def pump(
 
     Call `pump` after one or more calls that change `groups` or one of its state machines, and when
     the deadline from `groups.next_timeout()` is reached. The call blocks while the storage writes.
-    If the call raises, stop the host and restart it from its storage.
+    After an exception, call it again, as for `raft.statemachine.pump`.
 
     Args:
         groups: The host's `Groups`.
@@ -42,6 +42,12 @@ def pump(
         Identify them by their `context`, because each group numbers its own requests.
 
     Raises:
+        raft.statemachine.ServerFailed: The storage or a running group's application has raised, or
+            a call was interrupted. Restart the host.
         TypeError: A group emitted a task, and there is no `handle`.
     """
-    return drain(groups, now, send, storage, handle)
+    if not hasattr(storage, "write"):
+        raise TypeError(
+            f"storage must have a method `write`, but {type(storage).__name__} has none"
+        )
+    return HostPump.of(groups).run(groups, now, send, storage, handle)

@@ -14,7 +14,7 @@ from raft.copying import NoShallowCopy
 from raft.groups.batches import Batches
 from raft.groups.bootstrap import Bootstrap, check_generation, marks_omitted_version
 from raft.groups.budget import LogBudget
-from raft.groups.draining import drain
+from raft.groups.draining import HostPump
 from raft.groups.group import STORING, Group, M
 from raft.groups.identity import check_host, host_of
 from raft.groups.inbox import Inbox
@@ -114,6 +114,7 @@ class Groups(NoShallowCopy, Generic[M]):
         self._grain = grain
         self._now = -math.inf
         self._number = 0
+        self.pump_state = HostPump()
         self._batches = Batches(frame_size_max)
         self._budget = None if log_bytes_max is None else LogBudget(log_bytes_max)
         self._replicas: Replicas[M] = Replicas(
@@ -409,7 +410,7 @@ class Groups(NoShallowCopy, Generic[M]):
     ) -> list[RequestCompleted | RequestFailed]:
         """Call `raft.groups.pump` with the constructor's `storage`."""
         self._check_managed()
-        return drain(self, now, send, self._replicas.storage, handle)
+        return self.pump_state.run(self, now, send, self._replicas.storage, handle)
 
     def poll(self) -> Output | None:
         """Return the next output, or None if there is no output.
@@ -463,6 +464,8 @@ class Groups(NoShallowCopy, Generic[M]):
 
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
+        if self.pump_state.is_due:
+            return self._now
         snapshots = min(self._outgoing.due, self._incoming.due)
         due = min(self._next_group_due(), self._replicas.tombstones.due, snapshots)
         due = min(due, self._replicas.fences.announcements.due)

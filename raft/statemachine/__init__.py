@@ -39,7 +39,7 @@ b'5'
 #
 # The parts, in a suggested reading order. Each folder's docstring lists its modules.
 #
-# - The interface: `application`, `outputs`, `settings`, and `reasons` for failed requests.
+# - The interface: `application`, `outputs`, `settings`, `errors`, and the `reasons` of failures.
 # - On the machine's thread:
 #   - `machine`: the inputs and `poll`;
 #   - `requests/`: commands and queries; `overload/`: their admission;
@@ -57,6 +57,7 @@ from typing import TYPE_CHECKING
 from raft.outputs import DigestMismatch, Halted, VersionActivated
 from raft.statemachine.cluster.initial import advance_backup
 from raft.statemachine.draining import LoadableStorage
+from raft.statemachine.errors import ServerFailed
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import (
     Apply,
@@ -114,6 +115,7 @@ __all__ = [
     "RequestCompleted",
     "RequestFailed",
     "Restore",
+    "ServerFailed",
     "Settings",
     "SupportsCheckpoints",
     "SupportsDeadlines",

@@ -1,20 +1,24 @@
-"""Passes outputs to a storage and a transport, for both forms of `pump`."""
+"""Passes outputs to a storage and a transport, for every form of `pump`."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Protocol
+from contextlib import suppress
+from typing import Any, Final, Protocol, Self
 
 from raft.codec import encode
-from raft.outputs import Persist, SendMessage
-from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed, Task
+from raft.outputs import EntriesCommitted, Persist, SendMessage, SnapshotInstalled
+from raft.statemachine.errors import ServerFailed
+from raft.statemachine.outputs import RequestCompleted, RequestFailed, Task
 from raft.stored import NOTHING_STORED, Stored
 
+OUTCOMES: Final = (RequestCompleted, RequestFailed)
 
-class _Server(Protocol):
-    """What `pump` needs of a `ReplicatedStateMachine`."""
 
-    def poll(self) -> Output | None:
+class Server(Protocol):
+    """What `pump` needs of a `ReplicatedStateMachine`, a `Raft` or `Groups`."""
+
+    def poll(self) -> Any:
         """Return the next output."""
 
     def handle_timeout(self, now: float, /) -> None:
@@ -52,33 +56,143 @@ def load(storage: LoadableStorage | None, stored: Stored) -> Stored:
     return storage.load()
 
 
-def drain(
-    server: _Server,
-    now: float,
-    send: Callable[[str, bytes], object],
-    storage: Storage | None,
-    handle: Callable[[Output], object] | None,
-) -> list[RequestCompleted | RequestFailed]:
-    outcomes: list[RequestCompleted | RequestFailed] = []
-    server.handle_timeout(now)
-    while True:
-        persists: list[Persist] = []
+class Pump:
+    """What one server's calls of `pump` leave to each other.
+
+    An exception from `send` or `handle` is raised only after the other outputs are processed, so
+    one bad peer delays neither the others nor the log. Any other exception may have interrupted a
+    change of state, and fails the server.
+
+    Attributes:
+        failure: The exception that has failed the server, or None.
+        is_due: Whether the next call has something to return, raise or repeat.
+    """
+
+    def __init__(self) -> None:
+        self.failure: BaseException | None = None
+        self.is_due = False
+        self._is_running = False
+        self._has_requeued = False
+        self._outcomes: list[RequestCompleted | RequestFailed] = []
+        # One of each type, so that a frequent exception neither accumulates nor hides a rare one.
+        self._errors: dict[type, Exception] = {}
+
+    @classmethod
+    def of(cls, server: Any) -> Self:
+        """Return a server's instance. A bare `Raft` or a wrapper gets one at its first call."""
+        pump: Self | None = getattr(server, "pump_state", None)
+        if pump is None:
+            pump = cls()
+            with suppress(AttributeError):  # a wrapper with `__slots__`
+                server.pump_state = pump
+        return pump
+
+    def fail(self, error: BaseException) -> None:
+        """Fail the server, unless it has already failed."""
+        if self.failure is None:
+            self.failure = error.error if isinstance(error, ServerFailed) else error
+        self.is_due = True
+
+    def run(
+        self,
+        server: Server,
+        now: float,
+        send: Callable[[str, bytes], object],
+        storage: Any,
+        handle: Callable[[Any], object] | None,
+    ) -> list[RequestCompleted | RequestFailed]:
+        if self.failure is not None:
+            raise ServerFailed(self.failure, self._take_outcomes())
+        if self._is_running:
+            return []  # The outer call has unwritten entries, which must be written first.
+        try:
+            self._is_running = True
+            server.handle_timeout(now)
+            # Outcomes wait for one call at most, even if `send` raises in every call.
+            must_return = bool(self._outcomes)
+            self._drain(server, now, send, storage, handle)
+            self._is_running = False
+            if must_return or not self._errors:
+                self.is_due = bool(self._errors)
+                return self._take_outcomes()
+            deferred = self._errors.pop(next(iter(self._errors)))
+            self.is_due = bool(self._errors or self._outcomes or self._has_requeued)
+        except BaseException as error:
+            self._is_running = False
+            if not isinstance(error, Exception):  # An invalid `now` has changed nothing.
+                self.fail(error)
+            elif isinstance(error, ServerFailed):
+                error.outcomes += self._take_outcomes()
+            raise
+        raise deferred
+
+    def _take_outcomes(self) -> list[RequestCompleted | RequestFailed]:
+        outcomes, self._outcomes = self._outcomes, []
+        return outcomes
+
+    def _drain(
+        self,
+        server: Server,
+        now: float,
+        send: Callable[[str, bytes], object],
+        storage: Any,
+        handle: Callable[[Any], object] | None,
+    ) -> None:
+        self._has_requeued = False
+        try:
+            while not self._has_requeued and (persists := self._poll(server, send, handle)):
+                if storage is not None:
+                    storage.write(persists)
+                server.persisted(persists[-1].seq, now)
+        except Exception as error:
+            self.fail(error)
+            raise
+
+    def _poll(
+        self,
+        server: Server,
+        send: Callable[[str, bytes], object],
+        handle: Callable[[Any], object] | None,
+    ) -> list[Any]:
+        """Process outputs until none is left or a task is requeued; return the writes."""
+        persists = []
         while (output := server.poll()) is not None:
             if isinstance(output, SendMessage):
-                send(output.to, encode(output.message))
+                self._send(send, output.to, encode(output.message))
             elif isinstance(output, Persist):
                 persists.append(output)
-            elif isinstance(output, (RequestCompleted, RequestFailed)):
-                outcomes.append(output)
-            elif handle is not None:
+            elif isinstance(output, OUTCOMES):
+                self._outcomes.append(output)
+            elif not self._handle(handle, output, server, output):
+                break
+        return persists
+
+    def _send(self, send: Callable[[str, bytes], object], to: str, data: bytes) -> None:
+        try:
+            send(to, data)
+        except Exception as error:  # noqa: BLE001  # Raft recovers from a lost message.
+            self._errors.setdefault(type(error), error)
+
+    def _handle(
+        self, handle: Callable[[Any], object] | None, output: object, machine: Any, inner: object
+    ) -> bool:
+        """Pass on `output`, which is or wraps `inner`; return whether polling may continue."""
+        try:
+            if handle is not None:
                 handle(output)
-            elif isinstance(output, Task):
-                raise TypeError(
+            elif isinstance(inner, Task):
+                raise TypeError(  # noqa: TRY301
                     "the state machine returned a Task, but `handle` is None: pass `handle` to "
                     "run the tasks, or use an InlineStateMachine"
                 )
-        if not persists:
-            return outcomes
-        if storage is not None:
-            storage.write(persists)
-        server.persisted(persists[-1].seq, now)
+        except Exception as error:
+            if not hasattr(machine, "requeue_task"):
+                # Without an `Applier`, nothing records how much `handle` has applied.
+                if isinstance(inner, Task | EntriesCommitted | SnapshotInstalled):
+                    raise
+            elif isinstance(inner, Task):
+                if isinstance(error, ServerFailed):
+                    raise
+                self._has_requeued = machine.requeue_task(inner, machine.now)
+            self._errors.setdefault(type(error), error)
+        return not self._has_requeued

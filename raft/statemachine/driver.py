@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from raft.statemachine.draining import Storage, drain
+from raft.statemachine.draining import Pump, Storage
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import Output, RequestCompleted, RequestFailed
 
@@ -23,8 +23,12 @@ def pump(
 
     Call `pump` after one or more calls of `receive`, `submit` or another method that changes the
     server. Also call `pump` when the deadline from `server.next_timeout()` is reached. The call
-    blocks while the storage writes. If the call raises, stop the server and restart it from its
-    storage.
+    blocks while the storage writes. A call from within `send` or `handle` returns an empty list,
+    and leaves the work to the outer call.
+
+    Exceptions from your code propagate. Call `pump` again: it either continues, and returns the
+    outcomes that it has kept, or raises `ServerFailed`. If `handle` raised for a task that is not
+    finished, it receives the task again.
 
     Args:
         server: The server.
@@ -39,13 +43,15 @@ def pump(
             `SnapshotChunkRequested`.
 
     Returns:
-        The `RequestCompleted` and `RequestFailed` outputs of this call, in the order of emission.
+        The `RequestCompleted` and `RequestFailed` outputs, in the order of emission.
 
     Raises:
+        ServerFailed: The application or the storage has raised, or a call was interrupted, as by
+            `KeyboardInterrupt`. Restart the server.
         TypeError: The server emitted a task, and there is no `handle`.
         ValueError: The server was constructed with another `storage`.
     """
     own = getattr(server, "_own_storage", None)
     if own is not None and own is not storage:
         raise ValueError("the server was given another storage: call `server.pump(now, send)`")
-    return drain(server, now, send, storage, handle)
+    return Pump.of(server).run(server, now, send, storage, handle)

@@ -15,6 +15,7 @@ from raft.raft import DEFAULT_CONFIG
 from raft.statemachine.application import A_co
 from raft.statemachine.applying.applier import Applier
 from raft.statemachine.draining import LoadableStorage, load
+from raft.statemachine.errors import ServerFailed
 from raft.statemachine.machine import ReplicatedStateMachine
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot
 from raft.statemachine.settings import DEFAULT_SETTINGS, Settings
@@ -28,8 +29,8 @@ class InlineStateMachine(ReplicatedStateMachine, Generic[A_co]):
     A task is work for the application: an `Apply`, `Query`, `TakeSnapshot` or `Restore` output.
 
     Use this class if applying commands and taking or restoring snapshots take much less time than
-    an election timeout. `poll` calls the application, so `poll` propagates the application's
-    exceptions. However, an exception from the application's `query` method only fails that query.
+    an election timeout. An exception from the application's `query` fails only that query. Any
+    other one propagates from `poll`, and the server then raises `ServerFailed`.
     The completion of a task can start a timer, so call `next_timeout` after `poll`.
 
     The arguments that are not listed here are those of `ReplicatedStateMachine`.
@@ -105,6 +106,8 @@ class InlineStateMachine(ReplicatedStateMachine, Generic[A_co]):
         return super()._keep(chunks) if self._files is None else self._files.write(chunks)
 
     def _run_inline(self, output: Any) -> None:
+        if self.pump_state.failure is not None:
+            raise ServerFailed(self.pump_state.failure)
         if type(output) is SnapshotChunkRequested:
             assert self._files is not None
             self.snapshot_chunk_read(output, self._files.read_chunk(output), self.now)

@@ -49,7 +49,8 @@ from raft.statemachine.cluster.initial import InitialState, first_configuration,
 from raft.statemachine.cluster.membership import Goal, Membership, Mode
 from raft.statemachine.cluster.monitor import Monitor
 from raft.statemachine.cluster.timekeeper import Timekeeper
-from raft.statemachine.draining import LoadableStorage, drain, load
+from raft.statemachine.draining import OUTCOMES, LoadableStorage, Pump, load
+from raft.statemachine.errors import ServerFailed
 from raft.statemachine.outputs import (
     Apply,
     FailureCode,
@@ -92,7 +93,6 @@ from raft.stored import (
 )
 
 _NO_STATUS: Final = ReplicaStatus()
-_OUTCOMES: Final = (RequestCompleted, RequestFailed)
 _WITH_ENTRIES: Final = (AppendEntries, Propose)
 
 
@@ -179,6 +179,7 @@ class ReplicatedStateMachine(NoShallowCopy):
     _INLINE: ClassVar[frozenset[type]] = frozenset()
     _run_inline: Callable[..., None]
     _has_admission = True  # see `_disable_admission`
+    _has_requeued = False  # see `requeue_task`
 
     def __init__(
         self,
@@ -202,7 +203,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         initial = first_configuration(initial)
         state = first_state(initial, initial_state, first_index, initial_version)
         self.settings = settings
-        self.is_managed = False
+        self.pump_state = Pump()
         # Followers forward their control entries, whatever they do with commands.
         self._forwards = settings.forwarding or bool(status.supported or status.digested)
         self.raft = raft = Raft(id, self._adjusted(config), rng=rng, now=now, stored=stored)
@@ -281,7 +282,9 @@ class ReplicatedStateMachine(NoShallowCopy):
 
     @property
     def problem(self) -> str:
-        """Why this server fails requests: it has halted or diverged. "" if it serves them."""
+        """Why this server cannot serve: it has halted, diverged or failed. Otherwise ""."""
+        if self.pump_state.failure is not None:
+            return str(ServerFailed(self.pump_state.failure))
         return self._monitor.problem.reason if self._monitor.problem else ""
 
     @property
@@ -330,42 +333,54 @@ class ReplicatedStateMachine(NoShallowCopy):
                 "the server has no storage: pass `storage` to its constructor, or call"
                 " `raft.statemachine.pump`"
             )
-        return drain(self, now, send, self._own_storage, handle)
+        return self.pump_state.run(self, now, send, self._own_storage, handle)
 
     def poll(self) -> Output | None:  # noqa: C901, PLR0912  # hot path
-        """Remove and return the oldest queued output; return None if the queue is empty."""
-        while True:
-            if self._outputs:
-                output: Output | None = self._outputs.popleft()
-                if type(output) not in self._INLINE:
-                    return output
-                self._run_inline(output)
-                continue
-            # Raft is polled only when the queue is empty, so that it batches as much as possible.
-            output = self.raft.poll()
-            if output is None:
-                return None
-            if type(output) is SendMessage:
-                if (origin := self._origin) is not None:
-                    output.message.origin = origin.value or origin.stamp
-            elif type(output) is EntriesCommitted:
-                self._log_tasks.apply(output.entries)
-            elif type(output) is Persist:
-                if self._admission.count:
-                    self._admission.on_persist(output.seq, self.now)
-                if self._tail is not None:
-                    self._tail.on_persist(output, self._log_tasks.applied)
-                if output.snapshot is not None:
-                    self._snapshots.writes.append((output.seq, output.snapshot.index))
-            else:
-                self._translate(output)
-                if type(output) is not SnapshotNeeded:  # The driver gets only the task.
-                    self._outputs.appendleft(output)
-                continue
-            return output
+        """Remove and return the oldest queued output; return None if the queue is empty.
+
+        Raises:
+            ServerFailed: An earlier call has raised, or the server has failed in `pump`.
+        """
+        try:
+            while True:
+                if self._outputs:
+                    output: Output | None = self._outputs.popleft()
+                    if type(output) not in self._INLINE:
+                        return output
+                    self._run_inline(output)
+                    continue
+                if self.pump_state.failure is not None:
+                    raise ServerFailed(self.pump_state.failure)  # noqa: TRY301
+                # Raft is polled last, so that it batches as much as possible.
+                output = self.raft.poll()
+                if output is None:
+                    return None
+                if type(output) is SendMessage:
+                    if (origin := self._origin) is not None:
+                        output.message.origin = origin.value or origin.stamp
+                elif type(output) is EntriesCommitted:
+                    self._log_tasks.apply(output.entries)
+                elif type(output) is Persist:
+                    if self._admission.count:
+                        self._admission.on_persist(output.seq, self.now)
+                    if self._tail is not None:
+                        self._tail.on_persist(output, self._log_tasks.applied)
+                    if output.snapshot is not None:
+                        self._snapshots.writes.append((output.seq, output.snapshot.index))
+                else:
+                    self._translate(output)
+                    if type(output) is not SnapshotNeeded:  # The driver gets only the task.
+                        self._outputs.appendleft(output)
+                    continue
+                return output
+        except BaseException as error:
+            self.pump_state.fail(error)
+            raise
 
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
+        if self.pump_state.is_due:
+            return self.now
         due = self._raft_server.next_timeout()
         own = min(self._monitor.due, self._timekeeper.due, self._proposals.due, self._admission.due)
         if self._commands.pending or self._membership.due != inf:
@@ -500,6 +515,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         """
         if now is not self.now:
             now = self._clock(now)
+        if self._has_requeued and self._is_finished(task):
+            return  # `handle` may have passed it to a worker before it raised.
         if type(task) is Apply:
             self._on_applied(task.entries, result, now)
         elif type(task) is Query:
@@ -510,13 +527,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             if isinstance(result, Exception):
                 self._snapshots.retry(self._log_tasks.dispatched)
                 return
-            if self._exclusion is WITNESS and self._monitor.is_early:
-                # A witness gets no payloads, so no version becomes active there and its applier
-                # skips every snapshot. An empty one lets it compact its log.
-                result = b""
-            self._snapshots.finished(task.index, result, now)
-            if self._snapshots.wanted > task.index:
-                self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched)
+            self._on_snapshot(task, result, now)
         elif type(task) is Restore:
             self._on_restored(task, result, now)
         else:
@@ -801,11 +812,12 @@ class ReplicatedStateMachine(NoShallowCopy):
     # --- hooks for Shoal's drivers, `raft.discovery` and `raft.groups`; programs must not use them
 
     #: Whether `Groups` starts this cluster's servers, so `add_server` and `change` refuse voters.
-    is_managed: bool
+    is_managed: bool = False
+    pump_state: Pump
 
     @property
     def failure(self) -> Failure | None:
-        """The `problem` with its code, or None."""
+        """The reason and code of a halt or a divergence, or None."""
         return self._monitor.problem
 
     @property
@@ -905,6 +917,15 @@ class ReplicatedStateMachine(NoShallowCopy):
         if self._admission.queue.length:
             self._commands.send(self._clock(now))
 
+    def requeue_task(self, task: Task, now: float) -> bool:
+        """Make `poll` return its last task again, unless it is finished; return whether it will."""
+        self._clock(now)
+        if self._is_finished(task):
+            return False
+        self._has_requeued = True
+        self._outputs.appendleft(task)
+        return True
+
     def abandon(self, reason: str, now: float) -> list[RequestCompleted | RequestFailed]:
         """End every pending request before this server is discarded, and return the outcomes.
 
@@ -917,7 +938,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._snapshots.fail(failure)
         self._queries.fail_running(failure)
         self._proposals.fail_all(failure)
-        outputs = [each for each in self._outputs if isinstance(each, _OUTCOMES)]
+        outputs = [each for each in self._outputs if isinstance(each, OUTCOMES)]
         self._outputs.clear()
         return outputs
 
@@ -1035,6 +1056,15 @@ class ReplicatedStateMachine(NoShallowCopy):
 
     # --- internals: finished tasks
 
+    def _is_finished(self, task: Task) -> bool:
+        if type(task) is Apply:
+            return task.entries.last_index <= self._log_tasks.applied
+        if type(task) is Restore:
+            return task.snapshot.index <= self._log_tasks.applied
+        if type(task) is Query:
+            return not self._queries.is_running(task)
+        return type(task) is TakeSnapshot and task != self._snapshots.task
+
     def _on_applied(self, entries: Entries, results: Any, now: float) -> None:
         """Handle the results of the `Apply` task for `entries`.
 
@@ -1061,6 +1091,15 @@ class ReplicatedStateMachine(NoShallowCopy):
         if status.control.active != self.control.active:
             self._snapshots.wanted = max(self._snapshots.wanted, self._log_tasks.applied)
         self.update(status, now)
+
+    def _on_snapshot(self, task: TakeSnapshot, result: Any, now: float) -> None:
+        if self._exclusion is WITNESS and self._monitor.is_early:
+            # A witness gets no payloads, so no version becomes active there and its applier
+            # skips every snapshot. An empty one lets it compact its log.
+            result = b""
+        self._snapshots.finished(task.index, result, now)
+        if self._snapshots.wanted > task.index:
+            self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched)
 
     def _on_restored(self, task: Restore, result: object, now: float) -> None:
         index = task.snapshot.index

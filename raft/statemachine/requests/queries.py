@@ -95,6 +95,9 @@ class Queries:
         # No advice: a service may pass this reason to its clients, who do not use Raft's API.
         self.on_read(event.read, explain_timeout(self._raft, reason), now)
 
+    def is_running(self, query: Query) -> bool:
+        return query.request in self._running
+
     def finished(self, query: Query, result: object, failure: Failure | None, now: float) -> None:
         if (pending := self._running.pop(query.request, None)) is None:
             raise out_of_order(query)

@@ -1,12 +1,13 @@
 """`pump` connects hosts to their storage and to each other."""
 
 from random import Random
+from unittest.mock import Mock
 
 import pytest
 
 from raft import Config
 from raft.groups import GroupOutput, Groups, pump
-from raft.statemachine import InlineStateMachine, ReplicatedStateMachine
+from raft.statemachine import InlineStateMachine, ReplicatedStateMachine, ServerFailed
 from raft.testing import SimulatedDisk
 from raft.wal import GroupStorage, WalStorage
 
@@ -83,3 +84,27 @@ def test_tasks_need_a_handler():
     assert any(isinstance(each, GroupOutput) for each in outputs)
     with pytest.raises(TypeError, match="pass `handle`"):
         without.run()
+
+
+def test_a_host_continues_after_handle_raises_but_not_after_apply_does():
+    hosts = Hosts(inline, "a")
+    groups = hosts.groups["a"]
+    groups.create("g", ["a"], 0.0)
+    hosts.run()
+    groups["g"].submit(b"x", now := hosts.now)
+    with pytest.raises(KeyError):
+        groups.pump(now, print, handle=Mock(side_effect=KeyError))
+
+    assert groups.next_timeout() == now
+    assert [each.result for each in groups.pump(now, print)] == [b"x"]
+
+    groups["g"].application.apply = Mock(side_effect=KeyError("bug"))
+    groups["g"].submit(b"y", now)
+    for error in (KeyError, ServerFailed, ServerFailed):
+        with pytest.raises(error, match="bug"):
+            groups.pump(now, print)
+
+
+def test_a_host_needs_a_storage():
+    with pytest.raises(TypeError, match="`write`"):
+        pump(Groups(), 0.0, print, None)
