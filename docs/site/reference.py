@@ -111,6 +111,7 @@ FIRST = {
 _SERVER_HOOKS = (
     "may_promote update set_digest_interval report_digest note_change abandon propose_internal"
     " is_managed failure command_queue check_quorum add_read_time cork uncork digest_comparison"
+    " pump_state requeue_task"
 )
 
 #: Members that only Shoal itself calls. The reference omits them.
@@ -121,7 +122,8 @@ INTERNAL = {
     " check_supported adopt header open_snapshot open_backup",
     "raft.statemachine.Extended": "apply query upgrade next_deadline expire snapshot restore"
     " snapshot_chunks restore_chunks",
-    "raft.Raft": "leader_heard_at group_record may_replay trim_log stop_campaigning",
+    "raft.Raft": "leader_heard_at group_record may_replay trim_log stop_campaigning pump_state",
+    "raft.groups.Groups": "pump_state",
     "kvstore.Store": "pending_changes delays upgrade records state importer continuation",
     "shoal.drivers.RaftDriver": "constructed_with start_command withdraw_command",
 }

@@ -251,6 +251,7 @@ EXPORTS: dict[str, tuple[str, ...]] = {
         "RequestCompleted",
         "RequestFailed",
         "Restore",
+        "ServerFailed",
         "Settings",
         "SupportsCheckpoints",
         "SupportsDeadlines",

@@ -24,6 +24,7 @@ from raft.statemachine.applying.caller import Caller
 from raft.statemachine.applying.calls import Extras, has_methods
 from raft.statemachine.applying.checkpoints import Checkpoints
 from raft.statemachine.applying.chunks import OpenSnapshot
+from raft.statemachine.errors import ServerFailed
 from raft.statemachine.outputs import Apply, Query, Restore, TakeSnapshot, Task
 from raft.statemachine.replicated.backups import BackupHeader, write_backup
 from raft.statemachine.replicated.clock import STAMP, STAMP_SIZE
@@ -86,7 +87,10 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         "_cluster_id",
         "_deadline",
         "_digest_label",
+        "_failure",
         "_is_concurrent",
+        "_last_result",
+        "_last_task",
         "_members",
         "_open",
         "_predecessors",
@@ -114,6 +118,9 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         self._tail: LogTail | None = None
         self._preloaded: Preloaded | None = None
         self._bootstraps = True
+        self._failure: BaseException | None = None
+        self._last_task: object = None
+        self._last_result: object = None
         self._snapshots = snapshots
         self._is_concurrent = caller.is_concurrent
         self._open: OpenSnapshot | None = None
@@ -186,21 +193,21 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         Pass the return value to `ReplicatedStateMachine.finished`.
 
         If the application's `query` raises, the exception is returned as the result, and only the
-        query fails. An exception from any other task propagates; the application's state is then
-        undefined, and the server must stop.
+        query fails. An exception from any other task propagates.
 
         Raises:
+            ServerFailed: An earlier `Apply` or `Restore` has raised.
             StoredInvalid: See `check`.
             ValueError: The task cannot be run. For example, an `Apply` follows a skipped `Apply`,
                 or a snapshot is invalid.
             TypeError: `task` is not a `Task`, or the application returned a value of the wrong
                 type.
         """
+        if self._failure is not None:
+            raise ServerFailed(self._failure)
         match task:
             case Apply(entries):
-                if task.stored is not None:
-                    self._start(task, task.stored)
-                return self._apply_all(entries)
+                return self._run_once(task, entries.first_index, len(entries.payloads))
             case Query() if self.halted is not None:
                 return None  # the state machine fails the request
             case Query(_, query):
@@ -211,11 +218,29 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             case TakeSnapshot(index):
                 return self._take_snapshot() if self._has_state_at(index) else None
             case Restore(snapshot):
-                if task.stored is not None:
-                    self._start(task, task.stored)
-                return self._install(snapshot)
+                return self._run_once(task, snapshot.index, 0)
             case _:
                 raise TypeError(f"task must be a Task, not {type(task).__name__}")
+
+    def _run_once(self, task: Apply | Restore, index: int, count: int) -> object:
+        """Run a task that changes the state. `pump` repeats it after an exception from `handle`."""
+        key = (index, count, task.tail)  # The task itself would keep its data in memory.
+        if key == self._last_task:
+            return self._last_result
+        if task.stored is not None:
+            self._start(task, task.stored)
+        if count and self.index < index - 1 and self.halted is None:
+            raise self._not_reached(index - 1)
+        try:
+            if isinstance(task, Apply):
+                self._last_result = self._apply_all(task.entries)
+            else:
+                self._last_result = self._install(task.snapshot)
+            self._last_task = key
+        except BaseException as error:
+            self._failure = error
+            raise
+        return self._last_result
 
     def apply(self, index: int, entry: bytes) -> bytes | Outcome | None:  # noqa: C901  # hot path
         """Apply the log entry at `index`, whose payload is `entry`.
@@ -550,8 +575,6 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         if self.halted is not None:
             return self.results()
         included = self.index
-        if included < entries.first_index - 1:
-            raise self._not_reached(entries.first_index - 1)
         for index, configuration in entries.marks:
             if configuration is not None:
                 self._configure(configuration)

@@ -6,7 +6,7 @@ import pytest
 
 from raft import Entries, Snapshot
 from raft.sessions import Command, Register, RequestMalformed, encode_request
-from raft.statemachine import Applier, Apply, Restore, TakeSnapshot
+from raft.statemachine import Applier, Apply, Restore, ServerFailed, TakeSnapshot
 from raft.statemachine.replicated.state import INTERNAL, entry_time, request_entry
 from tests.raft.statemachine.support import Ledger
 from tests.raft.vocabulary import voters
@@ -90,7 +90,7 @@ def test_a_result_is_bytes_or_none():
     assert applier.run(apply(1, REGISTER, command(1)))[1] == b""
     with pytest.raises(TypeError, match="`apply` must return bytes, not str"):
         applier.run(apply(3, command(2)))
-    with pytest.raises(ValueError, match="has not been reported"):
+    with pytest.raises(ServerFailed, match="must return bytes"):
         applier.run(apply(4, command(3)))
 
 
