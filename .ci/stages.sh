@@ -88,9 +88,10 @@ smoke() {
   "$bin/python" -m pytest -q "${briefly[@]}" -m 'smoke or not (slow or simulation or interop)' \
     --ignore=shoal/demos memberlist serfevents vivaldi raft kvstore shoal tests/shoal/test_smoke.py \
     tests/kvstore/acl/test_hcl.py tests/shoal/objects/test_{formats,values}.py \
-    tests/shoal/remote/test_{client,grpc_calls,postgresql_url}.py
+    tests/shoal/remote/test_{client,grpc_calls,postgresql_url,postgresql_sender}.py
+  "$bin/python" -m pytest -q tests/shoal/coordination/test_driver_executors.py
 }
-smoke_tools=(etcd3gw hypothesis kazoo py-consul pytest pytest-timeout)
+smoke_tools=(anyio etcd3gw hypothesis kazoo py-consul pytest pytest-timeout uvloop)
 
 # Each later Python from conda-forge, and Debian's with the lowest declared dependencies.
 stage_smoke() {

@@ -2,6 +2,7 @@
 
 import asyncio
 import time
+from concurrent.futures import Future
 
 import pytest
 
@@ -239,3 +240,17 @@ async def test_an_executors_thread_can_release_its_lock_during_the_stop(one, two
     assert await seconds(asyncio.gather(asyncio.to_thread(handle), one.stop())) < 2.2
     assert await errors(holder) == [shoal.LockLost]
     assert await two.lock("it").acquire(timeout=0)
+
+
+def test_work_outside_a_simulated_process_does_not_delay_its_stop():
+    @on_followers()
+    async def test(one):
+        holder = await started(hold(one))
+        assert await seconds(one.stop()) < 0.1
+        assert await errors(holder) == [shoal.LockLost]
+
+    unfinished = Future()
+    try:
+        test()
+    finally:
+        unfinished.cancel()
