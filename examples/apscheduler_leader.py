@@ -9,6 +9,7 @@ Runs that are due while there is no leader are skipped.
 
 import asyncio
 import sys
+from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import suppress
 
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
@@ -44,7 +45,10 @@ async def main(name: str, address: str, *others: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(f"usage: {sys.argv[0]} NAME ADDRESS [ADDRESS OF ANOTHER]...")
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
+    parser.add_argument("name", help="the name of this server and its directory")
+    parser.add_argument("address", help="HOST:PORT")
+    parser.add_argument("others", nargs="*", default=[], help="the addresses to join")
+    args = parser.parse_args()
     with suppress(KeyboardInterrupt):
-        asyncio.run(main(*sys.argv[1:]))
+        asyncio.run(main(args.name, args.address, *args.others))

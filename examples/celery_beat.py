@@ -12,6 +12,7 @@ Tasks that are due while there is no leader are skipped.
 import logging
 import sys
 import time
+from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import closing, suppress
 
 from celery import Celery
@@ -50,7 +51,10 @@ def main(name: str, address: str, *others: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(f"usage: {sys.argv[0]} NAME ADDRESS [ADDRESS OF ANOTHER]...")
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
+    parser.add_argument("name", help="the name of this server and its directory")
+    parser.add_argument("address", help="HOST:PORT")
+    parser.add_argument("others", nargs="*", default=[], help="the addresses to join")
+    args = parser.parse_args()
     with suppress(KeyboardInterrupt):
-        main(*sys.argv[1:])
+        main(args.name, args.address, *args.others)

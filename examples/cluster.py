@@ -1,8 +1,8 @@
 """Run several members over real sockets, inject faults, and show how the members detect them.
 
-    python examples/cluster.py                              # a cluster of five members
-    python examples/cluster.py --join 10.0.0.5:7946         # in an existing Serf pool
-    python examples/cluster.py --members 1 --join HOST:PORT --duration 3600
+    python cluster.py                              # a cluster of five members
+    python cluster.py --join 10.0.0.5:7946         # in an existing Serf pool
+    python cluster.py --members 1 --join HOST:PORT --duration 3600
 
 Each member is one `Memberlist` on the asyncio driver. The demonstration pauses, kills and restarts
 members, and makes them leave. The timeline shows which member detected each change, and how. On

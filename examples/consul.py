@@ -1,7 +1,8 @@
 """Run a Consul-compatible agent, or a command that uses the agent.
 
-    python examples/consul.py agent -dev
-    python examples/consul.py kv put greeting hello
+    python consul.py agent -dev &
+    sleep 5
+    python consul.py kv put greeting hello
 
 Most clients, scripts and configuration files written for Consul 1.10 work unchanged;
 `docs/servers/consul.md` lists the differences. Without arguments, the script lists its commands.
@@ -13,7 +14,8 @@ from importlib.machinery import PathFinder
 from importlib.util import module_from_spec
 from pathlib import Path
 
-from shoal.consul.command.main import run
+from shoal.command.consul import main
+from shoal.process.exit_codes import run_and_report
 
 
 def load_py_consul() -> None:
@@ -29,6 +31,6 @@ def load_py_consul() -> None:
 
 
 if __name__ == "__main__":
-    sys.exit(run(sys.argv[1:], "consul.py"))
+    sys.exit(run_and_report(lambda: main(sys.argv[1:], "consul.py"), "consul.py"))
 elif __name__ == "consul":  # imported because this directory is on `sys.path`
     load_py_consul()

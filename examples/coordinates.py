@@ -6,8 +6,8 @@ rounds, the distance between two coordinates predicts the round-trip time, even 
 pinged each other. For example, 120 nodes form 7,140 pairs, but each node sent only a few hundred
 pings.
 
-    python examples/coordinates.py                      # an internet-like model
-    python examples/coordinates.py --matrix rtts.txt    # measured round trips, a row per node
+    python coordinates.py                      # an internet-like model
+    python coordinates.py --matrix rtts.txt    # measured round trips, a row per node
 
 The table compares the default profile with Serf's. The figure shows the nodes' final coordinates
 and how fast their estimates improved; drawing it requires the `examples` extra. The installed

@@ -1,7 +1,9 @@
 """A custom service on Raft: a counter that is replicated across several servers.
 
 `Tally` is the application, and `raft.statemachine` replicates it. You supply only a transport and
-storage; see `zeromq_sqlite.py`. In `test_counter.py` the simulator supplies both.
+storage; see `zeromq_sqlite.py`. To run it in the simulator, which supplies both:
+
+    pytest test_counter.py
 """
 
 
@@ -33,3 +35,7 @@ class Tally:
     def state_digest(self) -> bytes:
         """Return the value by which replicas are compared."""
         return b"%d" % self.total
+
+
+if __name__ == "__main__":
+    print(__doc__)

@@ -3,12 +3,15 @@
 The leader claims a second in the store before it runs the job. The job is skipped if the leader
 dies between those two steps, or if there is no leader during that second.
 
-python cron.py n1 127.0.0.1:7001 & python cron.py n2 127.0.0.1:7002 127.0.0.1:7001 & ...
+python cron.py n1 127.0.0.1:7001 &
+python cron.py n2 127.0.0.1:7002 127.0.0.1:7001 &
+python cron.py n3 127.0.0.1:7003 127.0.0.1:7001 &
 """
 
 import asyncio
 import sys
 import time
+from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import suppress
 
 import shoal
@@ -36,5 +39,10 @@ async def main(name: str, address: str, *others: str) -> None:
 
 
 if __name__ == "__main__":
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
+    parser.add_argument("name", help="the name of this server and its directory")
+    parser.add_argument("address", help="HOST:PORT")
+    parser.add_argument("others", nargs="*", default=[], help="the addresses to join")
+    args = parser.parse_args()
     with suppress(KeyboardInterrupt):
-        asyncio.run(main(*sys.argv[1:]))
+        asyncio.run(main(args.name, args.address, *args.others))

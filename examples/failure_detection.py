@@ -3,6 +3,7 @@
 Lists are the network, and the clock is a loop variable.
 """
 
+from argparse import ArgumentParser
 from random import Random
 
 from memberlist import MemberFailed, Memberlist, MemberSuspected, SendMessage
@@ -32,9 +33,11 @@ def run(start: int, end: int) -> None:
     print(f"{end:4.1f} s: b knows", *sorted(node.name for node in members["b"].members))
 
 
-for name in "bcde":
-    members[name].join(["a"], 0.0)
-run(0, 2)
-print(" 2.0 s: e crashes")
-del members["e"]
-run(2, 15)
+if __name__ == "__main__":
+    ArgumentParser(description=__doc__).parse_args()
+    for name in "bcde":
+        members[name].join(["a"], 0.0)
+    run(0, 2)
+    print(" 2.0 s: e crashes")
+    del members["e"]
+    run(2, 15)

@@ -3,12 +3,13 @@
     python fastapi_service.py n1 127.0.0.1:7001 &
     python fastapi_service.py n2 127.0.0.2:7001 127.0.0.1:7001 &
     python fastapi_service.py n3 127.0.0.3:7001 127.0.0.1:7001 &
+    sleep 5
     curl 127.0.0.2:8000/tickets --json '{"customer": "ann"}'
 
 `test_fastapi_service.py` runs the service unchanged under faults, with HTTP clients.
 """
 
-import sys
+from argparse import ArgumentParser, RawTextHelpFormatter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from datetime import UTC, datetime
@@ -80,4 +81,9 @@ def main(name: str, address: str, *others: str) -> None:
 
 
 if __name__ == "__main__":
-    main(*sys.argv[1:])
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
+    parser.add_argument("name", help="the name of this server and its directory")
+    parser.add_argument("address", help="HOST:PORT")
+    parser.add_argument("others", nargs="*", default=[], help="the addresses to join")
+    args = parser.parse_args()
+    main(args.name, args.address, *args.others)

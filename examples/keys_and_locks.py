@@ -3,6 +3,8 @@
 The store has no clock. Each command carries the time, in milliseconds.
 """
 
+from argparse import ArgumentParser
+
 import kvstore as kv
 
 store = kv.Store()
@@ -20,13 +22,15 @@ def apply(title: str, command: kv.Command, now: int) -> int:
     return applied.index
 
 
-revision = apply("set the port", kv.Put("web/port", b"80"), now=1_000)
-apply("change it if unchanged", kv.Put("web/port", b"81", cas=revision), now=1_000)
-apply("try that again", kv.Put("web/port", b"82", cas=revision), now=1_000)
+if __name__ == "__main__":
+    ArgumentParser(description=__doc__).parse_args()
+    revision = apply("set the port", kv.Put("web/port", b"80"), now=1_000)
+    apply("change it if unchanged", kv.Put("web/port", b"81", cas=revision), now=1_000)
+    apply("try that again", kv.Put("web/port", b"82", cas=revision), now=1_000)
 
-apply("open session a for 10 s", kv.SessionOpen("a", ttl=10_000, lock_delay=0), now=2_000)
-apply("open session b for 60 s", kv.SessionOpen("b", ttl=60_000), now=2_000)
-apply("a takes the lock", kv.Lock("job", "a"), now=2_000)
-apply("b takes the lock", kv.Lock("job", "b"), now=3_000)
-apply("let 10 s pass", kv.Tick(), now=13_000)
-apply("b takes the lock", kv.Lock("job", "b"), now=13_000)
+    apply("open session a for 10 s", kv.SessionOpen("a", ttl=10_000, lock_delay=0), now=2_000)
+    apply("open session b for 60 s", kv.SessionOpen("b", ttl=60_000), now=2_000)
+    apply("a takes the lock", kv.Lock("job", "a"), now=2_000)
+    apply("b takes the lock", kv.Lock("job", "b"), now=3_000)
+    apply("let 10 s pass", kv.Tick(), now=13_000)
+    apply("b takes the lock", kv.Lock("job", "b"), now=13_000)

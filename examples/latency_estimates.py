@@ -3,6 +3,7 @@
 The hosts lie on an imaginary map, whose distances are their true round-trip times.
 """
 
+from argparse import ArgumentParser
 from itertools import permutations
 from math import dist
 from random import Random
@@ -15,13 +16,13 @@ clients = {name: Client(rng=Random(name)) for name in places}
 strangers = "host1", "host2", "host3"
 links = [pair for pair in permutations(places, 2) if not set(pair) <= {"host0", *strangers}]
 
-for here, there in rng.choices(links, k=10_000):
-    seconds = dist(places[here], places[there]) * rng.uniform(0.95, 1.05)  # a ping, with jitter
-    clients[here].update(there, clients[there].coordinate, seconds)
+if __name__ == "__main__":
+    ArgumentParser(description=__doc__).parse_args()
+    for here, there in rng.choices(links, k=10_000):
+        seconds = dist(places[here], places[there]) * rng.uniform(0.95, 1.05)  # a noisy ping
+        clients[here].update(there, clients[there].coordinate, seconds)
 
-for name in strangers:
-    estimate = clients["host0"].distance_to(clients[name].coordinate)
-    truth = dist(places["host0"], places[name])
-    print(
-        f"host0 never pinged {name}: estimated {estimate * 1e3:.0f} ms, true {truth * 1e3:.0f} ms"
-    )
+    for name in strangers:
+        estimate = 1000 * clients["host0"].distance_to(clients[name].coordinate)
+        truth = 1000 * dist(places["host0"], places[name])
+        print(f"host0 never pinged {name}: estimated {estimate:.0f} ms, true {truth:.0f} ms")

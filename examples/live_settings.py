@@ -1,12 +1,13 @@
 """Settings that every server caches in a view, and that any server may change.
 
 python live_settings.py n1 127.0.0.1:7001 &
-python live_settings.py n2 127.0.0.1:7002 127.0.0.1:7001 & ...
+python live_settings.py n2 127.0.0.1:7002 127.0.0.1:7001 &
+python live_settings.py n3 127.0.0.1:7003 127.0.0.1:7001 &
 """
 
 import asyncio
 import json
-import sys
+from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import suppress
 from random import random, randrange
 
@@ -38,7 +39,10 @@ async def main(name: str, address: str, *others: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 3:
-        sys.exit(f"usage: {sys.argv[0]} NAME ADDRESS [ADDRESS OF ANOTHER]...")
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
+    parser.add_argument("name", help="the name of this server and its directory")
+    parser.add_argument("address", help="HOST:PORT")
+    parser.add_argument("others", nargs="*", default=[], help="the addresses to join")
+    args = parser.parse_args()
     with suppress(KeyboardInterrupt):
-        asyncio.run(main(*sys.argv[1:]))
+        asyncio.run(main(args.name, args.address, *args.others))

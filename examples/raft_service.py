@@ -3,14 +3,15 @@ r"""A replicated key-value service that wires `raft` to asyncio sockets by hand.
     python raft_service.py data1 127.0.0.1 127.0.0.2 127.0.0.3 &
     python raft_service.py data2 127.0.0.2 127.0.0.1 127.0.0.3 &
     python raft_service.py data3 127.0.0.3 127.0.0.1 127.0.0.2 &
-    printf 'set colour blue\nget colour\n' | nc 127.0.0.2 7001
+    sleep 5
+    printf 'set colour blue\nget colour\n' | nc -w 3 127.0.0.2 7001
 
 `test_raft_service.py` runs it unchanged under faults.
 """
 
 import asyncio
 import json
-import sys
+from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import closing, suppress
 from random import Random
 from time import monotonic
@@ -91,7 +92,7 @@ class Server:
 
     async def serve_peer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Receive the messages of a peer."""
-        with closing(writer), suppress(OSError, asyncio.IncompleteReadError):
+        with closing(writer), suppress(OSError, EOFError, asyncio.CancelledError):
             while (size := int.from_bytes(await reader.readexactly(4))) < 1 << 24:
                 self.raft.receive(await reader.readexactly(size), monotonic())
                 self.has_input.set()
@@ -101,7 +102,7 @@ class Server:
     ) -> None:
         """Respond to each line of a client."""
         results = asyncio.Queue[bytes]()
-        with closing(writer), suppress(OSError, asyncio.IncompleteReadError):
+        with closing(writer), suppress(OSError, EOFError, asyncio.CancelledError):
             while True:
                 match (line := await reader.readuntil()).split():
                     case [b"set", _, _]:
@@ -118,13 +119,18 @@ async def main(directory: str, address: str, *peers: str) -> None:
     """Run one server until it is killed."""
     with closing(LogDirectory(directory)) as log:  # locked, so a second start fails here
         server = Server(log, address, peers)
-        async with (
-            await asyncio.start_server(server.serve_peer, address, PEER_PORT),
-            await asyncio.start_server(server.serve_client, address, CLIENT_PORT),
+        with (  # `async with` would wait for the peers to disconnect.
+            closing(await asyncio.start_server(server.serve_peer, address, PEER_PORT)),
+            closing(await asyncio.start_server(server.serve_client, address, CLIENT_PORT)),
         ):
             await asyncio.gather(server.run(), *map(server.connect, peers))
 
 
 if __name__ == "__main__":
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
+    parser.add_argument("directory")
+    parser.add_argument("address", help="this server's IP address")
+    parser.add_argument("peers", nargs="*", default=[], help="the other servers' IP addresses")
+    args = parser.parse_args()
     with suppress(KeyboardInterrupt):
-        asyncio.run(main(*sys.argv[1:]))
+        asyncio.run(main(args.directory, args.address, *args.peers))

@@ -1,7 +1,7 @@
 r"""A replicated key-value store of three processes that are killed under load.
 
-    python examples/replicated_kv.py                 # the demonstration
-    python examples/replicated_kv.py serve --id n1 --directory n1 --found \
+    python replicated_kv.py                 # the demonstration
+    python replicated_kv.py serve --id n1 --directory n1 --found \
         --peers n1=127.0.0.1:7001,n2=127.0.0.1:7002,n3=127.0.0.1:7003
 
 The demonstration starts three servers and eight clients that write and read. It kills the leader,

@@ -3,6 +3,7 @@
 A list is the network, the disks are simulated, and the clock is a loop variable.
 """
 
+from argparse import ArgumentParser
 from random import Random
 
 from raft.statemachine import InlineStateMachine, RequestFailed
@@ -57,17 +58,19 @@ def add(name: str, amount: int, now: float) -> None:
                     print(f"{name} adds {amount} while {leader} leads: total {total}")
 
 
-for name in disks:
-    start(name, now=0.0)
-add("n1", 5, now=0.0)
+if __name__ == "__main__":
+    ArgumentParser(description=__doc__).parse_args()
+    for name in disks:
+        start(name, now=0.0)
+    add("n1", 5, now=0.0)
 
-leader = servers["n1"].raft.leader
-assert leader is not None
-print(leader, "crashes")
-del servers[leader]
-disks[leader].crash()
-add(min(servers), 7, now=5.0)
+    leader = servers["n1"].raft.leader
+    assert leader is not None
+    print(leader, "crashes")
+    del servers[leader]
+    disks[leader].crash()
+    add(min(servers), 7, now=5.0)
 
-print(leader, "restarts from its disk")
-start(leader, now=10.0)
-add(leader, 1, now=10.0)
+    print(leader, "restarts from its disk")
+    start(leader, now=10.0)
+    add(leader, 1, now=10.0)

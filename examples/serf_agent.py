@@ -1,6 +1,7 @@
-"""Run an agent that joins a Serf cluster. HashiCorp's `serf` command can control the agent.
+"""Run a Serf agent, which HashiCorp's `serf` command can control. `-join=HOST` joins a cluster.
 
-    python examples/serf_agent.py -node=web1 -bind=10.0.0.5 -join=10.0.0.1 -tag role=web
+    python serf_agent.py -node=web1 -bind=127.0.0.1:7946 -tag role=web &
+    sleep 5
     serf members
 
 `-help` lists the flags, which are the same as Serf's. The installed equivalent is `shoal agent`.

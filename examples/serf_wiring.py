@@ -1,11 +1,12 @@
 """Runs `serfevents` on a membership layer. To use your own layer, replace the calls to `layer`.
 
-    python examples/serf_wiring.py
+    python serf_wiring.py
 
 The layer here is `memberlist`, on a transport that addresses members by name. For that pair,
 `shoal.SerfAgent` is ready-made, and adds encryption keys, coordinates and the snapshot file.
 """
 
+from argparse import ArgumentParser, RawTextHelpFormatter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from random import Random
@@ -114,6 +115,7 @@ def run(members: dict[str, Member], start: float, end: float) -> Iterator[tuple[
 
 
 if __name__ == "__main__":
+    ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter).parse_args()
     members = {name: Member(name, Random(name), 0.0) for name in ("web", "db")}
     members["web"].join(["db"], 0.0)
     events = list(run(members, 0.0, 1.0))

@@ -2,13 +2,14 @@
 
     python sharded_cache.py n1 8001 127.0.0.1:7001 &
     python sharded_cache.py n2 8002 127.0.0.1:7002 127.0.0.1:7001 &
+    sleep 5
     curl -X PUT '127.0.0.1:8001/cache?key=colour' --data blue
     curl -i '127.0.0.1:8002/cache?key=colour'
 
 Values are not replicated: when a process joins or leaves, the keys that move become cache misses.
 """
 
-import sys
+from argparse import ArgumentParser, RawTextHelpFormatter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
@@ -60,6 +61,10 @@ def main(name: str, http_port: str, address: str, *others: str) -> None:
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 4:
-        sys.exit(f"usage: {sys.argv[0]} NAME HTTP_PORT ADDRESS [ADDRESS OF ANOTHER]...")
-    main(*sys.argv[1:])
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
+    parser.add_argument("name")
+    parser.add_argument("http_port")
+    parser.add_argument("address", help="HOST:PORT")
+    parser.add_argument("others", nargs="*", default=[], help="the addresses to join")
+    args = parser.parse_args()
+    main(args.name, args.http_port, args.address, *args.others)

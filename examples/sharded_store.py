@@ -3,6 +3,7 @@
     python sharded_store.py a 127.0.0.1:8001 127.0.0.1:7001 --create a b c &
     python sharded_store.py b 127.0.0.1:8002 127.0.0.1:7002 --join 127.0.0.1:7001 &
     python sharded_store.py c 127.0.0.1:8003 127.0.0.1:7003 --join 127.0.0.1:7001 &
+    sleep 5
     python -c 'from sharded_store import *; print(ask("127.0.0.1:8002", "put", "colour", "blue"))'
 
 Each range of keys is a Raft group (`raft.groups`) that replicates a `kvstore.Store`. Gossip
@@ -10,11 +11,11 @@ Each range of keys is a Raft group (`raft.groups`) that replicates a `kvstore.St
 A hash ring of the live hosts decides where each range belongs. Nothing is authenticated.
 """
 
-import argparse
 import asyncio
 import json
 import socket
 import sys
+from argparse import ArgumentParser, Namespace, RawTextHelpFormatter
 from contextlib import closing, suppress
 from random import Random
 from time import monotonic
@@ -154,7 +155,7 @@ class Host:
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         """Serve one client request, or a peer's frames."""
-        with closing(writer), suppress(OSError, EOFError, ValueError):
+        with closing(writer), suppress(OSError, EOFError, ValueError, asyncio.CancelledError):
             if (request := json.loads(await reader.readline())) != ["frames"]:
                 writer.write(json.dumps(await self.answer(request)).encode() + b"\n")
                 return
@@ -273,7 +274,7 @@ def ask(address: str, *request: str) -> Any:
     return "retry", None
 
 
-async def main(options: argparse.Namespace) -> None:
+async def main(options: Namespace) -> None:
     """Run one host."""
     tags = {"store": options.address}
     member = shoal.Member(options.name, bind=options.gossip, join=options.join, tags=tags)
@@ -281,21 +282,20 @@ async def main(options: argparse.Namespace) -> None:
         host = Host(member, log, options.split_at)
         if options.create:
             host.groups.create("/", options.create, monotonic(), context=asyncio.Future())
-        async with (
-            member,
-            await asyncio.start_server(host.serve, *split(options.address)),
-            host.tasks,
-        ):
-            host.tasks.create_task(host.supervise())
-            await host.drive()
+        # The listener's `async with` would wait for the peers to disconnect.
+        async with member, host.tasks:
+            with closing(await asyncio.start_server(host.serve, *split(options.address))):
+                host.tasks.create_task(host.supervise())
+                await host.drive()
 
 
 if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description="Run one host of a sharded key-value store.")
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
     parser.add_argument("name", help="the host's name; its data is in ./data-NAME")
     parser.add_argument("address", help="HOST:PORT for clients and Raft")
     parser.add_argument("gossip", help="HOST:PORT for gossip")
     parser.add_argument("--join", nargs="+", default=[], help="gossip addresses of other hosts")
     parser.add_argument("--create", nargs=REPLICAS, help="the first hosts, including this one")
     parser.add_argument("--split-at", type=int, default=1000, help="the most keys in a range")
-    asyncio.run(main(parser.parse_args()))
+    with suppress(KeyboardInterrupt):
+        asyncio.run(main(parser.parse_args()))

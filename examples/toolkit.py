@@ -1,7 +1,7 @@
 """A small Consul-like service from all five packages, on its own transport.
 
-    python examples/toolkit.py                                  three servers, and a failover
-    python examples/toolkit.py DIRECTORY IP:PORT [SEED ...]     one server
+    python toolkit.py                                  three servers, and a failover
+    python toolkit.py DIRECTORY IP:PORT [SEED ...]     one server
 
 `Agent` combines the packages into one sans-I/O state machine, which `test_toolkit.py` simulates.
 `Driver` gives it a UDP socket and a clock, and `work` is the application. Messages are not
@@ -339,6 +339,8 @@ if __name__ == "__main__":
         match sys.argv[1:]:
             case []:
                 demo(stack)
+            case words if {"-h", "--help"} & set(words):
+                print(__doc__)
             case [path, address, *seeds]:
                 serve(path, address, *seeds, log=partial(print, flush=True))
             case _:

@@ -1,7 +1,7 @@
 """A custom driver that runs a `Memberlist`, or a state machine with the same effects, on Trio.
 
-    python examples/trio_driver.py ann 127.0.0.1:7946
-    python examples/trio_driver.py bob 127.0.0.1:7947 127.0.0.1:7946
+    python trio_driver.py ann 127.0.0.1:7946 &
+    python trio_driver.py bob 127.0.0.1:7947 127.0.0.1:7946 &
 
 `docs/how-to/driver.md` lists what a driver has to do for each effect. Needs `trio`.
 """
@@ -9,7 +9,7 @@
 from __future__ import annotations
 
 import signal
-import sys
+from argparse import ArgumentParser, RawTextHelpFormatter
 from collections.abc import Callable
 from contextlib import suppress
 from math import inf
@@ -191,7 +191,7 @@ class Driver(Generic[_M]):
         del self._streams[number]
 
 
-async def main(name: str = "ann", address: str = "127.0.0.1:7946", *seeds: str) -> None:
+async def main(name: str, address: str, *seeds: str) -> None:
     """Run one member until Ctrl-C, and print its events."""
     left = trio.Event()
 
@@ -203,17 +203,22 @@ async def main(name: str = "ann", address: str = "127.0.0.1:7946", *seeds: str) 
     def make(bound: Address, now: float) -> Memberlist:
         return Memberlist(name, bound, Config.lan(), rng=Random(), now=now)
 
-    async with trio.open_nursery() as nursery:
-        driver = Driver(make, report, *parse_address(address, 7946))
-        await nursery.start(driver.run)
-        if seeds:
-            driver.call(driver.machine.join, [parse_address(seed, 7946) for seed in seeds])
-        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+        async with trio.open_nursery() as nursery:
+            driver = Driver(make, report, *parse_address(address, 7946))
+            await nursery.start(driver.run)
+            if seeds:
+                driver.call(driver.machine.join, [parse_address(seed, 7946) for seed in seeds])
             await anext(signals)
-        driver.call(driver.machine.leave)
-        await left.wait()
-        nursery.cancel_scope.cancel()
+            driver.call(driver.machine.leave)
+            await left.wait()
+            nursery.cancel_scope.cancel()
 
 
 if __name__ == "__main__":
-    trio.run(main, *sys.argv[1:])
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
+    parser.add_argument("name", nargs="?", default="ann")
+    parser.add_argument("address", nargs="?", default="127.0.0.1:7946", help="HOST:PORT")
+    parser.add_argument("seeds", nargs="*", help="the addresses to join")
+    args = parser.parse_args()
+    trio.run(main, args.name, args.address, *args.seeds)

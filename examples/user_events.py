@@ -3,6 +3,7 @@
 A member reaches only its two neighbours. In a real cluster, `memberlist` carries the messages.
 """
 
+from argparse import ArgumentParser
 from collections import deque
 from random import Random
 
@@ -29,5 +30,7 @@ def fire(first: int, name: str, payload: bytes, now: float) -> None:
     print(f"{messages} messages, including the duplicates")
 
 
-fire(0, "deploy", b"v2", now=1.0)
-fire(2, "rollback", b"v1", now=2.0)
+if __name__ == "__main__":
+    ArgumentParser(description=__doc__).parse_args()
+    fire(0, "deploy", b"v2", now=1.0)
+    fire(2, "rollback", b"v1", now=2.0)

@@ -5,7 +5,7 @@ data. The relay forwards the data, or drops it if the receiver is not connected.
 """
 
 import asyncio
-import sys
+from argparse import ArgumentParser, RawTextHelpFormatter
 from contextlib import suppress
 
 from websockets.asyncio.server import ServerConnection, broadcast, serve
@@ -36,4 +36,8 @@ async def main(port: int) -> None:
 
 
 if __name__ == "__main__":
-    asyncio.run(main(int(sys.argv[1])))
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
+    parser.add_argument("port", type=int, help="0 selects a free port")
+    args = parser.parse_args()
+    with suppress(KeyboardInterrupt):
+        asyncio.run(main(args.port))

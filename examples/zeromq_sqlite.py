@@ -1,7 +1,9 @@
 """A replicated key-value service: ZeroMQ between servers, the log and the state in SQLite.
 
-    pip install pyzmq
-    python examples/zeromq_sqlite.py DIRECTORY ID [INITIAL_ID ...]
+    ids="n1@tcp://127.0.0.1:7101 n2@tcp://127.0.0.1:7102 n3@tcp://127.0.0.1:7103"
+    python zeromq_sqlite.py data/z1 n1@tcp://127.0.0.1:7101 $ids &
+    python zeromq_sqlite.py data/z2 n2@tcp://127.0.0.1:7102 $ids &
+    python zeromq_sqlite.py data/z3 n3@tcp://127.0.0.1:7103 $ids &
 
 A server's id is `NAME@ENDPOINT`, such as `n1@tcp://127.0.0.1:7101`. The initial servers list all
 initial ids; a server that joins later lists none. A client connects a DEALER socket to any server,
@@ -17,7 +19,9 @@ service trusts its clients: an invalid id or an oversized command raises and sto
 """
 
 import sqlite3
-import sys
+from argparse import ArgumentParser, RawTextHelpFormatter
+from contextlib import suppress
+from pathlib import Path
 from random import Random
 from time import monotonic as now
 
@@ -101,6 +105,11 @@ class State(Table):
         return self.query("checkpoint")
 
 
+context = zmq.Context()
+context.linger = 0  # Unsent messages must not delay the exit.
+peers: dict[str, "zmq.Socket[bytes]"] = {}
+
+
 def send(to: str, data: bytes) -> None:
     """Send a message to a server, or drop it if the socket's queue is full."""
     if to not in peers:
@@ -110,12 +119,13 @@ def send(to: str, data: bytes) -> None:
         peers[to].send_multipart([b"", b"raft", data])
 
 
-if __name__ == "__main__":
-    _, directory, id_, *first = sys.argv
+def main(directory: str, id_: str, *first: str) -> None:
+    """Run one server."""
+    Path(directory).mkdir(parents=True, exist_ok=True)
     log, app = Log(f"{directory}/log.db"), State(f"{directory}/state.db")
     server = InlineStateMachine(app, id_, rng=Random(), now=now(), storage=log, initial=first)
-    context, peers = zmq.Context(), dict[str, "zmq.Socket[bytes]"]()
     (inbox := context.socket(zmq.ROUTER)).bind(id_.partition("@")[2])
+    print(id_, "listens", flush=True)
     while True:
         match inbox.recv_multipart() if inbox.poll(10) else None:  # wake every 10 ms for timers
             case [_, _, b"raft", data]:
@@ -127,3 +137,13 @@ if __name__ == "__main__":
         for end in server.pump(now(), send):
             result = getattr(end, "result", None) or b""
             inbox.send_multipart([*end.context, type(end).__name__.encode(), result])
+
+
+if __name__ == "__main__":
+    parser = ArgumentParser(description=__doc__, formatter_class=RawTextHelpFormatter)
+    parser.add_argument("directory")
+    parser.add_argument("id", help="NAME@ENDPOINT")
+    parser.add_argument("initial", nargs="*", default=[], help="the ids of the initial servers")
+    args = parser.parse_args()
+    with suppress(KeyboardInterrupt):
+        main(args.directory, args.id, *args.initial)

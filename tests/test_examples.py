@@ -13,7 +13,8 @@ pytestmark = [pytest.mark.slow, pytest.mark.smoke]
 
 def run(package, name):
     blocked = dict.fromkeys({*FIVE, "shoal"} - {package})
-    program = f"import runpy, sys; sys.modules.update({blocked}); runpy.run_path(sys.argv[1])"
+    program = f"import runpy, sys; sys.modules.update({blocked}); "
+    program += "runpy.run_path(sys.argv.pop(), run_name='__main__')"
     command = [sys.executable, "-W", "error", "-c", program, ROOT / "examples" / name]
     return subprocess.check_output(command, text=True)
 

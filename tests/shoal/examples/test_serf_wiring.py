@@ -26,7 +26,8 @@ def receivers(events, kind):
     return sorted(name for name, event in events if isinstance(event, kind))
 
 
-def test_the_program_delivers_an_event_and_leaves(capsys):
+def test_the_program_delivers_an_event_and_leaves(monkeypatch, capsys):
+    monkeypatch.setattr("sys.argv", ["serf_wiring.py"])
     runpy.run_path(serf_wiring.__file__, run_name="__main__")
     assert {"db UserEventReceived", "web Left"} <= set(capsys.readouterr().out.splitlines())
 
