@@ -1,0 +1,212 @@
+"""`examples/flask_raft.py` under gunicorn, with the guide's configuration."""
+
+import os
+import re
+import signal
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor, as_completed, wait
+from contextlib import ExitStack, suppress
+from itertools import islice
+from textwrap import indent
+
+import httpx
+import pytest
+
+from tests.manual import ROOT, blocks
+from tests.support.ports import free_place
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.slow, pytest.mark.real_time]
+SOURCE = (ROOT / "examples/flask_raft.py").read_text()
+CALL, LOCK, CONFIG = blocks("how-to/threaded-service.md", "python")
+
+# Files let a test keep a handler under its lock, and make a disk write fail.
+HOOKS = """
+from pathlib import Path
+
+def work(suffix):
+    if suffix == b"slow":
+        Path("working").touch()
+        while Path("working").exists():
+            time.sleep(0.01)
+
+class LogDirectory(LogDirectory):
+    def write(self, *arguments):
+        with suppress(FileNotFoundError):
+            Path("fail").unlink()
+            raise OSError("a broken disk")
+        return super().write(*arguments)
+"""
+
+
+class Servers(ExitStack):
+    def __init__(self, folder, names):
+        super().__init__()
+        self.folder = folder
+        self.processes = {}
+        self.raft = {name: free_place() for name in names}
+        self.web = {name: free_place() for name in names}
+        limits = httpx.Limits(max_keepalive_connections=0)
+        self.http = self.enter_context(httpx.Client(trust_env=False, timeout=90, limits=limits))
+        self.pool = self.enter_context(ThreadPoolExecutor(24))
+        source = SOURCE.replace("time.sleep(0.1)", "work(suffix)") + HOOKS
+        (folder / "flask_raft.py").write_text(source)
+        (folder / "gunicorn.conf.py").write_text(CONFIG + "control_socket_disable = True\n")
+
+    def spawn(self, name, *options):
+        command = [
+            sys.executable,
+            "-m",
+            "gunicorn",
+            "flask_raft:app",
+            "-b",
+            self.web[name],
+            *options,
+        ]
+        servers = " ".join(map("=".join, self.raft.items()))
+        environment = os.environ | {"NAME": name, "SERVERS": servers, "SECRET": "s"}
+        with (self.folder / f"{name}.log").open("ab") as log:
+            process = subprocess.Popen(
+                command, cwd=self.folder, env=environment, stderr=log, process_group=0
+            )
+        self.processes[name] = self.enter_context(process)
+        self.callback(lambda: process.poll() is None and os.killpg(process.pid, signal.SIGKILL))
+        return process
+
+    def start(self, *options):
+        for name in self.web:
+            self.spawn(name, *options)
+        for name in self.web:
+            self.retry(name, "GET /ready")
+
+    def request(self, name, line, body=None):
+        method, path = line.split()
+        return self.http.request(method, f"http://{self.web[name]}{path}", content=body)
+
+    def retry(self, name, line, body=None):
+        def attempt():
+            return self.request(name, line, body).raise_for_status()
+
+        return wait_until(attempt, ignore=httpx.HTTPError, timeout=60).text
+
+    def append(self, name, suffix):
+        return self.pool.submit(self.request, name, "POST /append/k", suffix)
+
+    def hold(self, name):
+        response = self.append(name, "slow")
+        wait_until((self.folder / "working").exists)
+        return response
+
+    def finish_work(self):
+        (self.folder / "working").unlink()
+
+    def log(self, name):
+        return (self.folder / f"{name}.log").read_text()
+
+    def leader_first(self):
+        leader = re.findall(r"the leader is '?(\w)\b", "".join(map(self.log, self.web)))[-1]
+        return sorted(self.web, key=lambda name: name != leader)
+
+
+def test_writes_commit_while_every_thread_waits_and_survive_the_leader(tmp_path):
+    with Servers(tmp_path, "abc") as servers:
+        servers.start("--threads=2", "--preload")
+
+        def put(n):
+            return servers.request("abc"[n % 3], f"PUT /keys/{n}", str(n)).status_code
+
+        assert set(servers.pool.map(put, range(96))) == {200}
+        leader, follower, _ = servers.leader_first()
+        assert servers.http.post(f"http://{servers.raft[leader]}/").status_code == 403
+        os.killpg(servers.processes[leader].pid, signal.SIGKILL)
+
+        assert all(servers.retry(follower, f"GET /keys/{n}") == str(n) for n in range(96))
+        assert servers.request(follower, "GET /keys/absent").status_code == 404
+        assert servers.request(follower, "GET /keys/%00").status_code == 400
+
+
+@pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGINT])
+def test_a_stopping_leader_keeps_a_working_handlers_lock_and_then_hands_over(tmp_path, stop):
+    with Servers(tmp_path, "abc") as servers:
+        servers.start("--graceful-timeout=120")
+        leader, follower, _ = servers.leader_first()
+        holder = servers.hold(leader)
+        servers.processes[leader].send_signal(stop)
+        for _ in range(2):  # longer than the lock takes to expire
+            assert "the lock is busy" in servers.append(follower, "early").result().text
+        before = len(servers.log(leader))
+        servers.finish_work()
+
+        assert holder.result().status_code == 200
+        assert servers.processes[leader].wait(60) == 0
+        assert re.search("(?s)the leader is.*stopped", servers.log(leader)[before:])
+        assert "Traceback" not in servers.log(leader)[before:]
+        assert servers.append(follower, ",next").result().status_code == 200
+        assert servers.retry(follower, "GET /keys/k") == "slow,next"
+
+
+def test_further_signals_end_the_handler_without_releasing_its_lock(tmp_path):
+    with Servers(tmp_path, "a") as servers:
+        servers.start("--graceful-timeout=120")
+        holder = servers.hold("a")
+
+        def interrupt():
+            os.killpg(servers.processes["a"].pid, signal.SIGINT)
+            return wait([holder], timeout=1).done
+
+        wait_until(interrupt, timeout=30)
+
+        assert isinstance(holder.exception(), httpx.TransportError)
+        assert "stopped" not in servers.log("a")
+
+
+def test_a_handler_that_lost_its_lock_cannot_write(tmp_path):
+    with Servers(tmp_path, "abc") as servers:
+        servers.start("--timeout=120")
+        leader, follower, _ = servers.leader_first()
+        holder = servers.hold(follower)
+        os.killpg(servers.processes[follower].pid, signal.SIGSTOP)
+        servers.retry(leader, "POST /append/k", "next")
+        os.killpg(servers.processes[follower].pid, signal.SIGCONT)
+        servers.finish_work()
+
+        assert "LockLost" in holder.result().text
+        assert servers.retry(follower, "GET /keys/k") == "next"
+
+
+def test_lock_requests_beyond_four_are_refused(tmp_path):
+    with Servers(tmp_path, "a") as servers:
+        servers.start()
+        holder = servers.hold("a")
+        others = [servers.append("a", "+") for _ in range(8)]
+        for refused in islice(as_completed(others), 5):
+            assert refused.result().status_code == 503
+            assert "too many" in refused.result().text
+        servers.finish_work()
+
+        assert sum(each.result().is_success for each in [holder, *others]) == 4
+        assert servers.retry("a", "GET /keys/k") == "slow+++"
+
+
+def test_a_failure_of_the_driver_replaces_the_worker(tmp_path):
+    with Servers(tmp_path, "a") as servers:
+        servers.start()
+        servers.retry("a", "PUT /keys/k", "kept")
+        (tmp_path / "fail").touch()
+        with suppress(httpx.TransportError):
+            servers.request("a", "PUT /keys/other")
+
+        assert servers.retry("a", "GET /keys/k") == "kept"
+        assert re.search("(?s)Raft server failed.*a broken disk.*Booting worker", servers.log("a"))
+
+
+def test_a_second_worker_stops_gunicorn(tmp_path):
+    with Servers(tmp_path, "a") as servers:
+        assert servers.spawn("a", "--workers=2").wait(90) != 0
+        assert "in use" in servers.log("a")
+
+
+def test_the_guide_quotes_the_example():
+    assert CALL in SOURCE
+    assert indent(LOCK, "    ") in SOURCE
