@@ -73,6 +73,7 @@ class Replica:
         random.seed(factors.random_seed)
         self._applier = Applier(factory())
         self._caller = Caller(self._applier.application)
+        self._deadline: float | None = None
         self._query_error: Exception | None = None
         self._has_answered = False
         if self._applier.index:
@@ -145,13 +146,15 @@ class Replica:
                     entry = request_entry(encode_command(_SESSION, serial, serial, command), 0)
                     prefix = stamp(1, now) if time else b""
                     yield prefix + entry, f"at the command {command!r:.200}"
-                yield from self._expiries(_TIME_MAX, 10)
+                if batch is usable:  # The sample leaves its leases for `upgrade`.
+                    yield from self._expiries(_TIME_MAX, 10)
         if self._caller.has("backup_restored"):
             yield RESTORED_ENTRY, "at `backup_restored`"
+        yield from self._expiries(_TIME_MAX, 10)
 
     def _expiries(self, until: float, limit: int) -> Iterator[tuple[bytes, str]]:
         for _ in range(limit):
-            deadline = self._caller.deadline(self._version)
+            deadline = self._deadline  # Another call would be missing from the replays.
             if deadline is None or deadline > until:
                 return
             yield stamp(1, max(deadline, self._applier.time) + 0.001), "at `expire`"
@@ -184,7 +187,8 @@ class Replica:
         """Return the outputs whose interval divides `position`."""
         outputs = {}
         if self._caller.has_deadlines:
-            outputs["the next deadline"] = Value.of(self._caller.deadline(self._version))
+            self._deadline = self._caller.deadline(self._version)
+            outputs["the next deadline"] = Value.of(self._deadline)
         if self._caller.has("state_digest") and position % self._factors.digest_interval == 0:
             outputs["the digest"] = Value.of(self._caller.digest(self._version))
         if position % self._factors.query_interval == 0:
