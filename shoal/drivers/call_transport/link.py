@@ -58,6 +58,7 @@ class Link:
         self._queue = SendQueue(_QUEUE_BYTES_MAX)
         self._next: asyncio.Handle | None = None  # starts the next call
         self._budget = _BUDGET_MIN
+        self._budget_used_at = -inf
         self._round_trip = 0.0
         self._overdue = 0  # calls since the last success
         self._failing_since = inf
@@ -129,6 +130,13 @@ class Link:
         if self._loop.time() - self._failed_at > _RECOVERY * self._unit:
             self._failed_at = inf
             self._settings.log.write(INFO, f"calls to {self._name!r} succeed again")
+        self._adjust_budget(size, duration)
+
+    def _adjust_budget(self, size: int, duration: float) -> None:
+        if 4 * size > self._budget:
+            self._budget_used_at = self._loop.time()
+        elif self._loop.time() - self._budget_used_at > self._unit:
+            self._budget //= 2  # The link may have become slower.
         if size <= _BUDGET_MIN or duration < self._round_trip:
             self._round_trip = min(duration, _ROUND_TRIP_MAX * self._unit)
         load = (duration - self._round_trip) / (_TARGET * self._unit)

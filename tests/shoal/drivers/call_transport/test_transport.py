@@ -61,8 +61,12 @@ async def test_bodies_shrink_below_a_limit_that_was_not_declared(cluster):
 
 @virtual
 async def test_a_slow_link_carries_a_command_once_without_an_election_or_an_alarm(cluster):
-    async with Network(rate=125_000) as network:
+    async with Network() as network:
         leader, *_ = await network.form()
+        await leader.submit(noise(2 << 20))  # The link was fast at first.
+        await asyncio.sleep(3)
+        network.rate = 125_000
+        network.sent.clear()
         before = leader.status()
 
         async def replicate():
@@ -73,7 +77,7 @@ async def test_a_slow_link_carries_a_command_once_without_an_election_or_an_alar
 
         assert not await network.problems_during(asyncio.wait_for(replicate(), 21))
         assert leader.status().term == before.term
-        assert await leader.read(lambda blob: blob.data == noise(1 << 20))
+        assert await leader.read(lambda blob: blob.data.endswith(noise(1 << 20)))
         assert network.sent[leader.name] < 2.2 * 2**20
 
 
