@@ -184,7 +184,8 @@ class Commands:
             if self._admission.on_timeout(command, now):
                 self._fail(command, BUSY)
             else:
-                self._fail(command, explain_timeout(raft, "the command timed out", HOW_TO_JOIN))
+                reason = "the command timed out" + self._outbox.explain_delay()
+                self._fail(command, explain_timeout(raft, reason, HOW_TO_JOIN))
         if not self.pending:
             self._end_registration()
 

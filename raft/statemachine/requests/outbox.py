@@ -49,6 +49,15 @@ class Outbox:
         """Whether commands wait for room on the link to the leader."""
         return self._pipeline is not None and bool(self._pipeline.queued)
 
+    def explain_delay(self) -> str:
+        """Return a clause for a timeout's reason if much forwarded data is unanswered, or ""."""
+        if self._pipeline is None or (size := self._pipeline.unanswered_size) <= 2 * WINDOW_FIRST:
+            return ""
+        return (
+            f", and the leader has not acknowledged {size} forwarded bytes: check the transport's"
+            " size limit and bandwidth"
+        )
+
     def add(self, entry: bytes, now: float) -> None:
         """Propose a small entry, which a follower sends at once and repeats until `discard`."""
         self._repeated.add(entry)

@@ -73,6 +73,11 @@ class Pipeline:
         # A probe ahead of all entries measures the round trip without a queue.
         self._first_probe = (forwarding.probe(leader), now)
 
+    @property
+    def unanswered_size(self) -> int:
+        """The bytes of the entries in flight."""
+        return self._size
+
     def add(self, entry: bytes, now: float) -> None:
         """Send an entry, or queue it if the window is full."""
         if not self.queued and self._has_room():

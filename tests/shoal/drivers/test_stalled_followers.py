@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from raft import Config
+from shoal.drivers import RequestError
 from tests.support.call_transports import Network, noise
 from tests.support.raft_drivers import failure, virtual
 
@@ -25,6 +26,16 @@ async def test_an_entry_above_the_limit_is_reported_until_it_passes(cluster):
         network.limit = 3 << 20
         await asyncio.sleep(3)
         assert not leader.status().problems
+
+
+@virtual
+async def test_a_follower_explains_a_command_that_it_cannot_forward_and_recovers(cluster):
+    async with Network(bare="abc") as network:
+        _, follower, _ = await network.form(config=CONFIG)
+        with pytest.raises(RequestError, match="forwarded bytes: check the transport's size limit"):
+            await follower.submit(noise(2 << 20))
+        await follower.submit(b"x")
+        assert await follower.read(lambda blob: bytes(blob.data)) == b"x"
 
 
 @pytest.mark.parametrize(("link", "count"), [({"limit": 8192}, 1), ({"rate": 20_000}, 0)])
