@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from logging import INFO, WARNING
+from logging import DEBUG, INFO, WARNING
 from math import inf
 from typing import Final
 
@@ -145,8 +145,11 @@ class Link:
 
     def _on_failure(self, parts: list[Part], size: int, error: BaseException) -> None:
         if self._failed_at == inf:
-            warning = f"a call to {self._name!r} with {size} bytes failed: {error!r}"
-            self._settings.log.write(WARNING, warning, error)
+            # The `repr` of an HTTP error can include the credentials in its request.
+            cause = f"{type(error).__name__}: {error}".removesuffix(": ")
+            warning = f"a call to {self._name!r} with {size} bytes failed: {cause}"
+            self._settings.log.write(WARNING, warning)
+            self._settings.log.write(DEBUG, "the traceback of that call", error)
         self._failed_at = self._loop.time()
         self._failing_since = min(self._failing_since, self._failed_at)
         if size > _BUDGET_MIN:  # The size may be the cause.

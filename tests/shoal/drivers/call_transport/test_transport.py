@@ -123,7 +123,8 @@ async def test_a_dead_peer_is_logged_once_and_delays_no_other(cluster, caplog, f
         await send_for(12)
         (record,) = caplog.records
         assert "a call to 'b'" in record.message
-        assert record.exc_info
+        assert "Error" in record.message
+        assert not record.exc_info
         assert len(failed) < 140
         down.clear()
         await send_for(2)
