@@ -12,6 +12,7 @@ nav:
       - tutorial/toolkit.md
       - how-to/asyncio-service.md
       - how-to/web-server.md
+      - how-to/threaded-service.md
       - how-to/simulators.md
       - examples/index.md
   - Concepts:

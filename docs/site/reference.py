@@ -54,7 +54,9 @@ MODULES = {
     "vivaldi": "Client Config Coordinate",
     "vivaldi.testing": "Simulation",
     "vivaldi.measured": "",
-    "shoal.drivers": "RaftDriver RaftClient GossipDiscovery RequestError ServerStatus",
+    "shoal.drivers": (
+        "RaftDriver CallTransport RaftClient GossipDiscovery RequestError ServerStatus"
+    ),
     "shoal.drivers.asyncio_driver": "Driver",
     "shoal.drivers.selectors_driver": "",
     "shoal.drivers.threads_driver": "",
@@ -155,7 +157,7 @@ SHADOWED = {
 #: The runtime's classes that programs construct, apart from records and exceptions. Shoal creates
 #: the instances of all others, so the reference omits their constructors.
 CONSTRUCTED = (
-    *("DriverCoordinator", "GossipDiscovery", "RaftClient", "StoreLimits"),
+    *("CallTransport", "DriverCoordinator", "GossipDiscovery", "RaftClient", "StoreLimits"),
     *("Node", "Member", "SerfAgent", "RaftDriver", "Driver", "Directory", "LogDirectory"),
     *("Distribution", "Recorder", "SerfSnapshot"),
 )

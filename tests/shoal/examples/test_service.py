@@ -9,6 +9,7 @@ import socket
 import subprocess
 import sys
 from contextlib import ExitStack, aclosing, suppress
+from functools import partial
 from pathlib import Path
 from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
@@ -17,6 +18,7 @@ import pytest
 import kvstore as kv
 from examples.service.client import Client
 from examples.service.tls import context
+from raft import LeaderChanged
 from raft.sessions import CommandFailed
 from raft.statemachine.replicated.backups import read_backup
 from shoal.drivers import RaftClient
@@ -47,7 +49,8 @@ def three_ports():
 def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
     [total, *_] = blocks("../raft/README.md", "python")
     (tmp_path / "total.py").write_text(total, encoding="utf-8")
-    script, port = blocks(GUIDE, "python")[number], three_ports()
+    script = [each for each in blocks(GUIDE, "python") if "asyncio.run(" in each][number]
+    port = three_ports()
     script = re.sub(r"794(\d)", lambda found: str(port - 1 + int(found[1])), script)
     command = [sys.executable, "-W", "error", "-c", script]
 
@@ -71,6 +74,35 @@ def test_the_client_of_the_guide_reads_through_a_follower():
             )
 
     run_virtually(main)
+
+
+def test_the_transport_of_the_guide_forms_a_cluster(tmp_path, monkeypatch):
+    aiohttp = pytest.importorskip("aiohttp")
+    test_utils = pytest.importorskip("aiohttp.test_utils")
+    code = next(each for each in blocks(GUIDE, "python") if "CallTransport(" in each)
+    monkeypatch.chdir(tmp_path)
+    ports = {name: free_port() for name in "ab"}
+    urls = {name: f"http://127.0.0.1:{port}" for name, port in ports.items()}
+    elected = asyncio.Event()
+
+    def on_event(event):
+        if isinstance(event, LeaderChanged) and event.leader:
+            elected.set()
+
+    async def serve(name):
+        exec(code, scope := {"urls": urls, "Total": raft_drivers.Total})
+        scope["RaftDriver"] = partial(scope["RaftDriver"], on_event=on_event)
+        app = aiohttp.web.Application()
+        app.router.add_post("/raft", scope["handle"])
+        endpoint = test_utils.TestServer(app, port=ports[name])
+        async with endpoint, aiohttp.ClientSession() as scope["session"]:
+            await scope["serve"](name, elected)
+
+    async def main():
+        await asyncio.wait_for(asyncio.gather(*map(serve, ports)), 30)
+
+    asyncio.run(main())
+    assert elected.is_set()
 
 
 def test_the_commands_of_the_guide_run(tmp_path):
