@@ -99,8 +99,7 @@ class Replica(NoShallowCopy):
         else:
             self._entry_index, self._entry_time = index, now
         decoded, _, actor = read_command(command)
-        self._rebase(now)
-        result = self._execute(index, _admitted(decoded), _round_up(now), actor)
+        result = self._execute(index, _admitted(decoded), self._rebase(now), actor)
         if type(decoded) is SetToken:
             self._schedule(decoded.token.accessor)
         elif type(decoded) is DropToken:
@@ -146,8 +145,7 @@ class Replica(NoShallowCopy):
 
         Their clients may have acquired or released locks after the backup was taken.
         """
-        self._rebase(now)
-        self._execute(index, Noop(), _round_up(now), None)  # The TTLs restart at `now`.
+        self._execute(index, Noop(), self._rebase(now), None)  # The TTLs restart at `now`.
         store = self._store
         Store.skip_to(store, max(store.applied_index, store.state.newest + 1), revoke=True)
 
@@ -221,14 +219,16 @@ class Replica(NoShallowCopy):
         )
         self._log_index = index
         self.watches.publish(applied)
-        for accessor in self._tokens.due(store.clock, len(self._tokens.table)):
-            self._tokens.disarm(accessor)
+        if self._tokens.table:
+            for accessor in self._tokens.due(store.clock, len(self._tokens.table)):
+                self._tokens.disarm(accessor)
         return applied.result
 
-    def _rebase(self, now: float) -> None:
-        """Continue the clock of imported data. Along one log, this changes nothing."""
-        state = self._store.state
-        state.offset = max(state.offset, state.clock - _round_up(now))
+    def _rebase(self, now: float) -> int:
+        """Continue the clock of imported data, if any; return `now` in milliseconds, rounded up."""
+        state, stamp = self._store.state, _round_up(now)
+        state.offset = max(state.offset, state.clock - stamp)
+        return stamp
 
     def _schedule(self, accessor: str) -> None:
         token = self._store.acl.tokens.get(accessor)

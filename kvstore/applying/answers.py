@@ -8,14 +8,12 @@ returns `AnswerTooLarge` instead, but the command still takes effect.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
 from itertools import chain
-from operator import attrgetter
 from typing import Any, Final, cast
 
 import attrs
 
-from kvstore.entry import KEY, VALUE, Record
+from kvstore.entry import KEY, VALUE
 from kvstore.refusals import Refusal, TooLarge, TxnError, TxnFailed
 from kvstore.results import (
     AnswerTooLarge,
@@ -38,36 +36,33 @@ _HEAD_SIZE: Final = 9
 _MESSAGE_SIZE: Final = 32
 
 
-# For each result type that contains records, a function that returns those records. `answer_size`
-# handles `PutOk` separately.
-_RECORDS: Final[Mapping[type, Callable[[Any], Iterable[Record | None]]]] = {
-    DeleteOk: attrgetter("previous_records"),
-    RangeOk: attrgetter("records"),
-    **dict.fromkeys((GetOk, CheckOk, LockOk, UnlockOk), lambda result: (result.record,)),
-}
+_WITH_ONE_RECORD: Final = frozenset({GetOk, CheckOk, LockOk, UnlockOk})
 # The result types for which `answer_size` can be greater than 0.
-_SIZED: Final = frozenset({PutOk, KeysOk, *_RECORDS})
+_SIZED: Final = frozenset({PutOk, DeleteOk, RangeOk, KeysOk, *_WITH_ONE_RECORD})
 
 
-def answer_size(result: Result, limit: int) -> int:
+def answer_size(result: Any, limit: int) -> int:
     """Return a lower bound on the encoded size of a result, in bytes.
 
     Counting may stop early once the size exceeds `limit`. For a transaction's result, this function
     returns 0, because the transaction has already checked the size of each operation's result.
     """
-    if type(result) is PutOk:
+    kind = type(result)
+    if kind is PutOk:
         new, old = result.record, result.previous_record
         size = len(new[KEY]) + len(new[VALUE]) + _RECORD_SIZE
         return size if old is None else size + len(old[KEY]) + len(old[VALUE]) + _RECORD_SIZE
-    if (records_of := _RECORDS.get(type(result))) is None:
-        return sum(map(len, result.names)) if type(result) is KeysOk else 0
+    if kind in _WITH_ONE_RECORD:
+        record = result.record
+        return 0 if record is None else len(record[KEY]) + len(record[VALUE]) + _RECORD_SIZE
+    if kind is not DeleteOk and kind is not RangeOk:
+        return sum(map(len, result.names)) if kind is KeysOk else 0
     size = 0
-    for record in records_of(result):
-        if record is not None:
-            size += len(record[KEY]) + len(record[VALUE]) + _RECORD_SIZE
-            if size > limit:
-                return size
-    if type(result) is RangeOk and (result.deleted or result.expiries):
+    for record in result.records if kind is RangeOk else result.previous_records:
+        size += len(record[KEY]) + len(record[VALUE]) + _RECORD_SIZE
+        if size > limit:
+            return size
+    if kind is RangeOk and (result.deleted or result.expiries):
         size += sum(len(key) for key, _ in chain(result.deleted, result.expiries))
     return size
 

@@ -77,14 +77,14 @@ def check(writer: Writer, command: Check) -> CheckOk | Refusal:
 
 
 def _comparison_fault(command: Check) -> Refusal | None:
-    refusal = choice_fault("target", command.target, _OPERANDS)
-    if refusal is None:
-        refusal = choice_fault("operator", command.operator, _OPERATORS)
-    if refusal is not None:
-        return refusal
-    wanted = _OPERANDS[command.target]
+    target, operator = command.target, command.operator
+    if type(target) is not str or target not in _OPERANDS:
+        return choice_fault("target", target, _OPERANDS)
+    if type(operator) is not str or operator not in _OPERATORS:
+        return choice_fault("operator", operator, _OPERATORS)
+    wanted = _OPERANDS[target]
     if type(command.operand) is not wanted:
-        return Malformed("operand", f"must be {wanted.__name__} to compare {command.target}")
+        return Malformed("operand", f"must be {wanted.__name__} to compare {target}")
     return text_fault("operand", command.operand, NAME_SIZE_MAX) if wanted is str else None
 
 

@@ -91,7 +91,8 @@ class Draft:
     ) -> Record:
         index = self.state.index
         new = (key, value, flags, index, index, 1, lock_and_ttl, _NOT_YET, NO_DIRECTORY)
-        self._note(key, None, cause)
+        self._before.setdefault(key, None)
+        self._causes[key] = cause
         self.state.tree.records[key] = new
         self.state.tree.keys.add(key)
         return new
@@ -102,7 +103,8 @@ class Draft:
         `cause` is the reason for the deletion, such as `Cause.COMMAND` or `Cause.TTL`.
         """
         key = old[KEY]
-        self._note(key, old, cause)
+        self._before.setdefault(key, old)
+        self._causes[key] = cause
         del self.state.tree.records[key]
         self.state.tree.keys.remove(key)
 
@@ -319,10 +321,6 @@ class Draft:
                 tree.keys.remove(key)
         for directory, number in self._numbers.items():
             self.state.sequences.put(directory, number)
-
-    def _note(self, key: str, old: Record | None, cause: int) -> None:
-        self._before.setdefault(key, old)
-        self._causes[key] = cause
 
     def _is_same(self, key: str, before: Record, after: Record) -> bool:
         """Return whether the transaction left a key unchanged, so no change needs recording.

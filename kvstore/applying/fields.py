@@ -59,7 +59,7 @@ def key_fault(key: object, limit: int = KEY_SIZE_LIMIT) -> Refusal | None:
     keys (see `new_key_fault`) but not to existing keys, so that lowering the setting does not make
     any key inaccessible.
     """
-    if type(key) is str and key.isascii() and 0 < len(key) <= limit and "\0" not in key:
+    if type(key) is str and key.isascii() and 1 < len(key) <= limit and "\0" not in key[1:]:
         return None
     fault = text_fault("key", key, limit)
     if fault is not None:

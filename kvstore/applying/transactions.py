@@ -142,6 +142,8 @@ class _Run:
                     branch, chosen = "otherwise", command.otherwise
                 elif isinstance(result, Refusal):
                     self.errors.append(TxnError((*path, "when", position), result))
+        if Txn not in map(type, chosen):
+            return branch, chosen
         planned: list[object] = []
         for operation in chosen:
             if type(operation) is Txn:
@@ -249,12 +251,10 @@ def _room_left(command: Txn, room: int, levels: int) -> int:
         if type(condition) is not Check:
             return -1
     for operation in then + otherwise:
-        if type(operation) is Txn:
-            room = _room_left(operation, room, levels - 1)
+        if type(operation) not in OPERATIONS:
+            room = _room_left(operation, room, levels - 1) if type(operation) is Txn else -1
             if room < 0:
                 return -1
-        elif type(operation) not in OPERATIONS:
-            return -1
     return room
 
 

@@ -337,12 +337,13 @@ def write_nested(
     if depth >= DEPTH_MAX:
         raise ValueError(f"{what}s are nested deeper than {DEPTH_MAX} levels")
     written = []
+    depth += 1
     for value in values:
         found = forms.get(type(value))
         if found is None:
             raise TypeError(f"cannot encode {type(value).__name__} as an item of a list of {what}s")
         kind, form = found
-        written.append((kind, *form.write(value, depth + 1)))
+        written.append([kind, *form.write(value, depth)])
     return pack_list(written)
 
 
@@ -362,11 +363,12 @@ def read_nested(data: bytes, depth: int, forms: dict[int, Form[Any]], what: str)
     if depth >= DEPTH_MAX:
         raise DecodeError("too-deep", f"more than {DEPTH_MAX} levels")
     found = []
+    depth += 1
     for element in unpack_list(data):
         if type(element) is not tuple or not element or type(element[0]) is not int:
             raise DecodeError("malformed", f"each {what} is an array that begins with its kind")
         form = forms.get(element[0])
         if form is None:
             raise DecodeError("unsupported", f"no {what} has the number {element[0]}")
-        found.append(form.read(element[1:], depth + 1))
+        found.append(form.read(element[1:], depth))
     return found
