@@ -84,7 +84,7 @@ AS_BOB = encoded(kv.Put("a/1", b"bob"), actor="bob")
 CHANGES = [
     *encoded(kv.Put("secret"), actor=None),
     *encoded(kv.Txn(then=(kv.Put("a/2", b"undone"), kv.Check("absent")))),
-    *encoded(kv.Txn(then=(kv.DeleteRange(start="a/6", end="b"), kv.Put("c/1"), kv.Get("a/1")))),
+    *encoded(kv.Txn(then=(kv.DeleteRange(start="a/6", end="b"), kv.Put("a/00"), kv.Get("a/1")))),
     *encoded(kv.SessionClose("s"), policy(kv.Level.READ)),
     *encoded(kv.Configure(attrs.evolve(CONFIG, history_changes=3, history_bytes=100))),
 ]
@@ -92,7 +92,7 @@ CHANGES = [
 PROBES = [
     *AS_BOB,
     *encoded(kv.Put("secret"), actor=None),
-    *encoded(kv.Count(""), kv.Count("a/"), kv.Put("a/3"), kv.Put("a/4"), kv.Get("ttl", revision=1)),
+    *encoded(kv.Count(start="a", end="d"), kv.Put("a/3"), kv.Put("a/4"), kv.Get("ttl", revision=1)),
     *encoded(kv.Put("ttl", bytes(80), ttl=9000), kv.Put("a/5", bytes(20)), kv.Compact(1)),
 ]
 
@@ -184,11 +184,14 @@ def test_commands_in_the_middle_of_a_read():
 def test_reads_in_the_middle_of_a_command():
     alone, server = Server(), Server()
     visits = Counter()
+    records = server.replica.store.state.tree.records
 
     def read(line):
         visits[line] += 1
         if visits[line] == 1:
+            before = dict(records)
             server.read(*READS)
+            assert records == before, "a read has taken over a deletion"
 
     alone.change()
     trace(server.change, read)
