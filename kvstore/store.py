@@ -225,8 +225,7 @@ class Store(NoShallowCopy):
             result = within(result, answer_max)
         if state.deferred is not None:
             if state.sliced:
-                self._pending = []
-                state.backlog, state.deferred = self._completing(state.deferred, sequence), None
+                self._start_backlog(state.deferred, sequence)
                 return Applied(index, True, result, ())
             state.run_deferred()
         changes: tuple[Any, ...] = ()
@@ -764,6 +763,11 @@ class Store(NoShallowCopy):
     def _note_freed(self, changes: list[Change], first: int) -> None:
         for digest in self._digests:
             digest.entries.add_freed(self._state.tree, changes, first)
+
+    def _start_backlog(self, steps: Iterator[None], first: int) -> None:
+        self._pending = []
+        self._state.deferred = None
+        self._state.backlog = self._completing(steps, first)
 
     def _completing(self, steps: Iterator[None], first: int) -> Iterator[None]:
         history = self._state.tree.history
