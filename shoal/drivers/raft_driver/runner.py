@@ -105,9 +105,9 @@ class Runner:
         self._storage = storage
         self._send, self._on_event, self._on_failure = send, on_event, on_failure
         self.mailbox = Mailbox(loop, self._collect)
-        self.disk = Worker(f"shoal-{name}-disk", self.mailbox, self._on_worker_error)
+        self.disk = Worker(f"shoal-{name}-disk", self.mailbox, self._on_storage_error)
         self.worker = Worker(f"shoal-{name}-application", self.mailbox, self._on_worker_error)
-        writer = Worker(f"shoal-{name}-snapshot", self.mailbox, self._on_worker_error)
+        writer = Worker(f"shoal-{name}-snapshot", self.mailbox, self._on_storage_error)
         self.snapshots = Snapshotter(self, writer, self._on_finished, on_event)
         self.is_running = self.is_stopped = self.is_removed = False
         self.former_members: deque[str] = deque(maxlen=MEMBERS_MAX)
@@ -457,6 +457,12 @@ class Runner:
         error = RequestError(reason, FailureCode.STOPPED)
         error.__cause__ = self.failure
         return error
+
+    def _on_storage_error(self, error: BaseException) -> None:
+        if isinstance(error, OSError) and self.snapshots.fail_last(error):
+            self.stop()  # The disk may be full, but every acknowledged entry is in the log.
+        else:
+            self._on_worker_error(error)
 
     def _on_worker_error(self, error: BaseException) -> None:
         # A job raised, but the state machine is intact. A leader hands over before it stops, which

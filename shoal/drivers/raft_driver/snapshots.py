@@ -39,7 +39,6 @@ class _Runner(Protocol):
     worker: Worker
     is_running: bool
     is_removed: bool
-    failure: BaseException | None
 
     def request(
         self, future: asyncio.Future[Any], method: Callable[..., int], argument: object
@@ -265,6 +264,13 @@ class Snapshotter:
             self._on_finished((task, error))
             self._runner.wake()
 
+    def fail_last(self, error: OSError) -> bool:
+        """Make `take_last` report an error of the storage, and return whether it is running."""
+        if self._last is None or self._last.done():
+            return False
+        self._last.set_exception(error)
+        return True
+
     async def take_last(self) -> None:
         """Take a snapshot, so that the next start does not replay the log under changed code."""
         runner, machine = self._runner, self._runner.machine
@@ -292,8 +298,6 @@ class Snapshotter:
         error = None if outcome.cancelled() else outcome.exception()
         if is_late:
             error = TimeoutError(f"the last snapshot was not stored within {timeout:g} s")
-        if isinstance(runner.failure, OSError):  # such as a full disk; the log is intact
-            error, runner.failure = runner.failure, None
         if error is not None and getattr(error, "code", None) is not FailureCode.SNAPSHOT_SKIPPED:
             self._on_event(SnapshotFailed(error))
 

@@ -245,6 +245,41 @@ async def test_a_full_disk_stops_a_running_server_but_is_only_logged_at_a_stop(
         await run(30)
 
 
+@pytest.mark.parametrize("callback", ["apply", "on_event"])
+@virtual
+async def test_an_os_error_of_the_users_code_during_the_last_snapshot_is_raised(cluster, callback):
+    def fail(*_):
+        raise OSError("the user's own disk")
+
+    async def write():
+        await asyncio.sleep(2)
+        assert application.is_open
+        if callback == "apply":
+            application.apply = fail
+        else:
+            handlers.append(fail)
+        await servers["b"].submit(b"1")
+
+    async with Servers() as servers:
+        await servers.start("b")
+        await servers.start("c")
+        application = Concurrent()
+        handlers = []
+        servers.drivers["a"] = server = alone(
+            application,
+            initial=NAMES,
+            send=lambda to, data: servers[to].receive(data),
+            on_event=lambda event: [handle(event) for handle in handlers],
+        )
+        await server.__aenter__()
+        await server.submit(b"1")
+        writer = asyncio.create_task(write())
+
+        with pytest.raises(OSError, match="the user's own disk"):
+            await server.__aexit__(None, None, None)
+        await writer
+
+
 @pytest.mark.parametrize("order", [1, -1])
 @virtual
 async def test_a_clean_restart_with_changed_code_keeps_acknowledged_results(cluster, order):
