@@ -11,6 +11,7 @@ from hashlib import blake2b
 from itertools import chain
 from math import inf
 from typing import Any, Final, Generic
+from warnings import warn
 
 from attrs import evolve
 
@@ -377,7 +378,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                     return
                 version = self._first_version(rest)
                 slack = 0 if self._checkpoints else min(_SIZE_SLACK, own.size // 4)
-                # At a restart or a join, a larger snapshot is that of a later release.
+                # At a restart or a join, a larger snapshot may be that of a later release.
                 may_lose_data = self._bootstraps or self._checkpoints is not None
                 is_logged = type(state) is bytes
                 if not is_logged or (may_lose_data and own.size > len(state) + slack):
@@ -387,6 +388,8 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                         " servers run different releases, `snapshot` must keep the old format"
                         " until the new version is active"
                     )
+                if own.size - len(state) > min(_SIZE_SLACK, len(state)):
+                    _warn_of_loss(own.size, len(state))
                 self._adopt_preloaded(state, version, is_version_known=bool(rest))
 
     def _first_version(self, logged: Sequence[object]) -> int:
@@ -627,6 +630,16 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             f"the task needs the state at index {index}, but the state is at index"
             f" {self.index}: run every task, in order"
         )
+
+
+def _warn_of_loss(own_size: int, logged_size: int) -> None:
+    warn(
+        f"the application's initial state of {own_size} bytes is replaced with the first leader's"
+        f" of {logged_size} bytes: if it held data, start a new cluster with that data as"
+        " `initial_state`",
+        RuntimeWarning,
+        stacklevel=1,
+    )
 
 
 def _configurations(stored: Stored) -> list[Configuration]:

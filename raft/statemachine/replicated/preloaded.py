@@ -4,6 +4,7 @@ The first leader puts its state into the log before any command, or only digests
 large. A server whose state differs adopts the leader's, because equal states may have different
 snapshots. It halts instead if the state is not in the log. It also halts if its own state is
 larger, and it either bootstraps the cluster in this run or has checkpoints: it would lose data.
+At a restart, data cannot be told from a later release's fields, so a much larger state only warns.
 """
 
 from __future__ import annotations

@@ -438,10 +438,20 @@ def restart(servers, name, application):
 def test_a_server_that_replays_its_log_adopts_the_logged_state_unless_it_is_durable(kind):
     servers = Servers({name: ledger(b"old", kind=kind) for name in "ab"})
     servers.ask("b", "submit", b"x")
-    restart(servers, "b", ledger(b"a later release's", kind=kind))
+    restart(servers, "b", ledger(b"newer", kind=kind))
 
     assert ("started with other data" in servers.all["b"].problem) == (kind is Durable)
-    assert servers.commands("b") == ([b"old", b"x"] if kind is Ledger else [b"a later release's"])
+    assert servers.commands("b") == ([b"old", b"x"] if kind is Ledger else [b"newer"])
+
+
+@pytest.mark.parametrize(("logged", "own"), [(0, 3), (10, 21), (100, 165)])
+def test_a_halted_first_server_warns_when_a_restart_replaces_its_data(logged, own):
+    servers = Servers({"a": ledger(b"a" * logged), "b": ledger(b"b" * own)})
+    assert "started with other data" in servers.ask("b", "query", b"").reason
+
+    with pytest.warns(RuntimeWarning, match=f"of {own} bytes is replaced .* of {logged} bytes"):
+        restart(servers, "b", ledger(b"b" * own))
+    assert servers.all["b"].application.snapshot() == b"a" * logged
 
 
 class Formats(Ledger):
@@ -502,7 +512,8 @@ def test_a_server_that_joins_by_the_log_adopts_the_logged_state():
     servers.ask("b", "submit", b"x")
     later = ledger(b"a later release's")
     servers.all["c"] = InlineStateMachine(later, "c", rng=Random(2), now=servers.now)
-    servers.ask("a", "add_server", "c")
+    with pytest.warns(RuntimeWarning, match="is replaced"):
+        servers.ask("a", "add_server", "c")
 
     assert servers.all["c"].raft.snapshot is None
     assert servers.ask("c", "query", b"").result == 1
@@ -513,7 +524,8 @@ def test_a_state_from_a_snapshot_is_not_kept_as_preloaded_data():
     source.index = 1
     applier.run(Restore(Snapshot(1, 1, Configuration(voters=["a", "b"]), 1, source.snapshot())))
 
-    applier.apply(2, control_entry(INITIAL_STATE, [b"digest"], b"old"))
+    with pytest.warns(RuntimeWarning, match="is replaced"):
+        applier.apply(2, control_entry(INITIAL_STATE, [b"digest"], b"old"))
     assert applier.application.commands == [b"old"]
 
 
