@@ -13,8 +13,19 @@ of these problems:
 from __future__ import annotations
 
 
+def reduce_error(error: Exception) -> tuple[object, ...]:
+    """Pickle or copy an exception without its `__init__`, which may not accept `args`."""
+    return _restore, (type(error), error.args), error.__dict__
+
+
+def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:
+    return kind.__new__(kind, *args)
+
+
 class KvstoreError(Exception):
     """Base class of the exceptions that this package defines."""
+
+    __reduce__ = reduce_error
 
 
 class StaleIndex(KvstoreError):

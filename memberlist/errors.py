@@ -11,12 +11,15 @@ event, such as `PacketRejected` or `StreamRejected`.
 from __future__ import annotations
 
 
+def reduce_error(error: Exception) -> tuple[object, ...]:
+    """Pickle or copy an exception without its `__init__`, which may not accept `args`."""
+    return _restore, (type(error), error.args), error.__dict__
+
+
 class MemberlistError(Exception):
     """Base class of this package's exceptions."""
 
-    def __reduce__(self) -> tuple[object, ...]:
-        # Subclasses build their message from other arguments, so unpickling must skip `__init__`.
-        return _restore, (type(self), self.args), self.__dict__
+    __reduce__ = reduce_error
 
 
 class DecodeError(MemberlistError):

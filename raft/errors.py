@@ -8,11 +8,22 @@ from __future__ import annotations
 from enum import Enum
 
 
+def reduce_error(error: Exception) -> tuple[object, ...]:
+    """Pickle or copy an exception without its `__init__`, which may not accept `args`."""
+    return _restore, (type(error), error.args), error.__dict__
+
+
+def _restore(kind: type[Exception], args: tuple[object, ...]) -> Exception:
+    return kind.__new__(kind, *args)
+
+
 class RaftError(Exception):
     """Base class of this package's errors.
 
     Most invalid arguments raise `TypeError` or `ValueError` instead.
     """
+
+    __reduce__ = reduce_error
 
 
 class Drop(Enum):

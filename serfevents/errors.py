@@ -8,12 +8,15 @@ that exception, and usually emit a `PayloadRejected` event instead.
 from __future__ import annotations
 
 
+def reduce_error(error: Exception) -> tuple[object, ...]:
+    """Pickle or copy an exception without its `__init__`, which may not accept `args`."""
+    return _restore, (type(error), error.args), error.__dict__
+
+
 class SerfEventsError(Exception):
     """Base class of this package's exceptions."""
 
-    def __reduce__(self) -> tuple[object, ...]:
-        # Subclasses build their message from other arguments, so unpickling must skip `__init__`.
-        return _restore, (type(self), self.args), self.__dict__
+    __reduce__ = reduce_error
 
 
 class DecodeError(SerfEventsError):
@@ -52,8 +55,9 @@ class PayloadTooLarge(SerfEventsError):
     """
 
     def __init__(self, what: str, size: int, limit: int) -> None:
-        super().__init__(
-            f"the size of the {what} is {size} bytes, which exceeds the limit of {limit}"
+        # Here and in `QueueFull`, `super()` may be memberlist's class, which takes other arguments.
+        SerfEventsError.__init__(
+            self, f"the size of the {what} is {size} bytes, which exceeds the limit of {limit}"
         )
         self.what = what
         self.size = size
@@ -69,7 +73,7 @@ class QueueFull(SerfEventsError):
     """
 
     def __init__(self, queue: str, limit: int) -> None:
-        super().__init__(f"the queue of {queue} is full: its limit is {limit}")
+        SerfEventsError.__init__(self, f"the queue of {queue} is full: its limit is {limit}")
         self.queue = queue
         self.limit = limit
 

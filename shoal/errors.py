@@ -13,15 +13,18 @@ from __future__ import annotations
 from os import strerror
 
 
+def reduce_error(error: Exception) -> tuple[object, ...]:
+    """Pickle or copy an exception without its `__init__`, which may not accept `args`."""
+    return _unpickle, (type(error), error.args), error.__dict__
+
+
 class ShoalError(Exception):
     """Base class of the cluster-related errors that a member or a node raises."""
 
-    def __reduce__(self) -> tuple[object, ...]:
-        # Bypass the constructor: subclasses do not accept the formatted message in `args`.
-        return _unpickle, (type(self), self.args), self.__dict__
+    __reduce__ = reduce_error
 
 
-def _unpickle(kind: type[ShoalError], args: tuple[object, ...]) -> ShoalError:
+def _unpickle(kind: type[Exception], args: tuple[object, ...]) -> Exception:
     error = OSError.__new__(kind) if issubclass(kind, OSError) else Exception.__new__(kind)
     error.args = args
     return error

@@ -22,6 +22,8 @@ from collections.abc import Iterator
 from enum import Enum
 from typing import Final, Literal, TypeAlias
 
+from kvstore.errors import reduce_error
+
 __all__ = ["OTHER", "EdnError", "Value", "read_maps", "read_values"]
 
 #: Maximum nesting depth of collections. A Jepsen operation has about five levels, or a few more if
@@ -76,6 +78,8 @@ class EdnError(ValueError):
     def __init__(self, place: int, reason: str) -> None:
         super().__init__(reason)
         self.place = place
+
+    __reduce__ = reduce_error
 
 
 def read_maps(text: str) -> Iterator[tuple[int, dict[str, Value]]]:

@@ -10,6 +10,7 @@ from kvstore.acl.access import Acl
 from kvstore.acl.rules import ANONYMOUS, Level
 from kvstore.change import Cause, Change
 from kvstore.entry import Entry
+from kvstore.errors import reduce_error
 from kvstore.refusals import Denied, QuotaExceeded, Refusal, TooLarge
 from kvstore.state.quotas import SPARED_BYTES
 from kvstore.testing.naive_state import Bounds, Past, State, changes_between, is_same
@@ -25,6 +26,8 @@ class Refused(Exception):
     def __init__(self, refusal: Refusal) -> None:
         super().__init__(str(refusal))
         self.refusal = refusal
+
+    __reduce__ = reduce_error
 
 
 class Run:

@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
+from memberlist.errors import reduce_error
 from memberlist.node import DEAD, LEFT, Node, NodeState
 from memberlist.outputs import (
     KeyChanged,
@@ -62,6 +63,8 @@ class InvariantBroken(AssertionError):
     def __init__(self, rule: str, why: str) -> None:
         super().__init__(f"{rule}: {why}")
         self.rule = rule
+
+    __reduce__ = reduce_error
 
 
 class Invariants:

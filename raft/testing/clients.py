@@ -30,6 +30,10 @@ class CallFailed(Exception):
         super().__init__(reason)
         self.reason, self.indeterminate, self.cause = reason, indeterminate, cause
 
+    def __reduce__(self) -> tuple[object, ...]:
+        # `__init__` does not accept `args`, so a copy must skip it.
+        return Exception.__new__, (type(self), *self.args), self.__dict__
+
 
 def _same(value: Any) -> Any:
     return value

@@ -19,6 +19,7 @@ from itertools import combinations
 from typing import Any, TypeAlias
 
 from raft.entries import CONFIGURATION_SIZE, NO_ENTRIES, Entries, Entry, EntryKind, LogIds
+from raft.errors import reduce_error
 from raft.membership.configuration import Configuration
 from raft.messages import (
     AppendEntries,
@@ -61,6 +62,8 @@ class InvariantBroken(AssertionError):
     def __init__(self, rule: str, why: str) -> None:
         super().__init__(f"{rule}: {why}")
         self.rule = rule
+
+    __reduce__ = reduce_error
 
 
 class _Life:

@@ -10,6 +10,7 @@ from __future__ import annotations
 from math import inf
 from typing import Any, Final
 
+from serfevents.errors import reduce_error
 from serfevents.outputs import (
     Broadcast,
     Change,
@@ -53,6 +54,8 @@ class InvariantBroken(AssertionError):
     def __init__(self, rule: str, why: str) -> None:
         super().__init__(f"{rule}: {why}")
         self.rule = rule
+
+    __reduce__ = reduce_error
 
 
 class _Life:

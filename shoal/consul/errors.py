@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from shoal.errors import reduce_error
+
 
 class ConsulError(Exception):
     """A request that was rejected or that failed.
@@ -22,6 +24,8 @@ class ConsulError(Exception):
         self.status = status
         self.text = text
         self.headers = headers or {}
+
+    __reduce__ = reduce_error
 
 
 def denied(why: str = "") -> ConsulError:

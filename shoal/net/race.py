@@ -14,6 +14,7 @@ from ipaddress import ip_address
 from typing import Any, Final, TypeVar
 
 from memberlist.node import Address
+from shoal.errors import reduce_error
 
 #: Seconds that an attempt runs before the next one starts too.
 STAGGER: Final = 0.25
@@ -27,6 +28,8 @@ class AllFailed(Exception):
     def __init__(self, errors: list[Exception]) -> None:
         super().__init__("; ".join(map(str, errors)))
         self.errors = errors
+
+    __reduce__ = reduce_error
 
 
 async def race(

@@ -6,6 +6,8 @@ from typing import Literal, TypeAlias
 
 import attrs
 
+from kvstore.errors import reduce_error
+
 Behavior: TypeAlias = Literal["release", "delete"]
 
 Verb: TypeAlias = Literal[
@@ -32,6 +34,8 @@ class ConsulError(Exception):
         super().__init__(message)
         self.status = status
         self.message = message
+
+    __reduce__ = reduce_error
 
 
 @attrs.frozen

@@ -12,6 +12,8 @@ from typing import Literal, TypeAlias
 
 import attrs
 
+from kvstore.errors import reduce_error
+
 SortOrder: TypeAlias = Literal["NONE", "ASCEND", "DESCEND"]
 SortTarget: TypeAlias = Literal["KEY", "VERSION", "CREATE", "MOD", "VALUE"]
 CompareResult: TypeAlias = Literal["EQUAL", "GREATER", "LESS", "NOT_EQUAL"]
@@ -49,6 +51,8 @@ class EtcdError(Exception):
         super().__init__(message)
         self.code = code
         self.message = message
+
+    __reduce__ = reduce_error
 
 
 @attrs.frozen

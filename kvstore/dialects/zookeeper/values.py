@@ -10,6 +10,8 @@ from typing import Final, TypeAlias
 
 import attrs
 
+from kvstore.errors import reduce_error
+
 #: The version value that matches any version.
 ANY_VERSION: Final = -1
 
@@ -61,6 +63,8 @@ class ZookeeperError(Exception):
         super().__init__(f"KeeperErrorCode = {code}" + ("" if path is None else f" for {path}"))
         self.code = code
         self.path = path
+
+    __reduce__ = reduce_error
 
 
 class CreateMode(IntEnum):

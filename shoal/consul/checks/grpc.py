@@ -26,6 +26,7 @@ from h2.exceptions import ProtocolError
 
 from shoal.consul.checks.tcp import tls, why
 from shoal.consul.rules.checks import CRITICAL, PASSING, Result, seconds
+from shoal.errors import reduce_error
 
 TIMEOUT: Final = 10.0
 
@@ -48,6 +49,8 @@ class _Failed(Exception):
 
     def __init__(self, code: str, text: str) -> None:
         super().__init__(f"rpc error: code = {code} desc = {text}")
+
+    __reduce__ = reduce_error
 
 
 @define

@@ -20,6 +20,7 @@ from contextlib import suppress
 from datetime import datetime
 from typing import Any, Final, TypeAlias
 
+from shoal.errors import reduce_error
 from shoal.parsing.durations import SECOND, parse_duration
 
 
@@ -37,6 +38,8 @@ class UnknownField(Malformed):
     def __init__(self, path: tuple[str, ...]) -> None:
         super().__init__(f'json: unknown field "{path[-1]}"')
         self.path = path
+
+    __reduce__ = reduce_error
 
 
 _TIME: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)")

@@ -14,6 +14,7 @@ from memberlist import Address
 from shoal.demos.cluster.member import NEVER, Member
 from shoal.demos.cluster.serf_protocol import SERF_VERSIONS
 from shoal.demos.cluster.timeline import Timeline
+from shoal.errors import reduce_error
 from shoal.net.addresses import format_address
 from shoal.platforms import add_signal_handler, remove_signal_handler
 from shoal.process.terminal import table, terminal_width
@@ -57,6 +58,8 @@ class CantStart(Exception):
     def __init__(self, reason: str, code: int) -> None:
         super().__init__(reason)
         self.code = code
+
+    __reduce__ = reduce_error
 
 
 class Cluster:

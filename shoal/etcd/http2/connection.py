@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
+from shoal.errors import reduce_error
 from shoal.etcd.http2.frames import (
     ACK,
     CONTINUATION,
@@ -66,6 +67,8 @@ class ConnectionFailed(Exception):
     def __init__(self, code: Error, reason: str) -> None:
         super().__init__(reason)
         self.code = code
+
+    __reduce__ = reduce_error
 
 
 class Owner(Protocol):

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Protocol, TypeAlias
 
+from shoal.errors import reduce_error
+
 Metadata: TypeAlias = tuple[tuple[str, str], ...]
 
 
@@ -22,6 +24,8 @@ class RpcError(Exception):
         self.code = code
         self.text = text
         self.is_sent = is_sent
+
+    __reduce__ = reduce_error
 
 
 class Stream(Protocol):
