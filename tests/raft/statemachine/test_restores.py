@@ -285,6 +285,13 @@ def test_a_session_of_an_earlier_cluster_has_expired(options):
     assert servers.ask("a", "execute", bob.again(1)).result == b"1"
 
 
+def test_a_session_id_that_equals_the_origin_has_expired():
+    servers = Servers({"a": Ledger()})
+    request = encode_request(Command(servers.all["a"].control.origin, 1, 1, b"x"))
+
+    assert type(servers.ask("a", "execute", request).result) is SessionExpired
+
+
 def test_a_session_outlives_its_leader():
     servers = Servers({name: Ledger() for name in "abc"})
     session = servers.session()
