@@ -1,0 +1,252 @@
+"""The comparison of digests that a server awaits after a restart."""
+
+import pytest
+
+from raft import Config, Configuration
+from raft.statemachine import InlineStateMachine, Settings
+from tests.raft.statemachine.timed import DAY, Deferred, Hosts
+from tests.support.released_packages import released
+
+pytestmark = pytest.mark.slow
+
+WAITING = "the digests have not been compared"
+WITNESS = {"initial": Configuration(voters=["a", "b", "c"], witnesses=["c"])}
+NO_CHECKS = {"settings": Settings(digest_interval=DAY)}
+
+
+class Undigested:
+    fee = 1
+    value = digests = 0
+
+    def apply(self, index, command, version=1):
+        self.value += self.fee
+        return self.snapshot()
+
+    def snapshot(self):
+        return b"%d" % self.value
+
+    def restore(self, data):
+        self.value = int(data)
+
+
+class Same(Undigested):
+    def state_digest(self):
+        self.digests += 1
+        return self.snapshot()
+
+
+class Changed(Same):
+    fee = 2
+
+
+def cluster(application=Same, names="abc", *, dead="", **options):
+    hosts = Hosts(application, names, **options)
+    hosts.submit("a", b"")
+    hosts.run(0.5)
+    hosts.isolated.update(dead)
+    return hosts
+
+
+def wait(hosts, name, within):
+    """Return the server's first answer other than `WAITING`."""
+    end = hosts.now + within
+    while hosts.servers[name].readiness_problem == WAITING and hosts.now < end:
+        hosts.run(0.05)
+    return hosts.servers[name].readiness_problem
+
+
+def restart(hosts, name, application, within=3, **options):
+    hosts.start(name, application(), **options)
+    assert hosts.servers[name].readiness_problem
+    return wait(hosts, name, within)
+
+
+CLUSTERS = {
+    "three": {},
+    "two": {"names": "ab"},
+    "witness": WITNESS,
+    "dead": {"dead": "c"},
+    "two-dead": {"names": "abcde", "dead": "de"},
+    "quiescent": {"config": Config(quiescence=True)},
+    "no-periodic-checks": NO_CHECKS,
+    "no-forwarding": {"settings": Settings(forwarding=False)},
+}
+
+
+@pytest.mark.parametrize("name", "ab")
+@pytest.mark.parametrize("options", CLUSTERS.values(), ids=CLUSTERS)
+def test_only_unchanged_results_become_ready_in_an_idle_cluster(options, name):
+    hosts = cluster(**options)
+    if "config" in options:
+        assert hosts.call("a", "quiesce")
+        hosts.run(1)
+    assert restart(hosts, name, Same, within=5) == ""
+
+    assert "roll back first" in restart(hosts, name, Changed, within=15)
+    hosts.run(15)
+    assert "roll back first" in hosts.servers[name].readiness_problem
+
+    restart(hosts, name, Same)
+    hosts.run(4)
+    assert hosts.servers[name].readiness_problem == ""
+
+
+def test_a_new_cluster_a_witness_and_a_server_without_a_digest_do_not_wait():
+    hosts = cluster(**WITNESS)
+    hosts.start("b", Undigested())
+    hosts.start("c", Same())
+
+    assert [each.readiness_problem for each in hosts.servers.values()] == ["", "", ""]
+    assert hosts.application("a").digests == 0
+
+
+def test_a_single_server_computes_no_digest():
+    hosts = cluster(names="a")
+
+    assert restart(hosts, "a", Changed) == ""
+    assert hosts.application("a").digests == 0
+
+
+@pytest.mark.parametrize("names", ["abc", "abcdefg"])
+def test_servers_that_restart_together_share_their_checks(names):
+    hosts = cluster(names=names)
+    for name in names:
+        hosts.start(name, Changed())
+
+    assert {wait(hosts, name, 3) for name in names} == {""}
+    assert max(hosts.application(name).digests for name in names) <= 2
+
+
+def test_a_check_from_before_the_restart_does_not_count():
+    hosts = Hosts(Same)
+    hosts.isolated.add("b")
+    hosts.run(11)
+    assert hosts.application("a").digests == 1
+    hosts.submit("a", b"")
+    hosts.isolated.clear()
+
+    assert "differs from the majority's" in restart(hosts, "b", Changed)
+
+
+@pytest.mark.parametrize(("application", "is_ready"), [(Same, True), (Changed, False)])
+def test_a_server_that_joins_is_compared(application, is_ready):
+    hosts = cluster(settings=Settings(starts_empty=True))
+    hosts.start("d", application(), initial=())
+    hosts.request("a", "add_server", "d")
+
+    assert (wait(hosts, "d", 1) == "") == is_ready
+    assert hosts.application("d").digests == 1
+
+
+@pytest.mark.parametrize("forwarding", [True, False])
+def test_the_wait_for_peers_without_a_digest_is_bounded(forwarding):
+    hosts = cluster(Undigested, settings=Settings(forwarding=forwarding))
+
+    assert restart(hosts, "b", Same, within=8) == WAITING
+    assert wait(hosts, "b", 3) == ""
+
+
+def test_a_mismatch_after_the_timeout_ends_the_readiness():
+    hosts = cluster(dead="b", **WITNESS)
+    assert restart(hosts, "a", Changed, within=13) == ""
+
+    hosts.isolated.clear()
+    hosts.run(2)
+    assert "differs from that of 'b'" in hosts.servers["a"].readiness_problem
+
+
+def test_a_mismatch_outlasts_the_other_server_and_a_restart():
+    hosts = cluster(settings=Settings(digest_interval=0.5), **WITNESS)
+    assert "differs from that of 'b'" in restart(hosts, "a", Changed, within=5)
+    hosts.isolated.add("b")
+    hosts.run(15)
+
+    assert "differs from that of 'b'" in hosts.servers["a"].readiness_problem
+    assert "differed earlier" in restart(hosts, "a", Changed, within=15)
+
+
+def test_a_rollback_of_the_other_server_resolves_a_mismatch():
+    hosts = cluster(**WITNESS, **NO_CHECKS)
+    restart(hosts, "b", Changed)
+    assert "differs from that of 'b'" in restart(hosts, "a", Same, within=5)
+
+    assert restart(hosts, "b", Same, within=5) == ""
+    assert hosts.servers["a"].readiness_problem == ""
+
+
+def test_a_diverged_peer_is_no_evidence():
+    hosts = cluster()
+    restart(hosts, "c", Changed)
+    hosts.isolated.add("b")
+
+    assert restart(hosts, "a", Same, within=20) == ""
+
+
+def test_time_without_a_leader_does_not_count_and_a_lost_check_is_repeated():
+    hosts = cluster(**NO_CHECKS)
+    hosts.start("b", Changed())
+    while hosts.servers["b"].raft.leader is None:
+        hosts.run(0.05)
+    hosts.isolated.add("b")
+    assert wait(hosts, "b", 20) == WAITING
+    assert hosts.application("a").digests == 0
+
+    hosts.isolated.clear()
+    assert "differs from the majority's" in wait(hosts, "b", 3)
+
+
+def test_a_slow_digest_extends_the_wait_and_is_computed_once():
+    hosts = cluster(kind=Deferred, **NO_CHECKS)
+    hosts.start("b", Changed())
+    for stalled in "abc", "ac":
+        for name, server in hosts.servers.items():
+            server.is_stalled = name in stalled
+        assert wait(hosts, "b", 20) == WAITING
+
+    hosts.servers["a"].is_stalled = hosts.servers["c"].is_stalled = False
+    assert "differs from the majority's" in wait(hosts, "b", 1)
+    assert [hosts.application(name).digests for name in "abc"] == [1, 1, 1]
+
+
+def test_the_wait_does_not_end_while_reports_are_unapplied():
+    hosts = cluster(kind=Deferred, **NO_CHECKS)
+    hosts.start("b", Changed())
+    while not hosts.application("b").digests:
+        hosts.run(0.05)
+    hosts.servers["b"].is_stalled = True
+
+    assert wait(hosts, "b", 20) == WAITING
+
+
+def test_no_digest_is_computed_at_an_unsupported_version():
+    class Later(Same):
+        supported_versions = (2, 2)
+
+    hosts = Hosts(Same, kind=Deferred)
+    hosts.start("b", Later())
+    hosts.servers["b"].is_stalled = True
+    assert wait(hosts, "b", 1) == WAITING
+
+    hosts.servers["b"].is_stalled = False
+    assert wait(hosts, "b", 1) == ""
+    assert hosts.application("b").digests == 0
+
+
+def old_server(application, name, *, rng, now, initial, **_):
+    api = released("raft", "statemachine", release="1.0.0").statemachine
+    storage = api.MemoryStorage()
+    return api.InlineStateMachine(
+        application, name, rng=rng, now=now, initial=initial, storage=storage
+    )
+
+
+@pytest.mark.parametrize("dead", ["", "c"])
+def test_servers_of_1_0_take_part(dead):
+    def kind(application, name, **options):
+        return (InlineStateMachine if name == "b" else old_server)(application, name, **options)
+
+    hosts = cluster(kind=kind, dead=dead)
+
+    assert restart(hosts, "b", Same, within=1) == ""
+    assert "roll back first" in restart(hosts, "b", Changed, within=11)
+    assert hosts.submit("a", b"") == 2

@@ -1,0 +1,84 @@
+"""A restarted driver is ready only after a comparison of digests."""
+
+import asyncio
+import time
+
+import pytest
+
+from raft import Configuration
+from raft.statemachine import FailureCode
+from tests.support.raft_drivers import NAMES, Servers, Total, failure, value, virtual
+
+pytestmark = pytest.mark.slow
+
+
+class Same(Total):
+    state_digest = Total.snapshot
+
+
+class Changed(Same):
+    def apply(self, index, command):
+        return super().apply(index, command + b"0")
+
+
+async def deploy(servers, make):
+    await servers.stop("b")
+    await servers["a"].submit(b"1")
+    servers.make = make
+    return await servers.start("b")
+
+
+def probes(server):
+    is_exported = "\nshoal_raft_ready 1" in server.metrics()
+    return {not server.why_not_ready(), server.status().is_ready, is_exported}
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"discovered": True}, {"initial": Configuration(voters=NAMES, witnesses=["c"])}],
+    ids=["listed", "discovered", "witness"],
+)
+@virtual
+async def test_a_forgotten_version_passes_no_probe_until_it_is_rolled_back(cluster, options):
+    async with Servers(Same, **options) as servers:
+        for name in NAMES:
+            await servers.start(name)
+        await servers["b"].ready()
+        server = await deploy(servers, Changed)
+        for _ in range(50):
+            assert probes(server) == {False}
+            await asyncio.sleep(0.02)
+
+        assert await failure(asyncio.wait_for(server.ready(), 3)) == (FailureCode.DIVERGED, False)
+        (problem,) = server.status().problems
+        assert "roll back first" in problem
+
+        server = await deploy(servers, Same)
+        await asyncio.wait_for(server.ready(), 3)
+        assert probes(server) == {True}
+        assert await server.read(value) == 2
+
+
+@virtual
+async def test_a_server_that_cannot_be_compared_becomes_ready_with_a_warning(cluster, caplog):
+    async with Servers() as servers:
+        await servers.form()
+        server = await deploy(servers, Same)
+        assert await server.read(value) == 1
+        assert probes(server) == {False}
+
+        await asyncio.wait_for(server.ready(), 12)
+        await asyncio.sleep(3)
+        assert caplog.text.count("b: stopped waiting for a comparison of digests") == 1
+
+
+@virtual
+async def test_a_digest_that_takes_longer_than_the_timeout_is_awaited(cluster, monkeypatch):
+    async with Servers(Same) as servers:
+        await servers.form()
+        server = await deploy(servers, Changed)
+        with monkeypatch.context() as patch:
+            patch.setattr(Same, "state_digest", lambda self: time.sleep(12) or self.snapshot())
+            outcome = await failure(asyncio.wait_for(server.ready(), 30))
+
+        assert outcome == (FailureCode.DIVERGED, False)
