@@ -153,12 +153,12 @@ def test_further_signals_end_the_handler_without_releasing_its_lock(tmp_path):
 
         def interrupt():
             os.killpg(servers.processes["a"].pid, signal.SIGINT)
-            return wait([holder], timeout=1).done
+            return wait([holder], timeout=3).done
 
         wait_until(interrupt, timeout=30)
 
         assert isinstance(holder.exception(), httpx.TransportError)
-        assert "stopped" not in servers.log("a")
+        assert not re.search("released the lock|stopped", servers.log("a"))
 
 
 def test_a_handler_that_lost_its_lock_cannot_write(tmp_path):
