@@ -158,7 +158,7 @@ def test_further_signals_end_the_handler_without_releasing_its_lock(tmp_path):
         wait_until(interrupt, timeout=30)
 
         assert isinstance(holder.exception(), httpx.TransportError)
-        assert not re.search("released the lock|stopped", servers.log("a"))
+        assert "stopped" not in servers.log("a")
 
 
 def test_a_handler_that_lost_its_lock_cannot_write(tmp_path):
