@@ -2,8 +2,10 @@
 
 The server obtains a read index and proposes a check. Only checks above that index count, because
 they cover every command that the server has replayed. The wait ends once a majority reports this
-server's digest. It also ends after a timeout, unless a voter is known to differ: the other voters
-may be down, or have no digest.
+server's digest, once all voters have reported, or after a timeout: voters may be down, or have no
+digest. Without a majority, the comparison fails if the peers that reported agree on another digest.
+Peers that also differ from each other are no evidence against this server. A dispute in the record
+does not show that, because this server's previous run may have caused it.
 
 The timeout is counted in ticks, which are at least an election timeout apart. A digest that blocks
 the thread therefore cannot use it up.
@@ -30,7 +32,7 @@ class Comparison:
     """One server's first comparison. `propose` sends an entry to the leader once.
 
     Attributes:
-        is_open: Whether a comparison is needed, and has not confirmed this server's digest.
+        is_open: Whether a comparison is needed, and has not cleared this server.
         differing: The voters whose latest digest differs from this server's, with its log index.
     """
 
@@ -44,8 +46,9 @@ class Comparison:
         self._ticks_left = _TIMEOUT_TICKS
         self._tick_at = -inf
         self._commit_index = 0  # at the last tick that counted
-        self._compared: set[str] = set()  # the peers that have reported for the same check
-        self._is_disputed = False  # in the record, with no peer's digest to say otherwise
+        self._peers_differ = False  # from each other, in the last check with two of their digests
+        self._has_live_peer = False
+        self._is_disputed = False  # in the record
 
     @property
     def has_failed(self) -> bool:
@@ -68,8 +71,8 @@ class Comparison:
             )
         if self.is_open and self._ticks_left:
             return "the digests have not been compared"
-        if self.is_open and self._is_disputed:
-            return "the digests differed earlier, and no other voter has reported a new one"
+        if self.is_open and self._is_disputed and not self._has_live_peer:
+            return "the digests differed earlier, and the other voters with a state are down"
         return ""
 
     def open(self) -> None:
@@ -93,10 +96,16 @@ class Comparison:
         self, status: ReplicaStatus, own: Mapping[int, tuple[str, bytes]], applied: int, now: float
     ) -> float:
         """Continue, and return when to call again. `own` has this server's digests, by index."""
-        raft = self._raft
         own = {index: digest for index, digest in own.items() if index > self._read_index}
         if self._read_index != inf:
             self._compare(status, own)
+        due = self._wait(status, applied, now, has_digest=bool(own))
+        if self.is_open and not self._ticks_left:
+            self._conclude(status.name, now)
+        return due
+
+    def _wait(self, status: ReplicaStatus, applied: int, now: float, *, has_digest: bool) -> float:
+        raft = self._raft
         if not (self.is_open and self._ticks_left) or raft.leader is None:
             return inf
         if self._read_index != inf and status.is_early:
@@ -106,7 +115,7 @@ class Comparison:
             return now + raft.config.heartbeat_interval
         if now >= self._tick_at:
             self._tick_at = now + raft.config.election_timeout
-            self._tick(status.name, applied, now, has_digest=bool(own))
+            self._tick(status.name, applied, now, has_digest=has_digest)
         return self._tick_at
 
     def _tick(self, name: str, applied: int, now: float, *, has_digest: bool) -> None:
@@ -126,10 +135,25 @@ class Comparison:
             self._commit_index = raft.commit_index
             self._ticks_left -= 1
 
+    def _conclude(self, name: str, now: float) -> None:
+        raft = self._raft
+        if self._peers_differ:
+            self.close()
+            if not self._is_disputed:  # If reports are missing, the next check records the dispute.
+                self._propose(control_entry(CHECK, name, raft.configuration.all_voters), now)
+        elif not self._has_live_peer:
+            followers = [peer.id for peer in raft.status().peers if peer.match > self._read_index]
+            self._has_live_peer = not self._peers().isdisjoint([raft.leader, *followers])
+
+    def _peers(self) -> set[str]:
+        members = self._raft.configuration
+        return set(members.all_voters) - {self._raft.id, *members.witnesses}
+
     def _compare(self, status: ReplicaStatus, own: Mapping[int, tuple[str, bytes]]) -> None:
         raft, control = self._raft, status.control
-        members = raft.configuration
-        peers = set(members.all_voters) - {raft.id, *members.witnesses}
+        peers = self._peers()
+        # A peer that differs from a majority is no evidence for or against this server.
+        trusted = peers.difference(control.diverged.get(status.name, ()))
         is_complete = not peers
         for check in control.checks.get(status.name, ()):
             if check.index not in own:
@@ -138,19 +162,22 @@ class Comparison:
             if check.agreed == (label, digest):
                 self.close()
                 return
-            for peer in peers.intersection(check.digests):
-                self._compared.add(peer)
+            comparable = []
+            for peer in trusted.intersection(check.digests):
+                self._has_live_peer = True
                 peer_label, peer_digest = check.digests[peer]
+                if peer_label == label:
+                    comparable.append(peer_digest)
                 if peer_label == label and peer_digest != digest:
                     self.differing.setdefault(peer, check.index)
                 else:
                     self.differing.pop(peer, None)
+            if len(comparable) > 1:
+                self._peers_differ = len(set(comparable)) > 1
             if check.digests.keys() >= {raft.id, *peers}:
                 is_complete = True
-        # A peer that differs from a majority is no evidence against this server.
-        trusted = peers.difference(control.diverged.get(status.name, ()))
         self.differing = {peer: at for peer, at in self.differing.items() if peer in trusted}
-        self._is_disputed = status.name in control.disputed and not self._compared
+        self._is_disputed = status.name in control.disputed
         if is_complete:
             self._ticks_left = 0
             self.is_open = bool(self.differing)

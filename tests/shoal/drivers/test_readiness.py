@@ -60,6 +60,24 @@ async def test_a_forgotten_version_passes_no_probe_until_it_is_rolled_back(clust
 
 
 @virtual
+async def test_a_digest_that_differs_on_every_server_is_reported_by_a_ready_one(cluster, caplog):
+    class Unordered(Total):
+        def state_digest(self):
+            return b"%d" % id(self)
+
+    async with Servers(Unordered) as servers:
+        await servers.form()
+        for _ in range(2):
+            caplog.clear()
+            server = await deploy(servers, Unordered)
+            await asyncio.wait_for(server.ready(), 3)
+
+            assert probes(server) == {True}
+            assert "no state has a majority" in server.status().problems[0]
+            assert "b: the application has diverged" in caplog.text
+
+
+@virtual
 async def test_a_server_that_cannot_be_compared_becomes_ready_with_a_warning(cluster, caplog):
     async with Servers() as servers:
         await servers.form()

@@ -1,5 +1,7 @@
 """The comparison of digests that a server awaits after a restart."""
 
+from itertools import count
+
 import pytest
 
 from raft import Config, Configuration
@@ -37,6 +39,18 @@ class Same(Undigested):
 
 class Changed(Same):
     fee = 2
+
+
+class Unordered(Undigested):
+    """Each instance has its own digest, as if it iterated over a set."""
+
+    seeds = count()
+
+    def __init__(self):
+        self.seed = next(self.seeds)
+
+    def state_digest(self):
+        return b"%d" % self.seed
 
 
 def cluster(application=Same, names="abc", *, dead="", **options):
@@ -89,6 +103,62 @@ def test_only_unchanged_results_become_ready_in_an_idle_cluster(options, name):
     restart(hosts, name, Same)
     hosts.run(4)
     assert hosts.servers[name].readiness_problem == ""
+
+
+@pytest.mark.parametrize("kind", ["three", "witness", "dead", "two-dead"])
+def test_a_crash_loop_does_not_hide_a_forgotten_version(kind):
+    hosts = cluster(**CLUSTERS[kind])
+    for _ in range(6):  # more than the record's checks
+        assert restart(hosts, "b", Changed, within=15) not in ("", WAITING)
+
+    restart(hosts, "b", Same)
+    hosts.run(4)
+    assert hosts.servers["b"].readiness_problem == ""
+
+
+@pytest.mark.parametrize(
+    ("options", "within"),
+    [
+        ({}, 3),
+        ({"names": "abcde", "dead": "de"}, 15),
+        ({"names": "abcd", "initial": Configuration(voters=[*"abcd"], witnesses=["d"])}, 3),
+    ],
+    ids=["three", "two-dead", "witness"],
+)
+def test_a_server_is_ready_and_records_the_dispute_if_its_peers_also_differ(options, within):
+    hosts = cluster(Unordered, **options, **NO_CHECKS)
+    for name in "bbca":
+        assert restart(hosts, name, Unordered, within) == ""
+        hosts.run(0.2)
+        assert all(hosts.servers[each].control.disputed for each in "abc")
+
+
+def test_a_dispute_among_the_first_reports_does_not_end_the_wait():
+    hosts = cluster(names="abcde", dead="de")
+    hosts.start("c", Unordered())
+    assert restart(hosts, "b", Changed) == WAITING
+
+    hosts.isolated.clear()
+    assert "differs from the majority's" in wait(hosts, "b", 3)
+
+
+def test_a_diverged_peer_does_not_excuse_a_mismatch():
+    hosts = cluster()
+    restart(hosts, "c", Unordered)
+
+    assert "differs from that of 'a'" in restart(hosts, "b", Changed)
+
+
+@pytest.mark.parametrize("leader", "ab")
+def test_a_corrected_digest_is_deployed_after_a_rollback_to_none(leader):
+    hosts = cluster(Unordered)
+    hosts.run(11)
+    for name in "abc":
+        hosts.start(name, Same() if name == "b" else Undigested())
+    hosts.elect(leader)
+    assert hosts.servers["b"].control.disputed
+
+    assert wait(hosts, "b", 15) == ""
 
 
 def test_a_new_cluster_a_witness_and_a_server_without_a_digest_do_not_wait():
