@@ -465,7 +465,7 @@ class Groups(NoShallowCopy, Generic[M]):
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
         if self.pump_state.is_due:
-            return self._now
+            return max(self._now, self.pump_state.not_before)
         snapshots = min(self._outgoing.due, self._incoming.due)
         due = min(self._next_group_due(), self._replicas.tombstones.due, snapshots)
         due = min(due, self._replicas.fences.announcements.due)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 from typing import Any, Final, Protocol, Self
 
 from raft.codec import encode
@@ -13,6 +14,9 @@ from raft.statemachine.outputs import RequestCompleted, RequestFailed, Task
 from raft.stored import NOTHING_STORED, Stored
 
 OUTCOMES: Final = (RequestCompleted, RequestFailed)
+
+#: Seconds between the timeouts of a failed server, so that a loop that continues does not spin.
+_FAILED_INTERVAL: Final = 1.0
 
 
 class Server(Protocol):
@@ -66,11 +70,13 @@ class Pump:
     Attributes:
         failure: The exception that has failed the server, or None.
         is_due: Whether the next call has something to return, raise or repeat.
+        not_before: The earliest timeout for that call.
     """
 
     def __init__(self) -> None:
         self.failure: BaseException | None = None
         self.is_due = False
+        self.not_before = -inf
         self._is_running = False
         self._has_requeued = False
         self._outcomes: list[RequestCompleted | RequestFailed] = []
@@ -102,6 +108,7 @@ class Pump:
         handle: Callable[[Any], object] | None,
     ) -> list[RequestCompleted | RequestFailed]:
         if self.failure is not None:
+            self.not_before = now + _FAILED_INTERVAL
             raise ServerFailed(self.failure, self._take_outcomes())
         if self._is_running:
             return []  # The outer call has unwritten entries, which must be written first.

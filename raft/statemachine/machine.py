@@ -380,7 +380,7 @@ class ReplicatedStateMachine(NoShallowCopy):
     def next_timeout(self) -> float | None:
         """Return the time at which `handle_timeout` is due, or None if no timer is running."""
         if self.pump_state.is_due:
-            return self.now
+            return max(self.now, self.pump_state.not_before)
         due = self._raft_server.next_timeout()
         own = min(self._monitor.due, self._timekeeper.due, self._proposals.due, self._admission.due)
         if self._commands.pending or self._membership.due != inf:

@@ -88,6 +88,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         "_cluster_id",
         "_deadline",
         "_digest_label",
+        "_failed_snapshot",
         "_failure",
         "_is_concurrent",
         "_last_result",
@@ -120,6 +121,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         self._preloaded: Preloaded | None = None
         self._bootstraps = True
         self._failure: BaseException | None = None
+        self._failed_snapshot: TakeSnapshot | None = None
         self._last_task: object = None
         self._last_result: object = None
         self._snapshots = snapshots
@@ -197,7 +199,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         query fails. An exception from any other task propagates.
 
         Raises:
-            ServerFailed: An earlier `Apply` or `Restore` has raised.
+            ServerFailed: An earlier `Apply` or `Restore` has raised, or this task has raised twice.
             StoredInvalid: See `check`.
             ValueError: The task cannot be run. For example, an `Apply` follows a skipped `Apply`,
                 or a snapshot is invalid.
@@ -217,7 +219,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                 except Exception as error:  # noqa: BLE001  # A query changes nothing.
                     return error
             case TakeSnapshot(index):
-                return self._take_snapshot() if self._has_state_at(index) else None
+                return self._take_snapshot(task) if self._has_state_at(index) else None
             case Restore(snapshot):
                 return self._run_once(task, snapshot.index, 0)
             case _:
@@ -482,6 +484,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         yet, because they may have been acknowledged. Do not call this method while a task runs.
 
         Raises:
+            ServerFailed: An `Apply` or `Restore` has raised, so the state is undefined.
             ValueError: This server has no state yet, or its log needs a later release.
         """
         return b"".join(self.backup_chunks())
@@ -504,6 +507,8 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             yield from write_backup(header, iter(state.read, None))
 
     def _backup_header(self) -> BackupHeader:
+        if self._failure is not None:
+            raise ServerFailed(self._failure)
         if not self.index or self._is_early:
             raise ValueError("this server has no state to back up yet")
         tail = [] if self._tail is None else self._tail.after(self.index)
@@ -536,8 +541,15 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
             self._open.detach()
         yield from self._caller.chunks(control.version(self.name))
 
-    def _take_snapshot(self) -> bytes | SnapshotFile:
-        return self.snapshot() if self._snapshots is None else self._snapshots.write(self._chunks())
+    def _take_snapshot(self, task: TakeSnapshot) -> bytes | SnapshotFile:
+        files = self._snapshots
+        try:
+            return self.snapshot() if files is None else files.write(self._chunks())
+        except Exception as error:
+            if task is self._failed_snapshot:  # `pump` would repeat it forever, and do nothing else
+                raise ServerFailed(error) from error
+            self._failed_snapshot = task
+            raise
 
     def restore(self, data: SnapshotData) -> None:
         """Restore the client sessions and the application's state from snapshot data.

@@ -411,7 +411,7 @@ class RaftDriver(Generic[ApplicationT]):
 
         Raises:
             RequestError: The server has stopped, halted or diverged, or is a witness. The code is
-                also `DIVERGED` if its digest differs from another voter's, and has no majority.
+                also `DIVERGED` if the other voters that report a digest agree on a different one.
         """
         await self._entered()
         while self.why_not_ready():

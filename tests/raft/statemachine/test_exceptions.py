@@ -131,6 +131,49 @@ def test_poll_runs_no_task_after_an_exception_from_the_application(has_next_task
     server.application.snapshot.assert_not_called()
 
 
+def test_a_loop_that_ignores_the_failure_does_not_spin():
+    server = leader()
+    server.submit(b"x", 3.0)
+    with pytest.raises(KeyboardInterrupt):
+        server.pump(3.0, print, handle=Mock(side_effect=KeyboardInterrupt))
+
+    for now in 3.0, 4.0, 5.0:
+        assert server.next_timeout() == now
+        with pytest.raises(ServerFailed):
+            server.pump(now, print)
+
+
+def test_a_partly_applied_command_is_not_backed_up():
+    server = leader()
+    server.application.apply = Mock(side_effect=KeyboardInterrupt)
+    server.submit(b"x", 3.0)
+    with pytest.raises(KeyboardInterrupt):
+        server.pump(3.0, print)
+
+    with pytest.raises(ServerFailed, match="KeyboardInterrupt"):
+        server.applier.backup()
+
+
+def test_a_snapshot_that_raises_again_fails_the_server_instead_of_blocking_it():
+    applier = Applier(Ledger())
+    server = ReplicatedStateMachine("a", rng=Random(1), now=0.0, storage=leader().storage)
+
+    def handle(task):
+        if isinstance(task, Task):
+            server.finished(task, applier.run(task), server.now)
+
+    server.pump(3.0, print, handle=handle)
+    applier.application.snapshot = Mock(side_effect=KeyError)
+    server.take_snapshot(3.0)
+    for error in KeyError, ServerFailed:
+        with pytest.raises(error):
+            server.pump(3.0, print, handle=handle)
+
+    assert "KeyError" in server.problem
+    with pytest.raises(KeyError):  # a new task, as after `finished(task, error)`
+        applier.run(TakeSnapshot(applier.index))
+
+
 def test_an_invalid_time_does_not_fail_the_server():
     server = leader()
     with pytest.raises(ValueError, match="now"):

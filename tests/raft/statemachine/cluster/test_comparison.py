@@ -150,15 +150,17 @@ def test_a_diverged_peer_does_not_excuse_a_mismatch():
 
 
 @pytest.mark.parametrize("leader", "ab")
-def test_a_corrected_digest_is_deployed_after_a_rollback_to_none(leader):
-    hosts = cluster(Unordered)
-    hosts.run(11)
+@pytest.mark.parametrize("kind", ["three", "witness"])
+def test_a_corrected_digest_is_deployed_after_a_rollback_to_none(kind, leader):
+    hosts = cluster(Unordered, settings=Settings(digest_interval=1), **CLUSTERS[kind])
+    hosts.run(5)
     for name in "abc":
         hosts.start(name, Same() if name == "b" else Undigested())
     hosts.elect(leader)
     assert hosts.servers["b"].control.disputed
 
     assert wait(hosts, "b", 15) == ""
+    assert restart(hosts, "a", Same, within=5) == ""
 
 
 def test_a_new_cluster_a_witness_and_a_server_without_a_digest_do_not_wait():
