@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from inspect import isawaitable
 from logging import DEBUG, INFO, WARNING
 from math import inf
 from typing import Final
@@ -23,13 +24,15 @@ _QUEUE_BYTES_MAX: Final = 32 << 20
 _BUDGET_MIN: Final = 4096
 
 # These durations are in election timeouts.
-_TARGET: Final = 0.1  # what a body's size may add to the round trip
-_OVERDUE: Final = 0.25  # the wait for a call, beyond the round trip
+_TARGET: Final = 0.25  # what a body's size may add to the round trip; it must exceed the jitter
+_OVERDUE: Final = 0.3  # the wait for a call, beyond the round trip
 _ROUND_TRIP_MAX: Final = 0.4
 _BACKOFF_MIN: Final = 0.005
 _BACKOFF_MAX: Final = 0.1
 _TIMEOUT: Final = 5
 _RECOVERY: Final = 10  # the time without failures after which a new one is logged
+
+_NOT_ASYNC: Final = "`call` must be an async function: run a blocking client in `asyncio.to_thread`"
 
 
 @frozen
@@ -106,7 +109,11 @@ class Link:
         failure = None
         try:
             async with asyncio.timeout(_TIMEOUT * self._unit):
-                await self._settings.call(self._name, body)
+                result: object = self._settings.call(self._name, body)
+                if isawaitable(result):
+                    await result
+                else:  # It has sent the body, so a retry would only repeat it.
+                    self._settings.log.recurring(_NOT_ASYNC, _NOT_ASYNC, start)
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001
             failure = error  # gRPC raises `CancelledError` when its channel closes.
         if self._is_closed:

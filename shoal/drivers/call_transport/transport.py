@@ -41,7 +41,8 @@ class CallTransport:
         >>> import asyncio, kvstore as kv
         >>> from raft.statemachine import MemoryStorage
         >>> async def call(name, body):
-        ...     await session.post(f"http://{name}/raft", data=body)  # to its `transport.receive`
+        ...     response = await client.post(f"http://{name}/raft", content=body)  # httpx
+        ...     response.raise_for_status()
         >>> transport = CallTransport(call)
         >>> async def main():
         ...     log = MemoryStorage()

@@ -5,6 +5,7 @@ import threading
 import time
 import weakref
 from contextlib import asynccontextmanager, suppress
+from itertools import cycle
 
 import pytest
 
@@ -95,6 +96,32 @@ async def test_bodies_grow_to_the_default_limit_on_a_long_fast_link(cluster):
         await asyncio.sleep(6)
         assert received == [noise(7 << 20)]
     assert 990_000 < max(sizes) <= 1_000_000
+
+
+@virtual
+async def test_jitter_is_not_mistaken_for_low_bandwidth(cluster):
+    round_trips = cycle([0.02, 0.2, 0.2])
+
+    async def call(name, body):
+        await asyncio.sleep(next(round_trips))
+        transport.receive(body)
+
+    async with running(call) as (transport, received):
+        transport.send("b", noise(1 << 20))
+        await asyncio.sleep(2.5)
+        assert len(received) == 1
+
+
+@virtual
+async def test_a_plain_function_delivers_once_with_a_warning(cluster, caplog):
+    async with running(lambda _, body: transport.receive(body)) as (transport, received):
+        messages = [b"small", noise(10_000)]
+        for message in messages:
+            transport.send("b", message)
+        await asyncio.sleep(2)
+        assert received == messages
+    (warning,) = caplog.messages
+    assert "`call` must be an async function" in warning
 
 
 @pytest.mark.parametrize("fault", [refuse, cancel, idle])
