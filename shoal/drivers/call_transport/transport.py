@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
+from logging import WARNING
+from math import inf
 from threading import Semaphore, get_ident
 from typing import Any, Final
 
@@ -28,6 +31,9 @@ _URGENT: Final = frozenset(
 _IDLE: Final = 20
 #: Bodies from other threads that may wait for the loop.
 _WAITING_MAX: Final = 1024
+#: Seconds for which bodies may arrive before `run` without a warning.
+_EARLY_MAX: Final = 5
+_NOT_RUNNING: Final = "the transport is not running: use `async with transport.run(server)`"
 
 
 class CallTransport:
@@ -73,6 +79,7 @@ class CallTransport:
         self._size_max = size_max
         self._server: RaftDriver[Any] | None = None
         self._links: dict[str, Link] = {}
+        self._run_deadline: float | None = None
 
     @asynccontextmanager
     async def run(self, server: RaftDriver[Any]) -> AsyncIterator[None]:
@@ -95,6 +102,7 @@ class CallTransport:
         largest = max(config.payload_size_max, config.append_size_max, 8 << 20)
         self._reassembler = Reassembler(8 * largest)
         self._server = server
+        self._run_deadline = inf
         self._sweep()
         try:
             yield
@@ -109,9 +117,7 @@ class CallTransport:
     def send(self, name: str, data: bytes) -> None:
         """Queue a message for a server. Pass this method to `RaftDriver` as `send`."""
         if self._server is None:
-            raise RuntimeError(
-                "the transport is not running: use `async with transport.run(server)`"
-            )
+            raise RuntimeError(_NOT_RUNNING)
         if (link := self._links.get(name)) is None:
             link = self._links[name] = Link(name, self._settings)
         link.send(data, is_urgent=data[:3] in _URGENT)
@@ -123,6 +129,7 @@ class CallTransport:
         """
         data = body if type(body) is bytes else bytes(memoryview(body))
         if (server := self._server) is None:
+            self._warn_if_never_run()
             return
         if get_ident() != self._thread:
             if self._waiting.acquire(blocking=False):
@@ -137,6 +144,13 @@ class CallTransport:
             self._log.recurring(
                 MalformedBody, f"rejected a body of {len(data)} bytes: {error}", now
             )
+
+    def _warn_if_never_run(self) -> None:
+        if self._run_deadline is None:
+            self._run_deadline = time.monotonic() + _EARLY_MAX
+        elif time.monotonic() > self._run_deadline:
+            self._run_deadline = inf
+            ServerLog("CallTransport").write(WARNING, f"dropping bodies, because {_NOT_RUNNING}")
 
     def _receive_from_thread(self, body: bytes) -> None:
         self._waiting.release()

@@ -273,3 +273,15 @@ async def test_misuse_is_explained(cluster):
             await transport.run(alone()).__aenter__()
     with pytest.raises(RuntimeError, match="not running"):
         transport.send("b", b"")
+
+
+@virtual
+async def test_a_transport_that_only_receives_reports_a_missing_run(cluster, caplog):
+    forgotten = CallTransport(idle)
+    async with running(idle) as (stopped, _):
+        pass
+    for count in 0, 0, 1, 1, 1:  # An endpoint may open shortly before `run`.
+        forgotten.receive(b"message")
+        stopped.receive(b"message")
+        assert caplog.text.count("use `async with transport.run(server)`") == count
+        await asyncio.sleep(3)
