@@ -162,16 +162,14 @@ class Comparison:
             if check.agreed == (label, digest):
                 self.close()
                 return
-            comparable = []
-            for peer in trusted.intersection(check.digests):
+            reports = {peer: each for peer, each in check.digests.items() if peer in trusted}
+            for peer, (peer_label, peer_digest) in reports.items():
                 self._has_live_peer = True
-                peer_label, peer_digest = check.digests[peer]
-                if peer_label == label:
-                    comparable.append(peer_digest)
                 if peer_label == label and peer_digest != digest:
                     self.differing.setdefault(peer, check.index)
                 else:
                     self.differing.pop(peer, None)
+            comparable = [each for each in reports.values() if each[0] == label]
             if len(comparable) > 1:
                 self._peers_differ = len(set(comparable)) > 1
             if check.digests.keys() >= {raft.id, *peers}:

@@ -216,6 +216,7 @@ def test_the_wait_for_peers_without_a_digest_is_bounded(forwarding):
 
     assert restart(hosts, "b", Same, within=8) == WAITING
     assert wait(hosts, "b", 3) == ""
+    assert hosts.servers["b"].digest_comparison.has_timed_out
 
 
 def test_a_mismatch_after_the_timeout_ends_the_readiness():
