@@ -122,6 +122,7 @@ class Driver(Generic[_M]):
         self._inbox: queue.Queue[Callable[[], object]] = queue.Queue(INBOX)
         self._streams: dict[int, Stream] = {}
         self._stopped = threading.Event()
+        self._closed_message = "the driver is closed"
         self._owner = threading.Thread(target=self._own, daemon=True)
         self._threads: set[threading.Thread] = set()
         self._begin(self._receive)
@@ -137,7 +138,7 @@ class Driver(Generic[_M]):
             RuntimeError: The driver is closed.
         """
         if self._stopped.is_set():
-            raise RuntimeError("the driver is closed")
+            raise RuntimeError(self._closed_message)
         if threading.current_thread() is self._owner:  # called from `on_event`
             return question(self.machine)
         answer: Future[_T] = Future()
@@ -151,7 +152,7 @@ class Driver(Generic[_M]):
         self._put(work)
         while not wait([answer], TICK).done:
             if not self._owner.is_alive() and not answer.done():
-                raise RuntimeError("the driver is closed")
+                raise RuntimeError(self._closed_message)
         return answer.result()
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
@@ -196,6 +197,9 @@ class Driver(Generic[_M]):
                 if at is not None and (now := time.monotonic()) >= at:
                     self.machine.handle_timeout(now)
                 self._pump()
+        except BaseException as error:  # from a callback such as `accept`
+            self._closed_message += f" after {error!r}"
+            raise
         finally:
             self._stopped.set()  # If the state machine raised, callers must not wait for the inbox.
 
