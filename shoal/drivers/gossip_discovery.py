@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from inspect import signature
 from logging import ERROR, INFO, WARNING
 from random import Random
@@ -35,6 +35,8 @@ from shoal.serf.agent import DEFAULT_CONFIG, SerfAgent, SnapshotFailed
 _T = TypeVar("_T")
 
 _TAG: Final = "raft"
+#: Seconds for which a stop waits for a leave in progress.
+_LEAVE_TIMEOUT: Final = 5.0
 _NAME_TAKEN: Final = "another member of the gossip pool has this name"
 _STOPPED_EARLY: Final = (
     "has retired, but stops before it has seen its removal: if the leader still lists it, call"
@@ -126,13 +128,15 @@ class GossipDiscovery:
         self._driver: Driver[SerfAgent] | None = None
         self._block: asyncio.Timeout | None = None
         self._removal: asyncio.Task[None] | None = None
+        self._leave_finished = asyncio.Event()
         self._has_run = False
 
     @asynccontextmanager
     async def run(self, server: RaftDriver[Any]) -> AsyncIterator[Self]:
         """Gossip under the server's name during an `async with` block, without waiting for a seed.
 
-        Leaving the block does not leave the pool, so the server stays a voter.
+        Leaving the block does not leave the pool, so the server stays a voter. After `retire`, it
+        waits up to 5 seconds for the leave to be gossiped.
 
         Raises:
             OSError: The address can't be bound.
@@ -160,7 +164,10 @@ class GossipDiscovery:
                 own = self.agent.membership.node.address
                 if seeds := [seed for seed in self._seeds if seed != own]:
                     self.call(self.agent.join, seeds)
-                yield self
+                try:
+                    yield self
+                finally:
+                    await self._finish_leave()
         except TimeoutError:
             if self._block is not None and self._block.expired():
                 raise NameTaken(f"{server.name}: {_NAME_TAKEN}") from None
@@ -172,6 +179,11 @@ class GossipDiscovery:
             if self.agent.events.is_leaving and is_member(server):
                 self._log.write(WARNING, _STOPPED_EARLY)
             await driver.close()
+
+    async def _finish_leave(self) -> None:
+        if self.agent.events.is_leaving:
+            with suppress(TimeoutError):
+                await asyncio.wait_for(self._leave_finished.wait(), _LEAVE_TIMEOUT)
 
     def _make_agent(self, bound: Address, now: float) -> SerfAgent:
         address = self._advertise or bound
@@ -246,6 +258,7 @@ class GossipDiscovery:
             )
             self._notify("on_members", self._on_members, members)
         elif isinstance(event, Left) and self._removal is None:
+            self._leave_finished.set()
             interval = self.agent.membership.config.probe_interval
             removal = ensure_removal(self._server, lambda: self._has_left, interval)
             self._removal = asyncio.create_task(removal)

@@ -146,6 +146,26 @@ def test_a_retirement_takes_effect_although_its_gossip_is_lost(is_leader, second
 
 
 @in_pool
+async def test_a_retirement_takes_effect_although_the_server_stops_at_once(pool):
+    await pool.form()
+    name = next(each for each in "abc" if each != pool.servers["a"].leader)
+    await asyncio.sleep(3)
+    pool.gossips[name].retire()
+    async with asyncio.timeout(4):
+        await pool.stop(name)
+    await pool.has_voters("abc".replace(name, ""))
+
+
+@in_pool
+async def test_a_slow_leave_delays_the_stop_by_five_seconds_at_most(pool):
+    await pool.form(config=GossipDiscovery.CONFIG.changed(gossip_interval=5.0, probe_interval=5.0))
+    pool.gossips["c"].retire()
+    async with asyncio.timeout(6):
+        await pool.stop("c")
+    assert not pool.gossips["c"].agent.is_over
+
+
+@in_pool
 async def test_a_retirement_that_cannot_take_effect_is_logged(pool):
     await pool.form()
     await pool.stop("b")
