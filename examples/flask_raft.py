@@ -110,7 +110,7 @@ def entered(manager: AbstractAsyncContextManager[T]) -> Iterator[tuple[T, Future
 
 @contextmanager
 def locked(name: str) -> Iterator[shoal.Hold]:
-    """Hold a lock. If it is lost, the block continues, and its end raises `LockLost`."""
+    """Hold a lock. A detected loss raises `LockLost` only at the end of the block."""
     if not lock_slots.acquire(blocking=False):
         abort(503, "too many lock requests")
     try:
@@ -180,7 +180,9 @@ def append(key: str) -> Response:
     with locked(f"locks/{key}") as hold:
         value = (read(f"keys/{key}") or b"") + suffix
         time.sleep(0.1)  # the work
-        call(store.transact(shoal.txn.put(f"keys/{key}", value), when=[shoal.txn.holding(hold)]))
+        write = shoal.txn.put(f"keys/{key}", value)
+        if not call(store.transact(write, when=[shoal.txn.holding(hold)])):
+            abort(503, "the lock was lost")
     return text("")
 
 

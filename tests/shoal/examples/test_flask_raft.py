@@ -26,6 +26,8 @@ HOOKS = """
 from pathlib import Path
 
 def work(suffix):
+    if suffix == b"revoked":  # The store knows of the loss before this process does.
+        shoal.txn.holding = lambda hold: shoal.txn.exists("absent")
     if suffix == b"slow":
         Path("working").touch()
         while Path("working").exists():
@@ -173,6 +175,14 @@ def test_a_handler_that_lost_its_lock_cannot_write(tmp_path):
 
         assert "LockLost" in holder.result().text
         assert servers.retry(follower, "GET /keys/k") == "next"
+
+
+def test_a_write_whose_condition_fails_is_not_acknowledged(tmp_path):
+    with Servers(tmp_path, "a") as servers:
+        servers.start()
+
+        assert servers.append("a", "revoked").result().status_code == 503
+        assert servers.request("a", "GET /keys/k").status_code == 404
 
 
 def test_lock_requests_beyond_four_are_refused(tmp_path):
