@@ -22,4 +22,5 @@ paper, or of Ongaro's dissertation where noted.
   proposals.
 - `forcing`: configurations that take effect without consensus, at bootstrap or after the loss of a
   quorum.
+- `witnesses`: the checks that keep a witness from becoming a full member.
 """

@@ -31,7 +31,8 @@ b'5'
 
 # The package has two halves. `ReplicatedStateMachine` wraps `Raft`, and never calls the
 # application. `Applier` calls the application, and never sees `Raft`. The first emits tasks and the
-# second returns their results, so they can run on different threads.
+# second returns their results, so they can run on different threads: the machine's thread, which is
+# the event loop's under `RaftDriver`, and the application's thread.
 #
 # A command passes through `machine.submit`, `requests.commands`, `requests.outbox`, the Raft log,
 # `tasks`, `applying.applier`, `replicated.state` and `machine.finished`, and returns to
@@ -47,8 +48,8 @@ b'5'
 #   - `cluster/`: members, versions, digests and time.
 # - On the application's thread: `applying/`, and `extended` for two applications on one log.
 # - On both: `replicated/`, the session table and the formats.
-# - For a simple loop: `inline`, both halves on one thread; `draining` and `driver`, `pump`;
-#   `memory`, `MemoryStorage`.
+# - For a simple loop: `inline` runs both halves on one thread; `draining` and `driver` implement
+#   `pump`; `memory` has `MemoryStorage`.
 
 from __future__ import annotations
 

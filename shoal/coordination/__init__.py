@@ -10,6 +10,7 @@
 | `driver_coordinator`, `driver_backend` | `DriverCoordinator`, and its backend on a `RaftDriver` |
 | `driver_limits` | setting the limits of its store |
 | `drain`, `driver_drain` | releasing its holds when it stops |
+| `driver_executors` | finding the busy executors that delay that release |
 | `lease` | sessions, their renewal, and the removal of their keys |
 | `claim` | the wait queue that locks, semaphores and elections use |
 | `key_lock` | the lock algorithm: a place in the wait queue, and a locked key |
@@ -21,4 +22,5 @@
 | `metrics`, `contenders` | what operators see: metrics, and the holders and waiters of a lock |
 | `counter` | atomic counters, based on compare-and-swap |
 | `txn` | operations and conditions for `transact` |
+| `arguments`, `errors` | shared checks of arguments, and the exceptions |
 """

@@ -5,6 +5,9 @@ cluster. `CallTransport` carries its messages, and `GossipDiscovery` finds its s
 `asyncio_driver`, `selectors_driver` and `threads_driver` run a gossip state machine on UDP and TCP.
 """
 
+# The internal modules: `shared` binds the gossip drivers' sockets, `resolver` looks up host names,
+# and `retirement` completes `GossipDiscovery.retire`.
+
 from importlib import import_module
 from typing import TYPE_CHECKING
 

@@ -5,6 +5,7 @@
 | families.py | metric families, and the Prometheus text format |
 | recording.py | counters, and distributions of durations and sizes |
 | serving.py | an HTTP endpoint for Prometheus to scrape |
+| memory.py | the memory limit of the process |
 
 The protocol state machines keep their own counters, which are read when Prometheus scrapes. This
 package records measurements that the state machines cannot make, such as disk and request

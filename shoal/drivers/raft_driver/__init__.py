@@ -10,7 +10,7 @@
 | calls.py, reads.py | functions and reads that run on those threads |
 | snapshots.py, backups.py | take snapshots and backups in steps, between other jobs |
 | extensions.py | holds back the requests for an extension that is not active |
-| load.py, store.py | notice overload, and a store that is nearly full |
+| load.py, store.py | notice overload, lagging servers, and a store that is nearly full |
 | watches.py | follows `kvstore.Watches` across threads |
 | health.py | whether the server still follows its cluster |
 | status.py | status, problems and metrics |
