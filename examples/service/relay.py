@@ -29,6 +29,8 @@ def relay_routes(
                 return web.Response(status=response.status, body=await response.read())
         except (aiohttp.ClientError, OSError) as error:
             # The leader may have the command. A retry, or `server.execute`, could deny that.
-            raise web.HTTPBadGateway(text=f"cannot relay to {leader}: {error!r}") from None
+            raise web.HTTPBadGateway(
+                text=f"cannot relay to {leader}: {type(error).__name__}"
+            ) from None
 
     return routes

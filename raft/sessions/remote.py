@@ -212,7 +212,8 @@ class RemoteClient(NoShallowCopy):
         check_type(attempt, Attempt, "attempt")
         if isinstance(reply, Exception):
             status = Status.DROPPED if isinstance(reply, ConnectionRefusedError) else Status.UNKNOWN
-            decoded = Reply(status, reason=repr(reply))
+            # The `repr` of an HTTP error can include the credentials in its request.
+            decoded = Reply(status, reason=f"{type(reply).__name__}: {reply}".removesuffix(": "))
         else:
             check_type(reply, bytes, "reply")
             decoded = decode_reply(attempt.data, reply)

@@ -63,6 +63,20 @@ def failure(finished):
     return finished.outcome.code, finished.outcome.indeterminate
 
 
+def test_a_failure_omits_the_repr_of_the_transports_error():
+    class HttpError(Exception):
+        def __str__(self):
+            return "503"
+
+    client, (attempt,) = started(b"x")
+    client.receive(attempt, HttpError("Authorization: secret"), 0.0)
+    client.handle_timeout(3600.0)
+
+    (finished,) = (each for each in drain(client) if isinstance(each, CommandFinished))
+    assert "HttpError: 503" in str(finished.outcome)
+    assert "secret" not in str(finished.outcome)
+
+
 def test_concurrent_commands_share_one_registration():
     client, (first, second) = started(b"x", b"y")
 
