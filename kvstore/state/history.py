@@ -103,18 +103,18 @@ class History:
     @property
     def size(self) -> int:
         """The size of the changes after `floor` in bytes. Commands use `measure` instead."""
-        self._reported = self._extended(max(self._measured, self._reported))
-        return self._reported[2]
+        first, end, size = max(self._measured, self._reported)
+        later = self.changes[end - self.base :]
+        size += _size_of(later)  # type: ignore[arg-type]
+        self._reported = first, end + len(later), size
+        return size
 
     def measure(self) -> int:
-        """Return `size`, from a sum that no read writes."""
-        self._measured = self._extended(self._measured)
-        return self._measured[2]
-
-    def _extended(self, span: _Span) -> _Span:
-        first, end, size = span
-        later = self.changes[end - self.base :]
-        return first, end + len(later), size + _size_of(later)  # type: ignore[arg-type]
+        """Return `size`, from a sum that no read writes. Every write calls this."""
+        first, end, size = self._measured
+        size += _size_of(self.changes[end - self.base :])  # type: ignore[arg-type]
+        self._measured = first, self.sequence, size
+        return size
 
     def at(self, sequence: int) -> Change:
         """Return the change with this sequence number; the change must still be in memory."""
