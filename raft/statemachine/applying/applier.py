@@ -390,7 +390,7 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                         " servers run different releases, `snapshot` must keep the old format"
                         " until the new version is active"
                     )
-                if own.size - len(state) > min(_SIZE_SLACK, len(state)):
+                if own.size - len(state) > min(_SIZE_SLACK, 2 * len(state)):
                     _warn_of_loss(own.size, len(state))
                 self._adopt_preloaded(state, version, is_version_known=bool(rest))
 
@@ -647,8 +647,8 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
 def _warn_of_loss(own_size: int, logged_size: int) -> None:
     warn(
         f"the application's initial state of {own_size} bytes is replaced with the first leader's"
-        f" of {logged_size} bytes: if it held data, start a new cluster with that data as"
-        " `initial_state`",
+        f" of {logged_size} bytes. That is expected after you add fields; if it held data, start a"
+        " new cluster with that data as `initial_state`",
         RuntimeWarning,
         stacklevel=1,
     )

@@ -451,7 +451,7 @@ def test_a_server_that_replays_its_log_adopts_the_logged_state_unless_it_is_dura
     assert servers.commands("b") == ([b"old", b"x"] if kind is Ledger else [b"newer"])
 
 
-@pytest.mark.parametrize(("logged", "own"), [(0, 3), (10, 21), (100, 165)])
+@pytest.mark.parametrize(("logged", "own"), [(0, 3), (10, 31), (100, 165)])
 def test_a_halted_first_server_warns_when_a_restart_replaces_its_data(logged, own):
     servers = Servers({"a": ledger(b"a" * logged), "b": ledger(b"b" * own)})
     assert "started with other data" in servers.ask("b", "query", b"").reason
