@@ -24,13 +24,12 @@ async def test_each_second_runs_once(cluster: shoal.testing.Cluster) -> None:
 
 
 @pytest.mark.parametrize("name", ["live_settings", "seats", "work_queue"])
-def test_an_example_without_arguments_prints_its_usage(
-    name: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_an_example_without_arguments_prints_its_usage(name, monkeypatch, capsys):
     path = str(Path(cron.__file__).with_name(f"{name}.py"))
     monkeypatch.setattr(sys, "argv", [path])
-    with pytest.raises(SystemExit, match=r"^usage: .* NAME ADDRESS"):
+    with pytest.raises(SystemExit, match="2"):
         runpy.run_path(path, run_name="__main__")
+    assert capsys.readouterr().err.startswith("usage: ")
 
 
 @pytest.mark.slow

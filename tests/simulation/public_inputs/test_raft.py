@@ -232,7 +232,7 @@ def test_no_input_is_omitted():
     assert inputs_of(raft.Raft) == {*RAFT, *simulated, "compact"}
     # The simulator replaces `pump`, and an inline server calls `finished` itself.
     # A driver must follow `cork` with `uncork`; `test_sending_runs.py` tests such pairs.
-    others = {"finished", "pump", "cork"}
+    others = {"finished", "requeue_task", "pump", "cork"}
     assert inputs_of(InlineStateMachine) == {*STATE_MACHINE, *simulated, *others}
 
 
