@@ -143,6 +143,7 @@ class Zookeeper(NoShallowCopy):
             self.store.apply(Put(ROOT))
         self.expiry = Expiry(self.store)
         self.usage = Usage(self.store)
+        self._enforced_usage = Usage(self.store)  # Reads write `usage`, so commands do not use it.
 
     def open_session(
         self,
@@ -243,6 +244,7 @@ class Zookeeper(NoShallowCopy):
             applied = Applied(applied.index, True, applied.result, tuple(part))
             self.expiry.notice(applied, later)
             self.usage.notice(applied, later)
+            self._enforced_usage.notice(applied, later)
             self.watches.fire(events_of(part))
             yield
 
@@ -266,6 +268,7 @@ class Zookeeper(NoShallowCopy):
     def _notice(self, applied: Applied) -> None:
         self.expiry.notice(applied)
         self.usage.notice(applied)
+        self._enforced_usage.notice(applied)
 
     # --- for sessions
 
@@ -347,7 +350,7 @@ class Zookeeper(NoShallowCopy):
             raise ZookeeperError(Code.CONNECTION_LOSS)
         stamp = self.time(now) if time is None else time
         draft = Draft(self.store, session, stamp, extended_types=self.extended_types)
-        allowance = Allowance(self.store, self.usage) if enforces_quotas else None
+        allowance = Allowance(self.store, self._enforced_usage) if enforces_quotas else None
         results: list[Result] = []
         for count, request in enumerate(requests, 1):
             if not count % REQUESTS_PER_STEP:

@@ -86,6 +86,19 @@ def test_only_hard_limits_refuse(zookeeper: Zookeeper) -> None:
     assert list(exceeded(zookeeper.store, zookeeper.usage)) == ["/a"]
 
 
+def test_a_read_that_overlaps_a_write_does_not_affect_a_limit(zookeeper, monkeypatch):
+    def interrupted(store, prefix):
+        monkeypatch.undo()
+        found = list(store.records(prefix))
+        assert errors(zookeeper, CreateRequest("/a/b", b"")) == []
+        return found
+
+    limit(zookeeper, b"countHardLimit=2")
+    monkeypatch.setattr(type(zookeeper.store), "records", interrupted)
+    zookeeper.usage.of("/a")
+    assert errors(zookeeper, CreateRequest("/a/c", b"")) == [Code.QUOTA_EXCEEDED]
+
+
 def test_usage_above_a_limit_may_only_change_to_below_the_limit(zookeeper: Zookeeper) -> None:
     zookeeper.open_session().set("/a", bytes(6))
     limit(zookeeper, b"byteHardLimit=4")
