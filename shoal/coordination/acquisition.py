@@ -196,6 +196,7 @@ class Acquisition:
             resource; None until the acquisition is granted.
         ended: Set when the acquisition is released or lost.
         loss: The reason why the acquisition was lost; None if it was not lost.
+        is_interrupted: Whether a worker has cancelled the job's handler, whose threads continue.
     """
 
     def __init__(self, resource: Resource, owner: Hashable, *, is_block: bool) -> None:
@@ -205,6 +206,7 @@ class Acquisition:
         self.claim: Claim | None = None
         self.ended = Latch()
         self.loss: str | None = None
+        self.is_interrupted = False
         self._is_released = False
         self._awaits_executors = False
         self._granted_at = 0.0
@@ -315,9 +317,10 @@ class Acquisition:
 
     async def _release_claim(self, claim: Claim) -> bool | None:
         drain = self.resource.store.drain
-        if drain.is_stopping and claim is self.claim and not claim.is_finished:
+        may_have_threads = drain.is_stopping or self.is_interrupted
+        if may_have_threads and claim is self.claim and not claim.is_finished:
             self._awaits_executors = True
-            await drain.wait_for_executors()
+            await drain.wait_for_executors(self.resource.ttl)
             self._awaits_executors = False
         return await claim.release()
 

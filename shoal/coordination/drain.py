@@ -28,5 +28,5 @@ class Drain:
     def discard(self, user: object) -> None:
         """Stop waiting for `user`."""
 
-    async def wait_for_executors(self) -> None:
-        """During a stop, wait until no executor is busy."""
+    async def wait_for_executors(self, ttl: float) -> None:
+        """Wait until no executor is busy, or about as long as a stop and an expiry would take."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from functools import cache
 from typing import Final
@@ -37,6 +37,8 @@ class DriverDrain(Drain):
         self._stopping = Latch()
         self._users: dict[object, Interrupt | None] = {}
         self._executors_idle: asyncio.Event | None = None  # while a release waits for it
+        self._holders: dict[object, asyncio.Task[object] | None] = {}  # by block
+        self._polling = asyncio.Lock()
 
     @asynccontextmanager
     async def acquiring(self) -> AsyncIterator[None]:
@@ -54,13 +56,25 @@ class DriverDrain(Drain):
 
     def add(self, user: object, interrupt: Interrupt | None = None) -> None:
         self._users[user] = interrupt
+        if interrupt is not None:
+            self._holders[user] = asyncio.current_task()
 
     def discard(self, user: object) -> None:
         self._users.pop(user, None)
+        self._holders.pop(user, None)
 
-    async def wait_for_executors(self) -> None:
-        self._executors_idle = self._executors_idle or asyncio.Event()
-        await self._executors_idle.wait()
+    async def wait_for_executors(self, ttl: float) -> None:
+        idle = self._executors_idle = self._executors_idle or asyncio.Event()
+        executors = ExecutorMonitor(self)
+        deadline = time.monotonic() + DRAIN_TIMEOUT + ttl
+        async with self._polling:  # One caller polls for all, until `run` takes over.
+            while not idle.is_set() and not self.is_stopping:
+                if (began := time.monotonic()) >= deadline:
+                    LOGGER.warning("%s: hands a job back while an executor is busy", self._name)
+                    return
+                self._resume_releases(executors.is_busy)
+                await _pause(began, deadline)
+        await idle.wait()
 
     async def run(self) -> None:
         """Interrupt the waiters and the blocks, and wait for their releases.
@@ -70,19 +84,20 @@ class DriverDrain(Drain):
         """
         self.is_stopping = True
         self._stopping.set()
-        executors = ExecutorMonitor()
+        executors = ExecutorMonitor(self, set(self._holders.values()))
         cancellation = None
         deadline = time.monotonic() + DRAIN_TIMEOUT
         while (began := time.monotonic()) < deadline and self._poll(executors):
-            now = time.monotonic()
-            pause = max(_POLL_INTERVAL, now - began)  # Scans of a large heap must not starve Raft.
             try:
-                await asyncio.sleep(min(pause, deadline - now))
+                await _pause(began, deadline)
             except asyncio.CancelledError as error:
                 cancellation = error
         if self._users and executors.was_busy:
-            text = "%s: an executor is still busy, so the remaining holds expire"
-            LOGGER.warning(text, self._name)
+            LOGGER.warning(
+                "%s: the remaining holds expire, because an executor is still busy,"
+                " or another concurrent.futures.Future is unfinished",
+                self._name,
+            )
         if cancellation is not None:
             raise cancellation
 
@@ -92,7 +107,16 @@ class DriverDrain(Drain):
         for user, interrupt in list(self._users.items()):
             if interrupt is not None and not interrupt(STOPPED, is_busy):
                 self.discard(user)
+        self._resume_releases(is_busy)
+        return bool(self._users)
+
+    def _resume_releases(self, is_busy: Callable[[], bool]) -> None:
         if self._executors_idle is not None and not is_busy():
             self._executors_idle.set()
             self._executors_idle = None
-        return bool(self._users)
+
+
+async def _pause(began: float, deadline: float) -> None:
+    """Sleep as long as the poll took, so that scans of a large heap do not starve Raft."""
+    now = time.monotonic()
+    await asyncio.sleep(min(max(_POLL_INTERVAL, now - began), deadline - now))

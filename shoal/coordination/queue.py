@@ -87,7 +87,8 @@ class JobState(HoldState):
             raise RuntimeError(f"job {self.id} of the queue {self.name!r} was already released")
         self._claim.verdict = verdict
 
-    def _hand_back(self) -> None:
+    def _hand_back(self, *, is_interrupted: bool = False) -> None:
+        self._acquisition.is_interrupted = is_interrupted
         if self._claim.verdict is None:
             self._claim.verdict = 0
 
@@ -216,7 +217,8 @@ class Queue(PublicObject):
 
         Setting `stop` or cancelling the call stops the worker. It takes no more jobs, cancels the
         handlers that outlast `grace`, and hands their jobs back without using an attempt. A second
-        cancellation ends the grace period.
+        cancellation ends the grace period. A cancelled handler's threads continue; only a
+        `DriverCoordinator` delays the job's release for them.
 
         Args:
             handler: An async function. It is cancelled if the worker loses the job.

@@ -34,7 +34,7 @@ class _Job(Protocol):
     def attempt(self) -> int: ...
     @property
     def is_held(self) -> bool: ...
-    def _hand_back(self) -> None: ...
+    def _hand_back(self, *, is_interrupted: bool = False) -> None: ...
 
 
 _J = TypeVar("_J", bound=_Job)
@@ -146,7 +146,7 @@ class Worker(Generic[_J]):
                 text = "%s: job %s failed in attempt %d"
                 LOGGER.warning(text, self._label, job.id, job.attempt, exc_info=error)
             elif job.is_held:
-                job._hand_back()  # noqa: SLF001
+                job._hand_back(is_interrupted=is_interrupted)  # noqa: SLF001
                 if self.is_out_of_time and not task.cancelling():
                     return  # a normal exit waits longer for the store
             raise

@@ -265,6 +265,6 @@ CHANGES: Final = (
     (threading.Thread, "join", _join),
     (threading.Thread, "is_alive", _is_alive),
     (Future, "__init__", _init_future),
-    replacing(driver_executors, "find_futures", lambda: list(_process().futures)),
+    replacing(driver_executors, "find_futures", lambda _: list(_process().futures)),
     replacing(driver_executors, "find_threads", lambda: _process().threads),
 )

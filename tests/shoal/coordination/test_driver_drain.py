@@ -140,6 +140,37 @@ async def test_a_worker_hands_its_job_back(one, two):
     assert await errors(worker) == [shoal.NotRunning]
 
 
+@pytest.mark.parametrize(
+    ("work", "stops", "delay", "attempt"),
+    [(0, False, 1, 1), (8, False, 8, 1), (8, True, 8, 1), (60, False, 26, 1), (15, True, None, 2)],
+)
+def test_a_job_that_outlasts_its_grace_period_waits_for_its_thread(work, stops, delay, attempt):
+    @on_followers()
+    async def test(one, two):
+        async def handle(_):
+            await stop.wait()
+            await asyncio.gather(asyncio.to_thread(time.sleep, work), asyncio.sleep(99))
+
+        async def succeed():
+            async with two.queue("q").take() as job:
+                assert job.attempt == attempt
+
+        stop = asyncio.Event()
+        queue = one.queue("q", ttl=20)
+        for _ in range(2):
+            await queue.put(b"")
+        worker = await started(queue.work(handle, concurrency=2, grace=1, stop=stop))
+        stop.set()
+        successors = asyncio.gather(seconds(succeed()), seconds(succeed()))
+        assert await seconds(worker) < 5.1
+        if stops:
+            await one.stop()
+        for waited in await successors:
+            assert waited > work if delay is None else delay <= waited < delay + 0.5
+
+    test()
+
+
 @on_followers()
 async def test_a_block_that_outlasts_the_wait_loses_its_hold_which_expires(one, two):
     holder = await started(inside(one.lock("job"), lambda _: asyncio.sleep(60)))

@@ -19,7 +19,7 @@ import kvstore as kv
 import shoal
 from raft import Config
 from raft.statemachine import MemoryStorage
-from shoal.coordination import driver_drain
+from shoal.coordination import driver_drain, driver_executors
 from shoal.coordination.driver_executors import ExecutorMonitor
 from shoal.drivers import RaftDriver
 
@@ -149,9 +149,18 @@ async def short_steps(work):
     async def steps():
         work.started.set()
         while not work.finish.is_set():
-            await asyncio.to_thread(int)
+            call = pool.submit(int)
+            call.result()  # No poll sees a running call.
+            await asyncio.sleep(0)
 
+    pool = ThreadPoolExecutor()
     await asyncio.wait([asyncio.create_task(steps())])
+
+
+async def frozen(work):
+    call = in_executor(work)
+    gc.freeze()
+    await call
 
 
 class OwnExecutor(Executor):
@@ -288,8 +297,37 @@ def test_idle_pools_and_a_thread_that_waits_for_the_stop_do_not_delay_it(run):
         await asyncio.wrap_future(stop)
 
 
+def test_a_task_that_another_thread_started_does_not_delay_the_holds_of_others(run):
+    @run
+    async def _(one, two):
+        loop = asyncio.get_running_loop()
+        holder = await holding(lock(one), forever)
+        background = asyncio.run_coroutine_threadsafe(forever(), loop)
+        await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(one.stop(), loop))
+        async with lock(two):
+            await holder
+        background.cancel()
+
+
+def test_a_thread_counts_after_gc_freeze_and_the_heap_stays_frozen(run, monkeypatch):
+    gc.unfreeze()
+    left = set(driver_executors.find_futures(Work()))  # by other tests
+    is_working = driver_executors._is_working
+    monkeypatch.setattr(
+        driver_executors, "_is_working", lambda it, *rest: it not in left and is_working(it, *rest)
+    )
+
+    @run
+    async def _(one, two):
+        work = Work()
+        holder = await holding(lock(one), lambda: frozen(work))
+        await check_handover(one.stop(), lock(two), work)
+        await holder
+        assert work not in gc.get_referrers(Work)
+
+
 def test_a_missing_private_field_counts_as_work():
-    monitor, future = ExecutorMonitor(), Future()
+    monitor, future = ExecutorMonitor(Work()), Future()
     future.set_result(None)
     assert [monitor.is_busy(), monitor.is_busy()] == [True, False]
     del future._condition
