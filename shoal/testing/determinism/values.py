@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pickle
 from collections import OrderedDict
-from collections.abc import Iterator, Mapping, ValuesView
+from collections.abc import Iterator, Mapping, Sequence, ValuesView
 from collections.abc import Set as AbstractSet
 from contextlib import suppress
 from inspect import isroutine
@@ -51,11 +51,13 @@ def _describe(value: Any, parents: tuple[int, ...] = ()) -> str:  # noqa: PLR091
         return "{" + ", ".join(pairs if isinstance(value, OrderedDict) else sorted(pairs)) + "}"
     if isinstance(value, AbstractSet):
         return "{" + ", ".join(sorted(map(part, value))) + "}" if value else "set()"
-    if isinstance(value, list | tuple | memoryview | Iterator | ValuesView):
+    if isinstance(value, list | tuple | Iterator | ValuesView):
         return ("({})" if isinstance(value, tuple) else "[{}]").format(", ".join(map(part, value)))
     try:
         reduced = value.__reduce_ex__(4)
     except TypeError:
+        if isinstance(value, Sequence):  # such as `sqlite3.Row`
+            return part(list(value))
         raise TypeError(f"cannot compare a {type(value).__name__} between processes") from None
     contents = [part(each) for each in reduced[1:] if each is not None]
     return f"{type(value).__name__}({', '.join(contents)})".replace(f"({type(value)!r}), ", "")

@@ -1,5 +1,7 @@
+import sqlite3
 import threading
 from collections import OrderedDict, defaultdict, deque
+from contextlib import closing
 from datetime import date
 from decimal import Decimal
 
@@ -7,6 +9,12 @@ import pytest
 
 from shoal.testing.determinism.values import Value
 from tests.raft.catalogue.processes import Worker
+
+
+def row(item):
+    with closing(sqlite3.connect(":memory:")) as database:
+        database.row_factory = sqlite3.Row
+        return database.execute("select ?", [item]).fetchone()
 
 
 def cycle(item):
@@ -20,6 +28,7 @@ def cycle(item):
     [
         Worker,
         cycle,
+        row,
         lambda n: Worker({n: [float("nan"), set(), lambda: 0]}),
         lambda n: (each for each in [n]),
         lambda n: {0: n}.values(),
