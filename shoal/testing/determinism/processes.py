@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import io
 import os
 import pickle
@@ -107,7 +108,8 @@ def _start(stack: ExitStack, factors: Factors, job: object) -> tuple[subprocess.
         "TZ": factors.time_zone,
         _JOB_DIRECTORY: str(directory),
     }
-    command = [sys.executable, "-P", "-c", f"from {__name__} import main; main()"]
+    code = f"import gc; gc.disable(); from {__name__} import main; main()"
+    command = [sys.executable, "-P", "-c", code]
     with (directory / "stderr").open("wb") as log:
         child = subprocess.Popen(  # noqa: S603
             command, env=environment, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL, stderr=log
@@ -127,6 +129,8 @@ def _result(child: subprocess.Popen[bytes], directory: Path) -> Any:
 
 def main() -> None:
     """Run a child. It exits if the parent dies, which closes its standard input."""
+    gc.freeze()  # Scanning the imported modules would take a tenth of the run time.
+    gc.enable()
     parent = os.dup(0)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     threading.Thread(target=lambda: os.read(parent, 1) or os._exit(1), daemon=True).start()
