@@ -11,7 +11,7 @@ from typing import Final, TypeAlias
 from raft.statemachine.application import AnyApplication
 from shoal.testing.determinism.factors import CAUSES, PROCESS, Factors, variants
 from shoal.testing.determinism.processes import Factory, run
-from shoal.testing.determinism.replica import NO_EXCEPTION, Difference
+from shoal.testing.determinism.replica import NO_EXCEPTION, SNAPSHOTS_DIFFER, Difference
 
 _Replay: TypeAlias = Callable[[Sequence[Factors]], Iterator[Difference | None]]
 
@@ -28,10 +28,11 @@ def check_determinism(
 ) -> None:
     """Check that a `raft.statemachine` application does not depend on its process.
 
-    Fresh processes apply the commands in order, and then a seeded sample of 200, at each supported
-    version. They differ in hash seed, random seed, clock and time zone. Some start from a snapshot,
-    and some skip queries. Their results, answers, deadlines and digests must be equal; their
-    snapshots need not be. Answers are equal if `==` says so or they have the same contents.
+    Fresh processes apply the commands in order, in reverse and in a seeded sample of 200, at each
+    supported version. They differ in hash seed, random seed, clock and time zone. Some start from a
+    snapshot, and some skip queries. Their results, answers, deadlines and digests must be equal.
+    Answers are equal if `==` says so or they have the same contents. Snapshots are compared only if
+    no result, answer or digest shows the state.
 
     The processes share the host, its files and the other environment variables. Each imports the
     factory's module, so the test's mocks do not apply.
@@ -51,7 +52,8 @@ def check_determinism(
         RuntimeError: A process raised an exception, exited, or spent a minute on one command. The
             message has its traceback.
         TypeError: The factory cannot be pickled, or a command or query is not bytes.
-        ValueError: There are no commands, every query raises, or no output reveals the state.
+        ValueError: There are no commands, every query raises, or the state cannot be compared
+            without `queries` or a digest.
     """
     __tracebackhide__ = True
     log = _as_list("commands", commands)
@@ -61,14 +63,18 @@ def check_determinism(
     name = getattr(factory, "__name__", "the application")
     for upgrades in (False, True):
         (recording,) = start(methodcaller("record", log, upgrades), [Factors()])
-        replay = partial(start, methodcaller("replay", recording))
+        problem = recording.problem
         varied = variants(list(recording.snapshots), len(log))
-        for factors, difference in zip(varied, replay(varied), strict=True):
-            if difference:
-                report = _report(*_find_cause(replay, factors, difference))
+        differences = start(methodcaller("replay", recording), varied)
+        for factors, difference in zip(varied, differences, strict=True):
+            if difference == SNAPSHOTS_DIFFER:
+                problem = problem or difference.what
+            elif difference:
+                call = methodcaller("replay", recording._replace(final_snapshot=None))
+                report = _report(*_find_cause(partial(start, call), factors, difference))
                 raise AssertionError(f"{name} is not deterministic: {report}")
-        if recording.problem:
-            raise ValueError(f"cannot check {name}, because {recording.problem}")
+        if problem:
+            raise ValueError(f"cannot check {name}, because {problem}")
         if not recording.has_upgrades:
             break
 

@@ -31,7 +31,7 @@ class Factors(NamedTuple):
 
 CAUSES: Final = {
     "restores": "a restart from a snapshot. `restore` must rebuild the whole state: look for an"
-    " omitted field, a class attribute, a module variable or a mutable default",
+    " omitted field, a class attribute, a module variable, a mutable default or the order of a set",
     "takes_snapshots": "calls of `snapshot`, which must not change the state",
     "digest_interval": "calls of `state_digest`, which must not change the state",
     "query_interval": "earlier queries. `query` must not change the state or use a stale cache",
@@ -42,7 +42,7 @@ CAUSES: Final = {
 }
 PROCESS: Final = (
     "the process, because identical runs differ. Look for `uuid`, `secrets`, an unseeded"
-    " `random.Random`, `id`, a set of objects, the PID, threads or files"
+    " `random.Random`, `id`, a set of objects, the PID, a database's clock, threads or files"
 )
 
 # POSIX rules need no time zone database.
@@ -56,7 +56,8 @@ def variants(snapshots: Sequence[int], commands: int) -> list[Factors]:
     """Return the factors of the replays. Each full one halves the risk that set orders coincide."""
     rng = Random(1)
     early = [snapshots[min(position, len(snapshots) - 1)] for position in (1, commands)]
-    restarts = [(index,) for index in (*early, *rng.choices(snapshots, k=2))]
+    restarts: list[tuple[int, ...]] = [(index,) for index in (*early, *rng.choices(snapshots, k=2))]
+    restarts.append(tuple(index for index in snapshots if index <= snapshots[-1] - commands))
     return [
         Factors(
             restores,
@@ -69,7 +70,7 @@ def variants(snapshots: Sequence[int], commands: int) -> list[Factors]:
             # From 2001 to 2076, on each weekday and at various hours.
             clock=(10**9 + number * (2_122 * _DAY + 18_433), (_DAY + 3_661, 1, 607)[number % 3]),
         )
-        for number, restores in enumerate([*[()] * len(_ZONES), *restarts, tuple(snapshots)])
+        for number, restores in enumerate([*[()] * len(_ZONES), *restarts])
     ]
 
 

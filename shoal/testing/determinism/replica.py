@@ -31,6 +31,7 @@ from shoal.testing.determinism.factors import Clock, Factors, shuffle_heap
 from shoal.testing.determinism.values import Value
 
 NO_EXCEPTION: Final = "no exception"
+_RESULT: Final = "the result"
 _SAMPLE: Final = 200
 _SESSION: Final = 1  # the index of the entry that registers it
 _SNAPSHOT_BYTES: Final = 16 << 20  # for a whole log, roughly
@@ -49,12 +50,19 @@ class Recording(NamedTuple):
     snapshots: dict[int, bytes]
     has_upgrades: bool
     problem: str  # why equal outputs would prove nothing
+    final_snapshot: bytes | None  # if no output shows the state
 
 
 class Difference(NamedTuple):
     what: str
     expected: str
     found: str
+
+
+#: Proves neither a bug nor its absence.
+SNAPSHOTS_DIFFER: Final = Difference(
+    "only its snapshots show its state, and they differ: add a method `state_digest`", "", ""
+)
 
 
 class Replica:
@@ -87,7 +95,7 @@ class Replica:
         """Run the commands at the highest version, or with `upgrades`, at each version in turn."""
         lowest, highest = self._caller.versions or UNDECLARED
         log = self._log(commands, range(lowest if upgrades else highest, highest + 1))
-        length = len(commands) + _SAMPLE
+        length = 3 * len(commands) + _SAMPLE
         steps, snapshots, due = {}, {}, 0
         for index, (entry, place) in enumerate(log, _SESSION + 1):
             try:
@@ -99,7 +107,9 @@ class Replica:
             except Exception as error:
                 error.add_note(f"Raised {place} (log index {index}).")
                 raise
-        return Recording(steps, snapshots, lowest < highest, self._problem(steps))
+        is_opaque = self._is_opaque(steps)
+        final = self._applier.snapshot() if is_opaque else None
+        return Recording(steps, snapshots, lowest < highest, self._problem(is_opaque), final)
 
     def replay(self, recording: Recording) -> Difference | None:
         """Return the first output that differs from the recording."""
@@ -121,7 +131,8 @@ class Replica:
             for what, value in outputs.items():
                 if not value.matches(expected[what]):
                     return Difference(f"{what} differs {place}", expected[what].text, value.text)
-        return None
+        final = recording.final_snapshot
+        return SNAPSHOTS_DIFFER if final and final != self._applier.snapshot() else None
 
     def _log(self, commands: Sequence[bytes], versions: range) -> Iterator[tuple[bytes, str]]:
         """Yield entries as a leader would, each after the previous one is applied."""
@@ -134,7 +145,8 @@ class Replica:
                 place = f"at the upgrade to version {version}"
             yield control_entry(ACTIVATE, APPLICATION, version, *time), place
             usable = self._usable(commands)
-            sample = rng.choices(usable, k=_SAMPLE) if usable else []
+            # Replays restart before both passes, so one reads a lost value before rewriting it.
+            sample = [*usable[::-1], *rng.choices(usable, k=_SAMPLE), *usable] if usable else []
             # In the first pass, no command finds its lease expired, and deadlines tie.
             for batch, gaps in (usable, (0.0,)), (sample, _GAPS):
                 for command in batch:
@@ -177,7 +189,7 @@ class Replica:
         self._begin(index)
         results = self._applier.run(Apply(Entries.of([Entry(1, index, entry)])))
         (result,) = results.values if isinstance(results, Results) else results
-        return {"the result": Value.of(result)} if isinstance(result, bytes) else {}
+        return {_RESULT: Value.of(result)} if isinstance(result, bytes) else {}
 
     def _restore(self, index: int, data: bytes) -> None:
         self._begin(index)
@@ -204,10 +216,16 @@ class Replica:
         self._has_answered = True
         return Value.of(answer)
 
-    def _problem(self, steps: dict[int, Step]) -> str:
+    def _is_opaque(self, steps: dict[int, Step]) -> bool:
+        """Return whether no output has shown the state, as when results only acknowledge."""
+        if self._queries or self._caller.has("state_digest"):
+            return False
+        results = {(step.place, step.outputs.get(_RESULT)) for step in steps.values()}
+        return len(results) == len({place for place, _ in results})
+
+    def _problem(self, is_opaque: bool) -> str:
         if self._query_error is not None and not self._has_answered:
             return "every query raises:\n" + "".join(format_exception(self._query_error))
-        outputs = {value.text for step in steps.values() for value in step.outputs.values()}
-        if len(outputs) > 1 or self._queries or self._caller.has("state_digest"):
-            return ""
-        return "its results are all equal: add a method `state_digest`, or pass `queries`"
+        if is_opaque and self._caller.has("query"):
+            return "its results do not show its state: pass `queries`"
+        return ""

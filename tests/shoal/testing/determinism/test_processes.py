@@ -105,16 +105,67 @@ class Opaque:
 
     def apply(self, index, command):
         self.notes[index] = os.getpid()
-        return b"ok"
+        return b"ok " + command
+
+
+class Unqueried(Opaque):
+    query = Notes.query
 
 
 @pytest.mark.parametrize(
-    ("queries", "message"), [([], "add a method `state_digest`"), ([b""], "no attribute 'query'")]
+    ("kind", "queries", "message"),
+    [
+        (Opaque, [], "add a method `state_digest`"),
+        (Opaque, [b""], "no attribute 'query'"),
+        (Unqueried, [], "pass `queries`"),
+    ],
 )
-def test_an_application_that_reveals_nothing_is_refused(queries, message, vary):
+def test_an_application_that_reveals_nothing_is_refused(kind, queries, message, vary):
     vary()
     with pytest.raises(ValueError, match=message):
-        check_determinism(Opaque, COMMANDS, queries=queries)
+        check_determinism(kind, COMMANDS, queries=queries)
+
+
+class Stateless(Opaque):
+    def apply(self, index, command):
+        return command
+
+
+class WriteOnly(Opaque):
+    def apply(self, index, command):
+        self.notes[command.decode()] = index
+
+
+@pytest.mark.parametrize("kind", [Stateless, WriteOnly])
+def test_equal_snapshots_replace_a_digest(kind, vary):
+    vary("restores", "hash_seed", number=-2)
+    check_determinism(kind, [b"1"])
+
+
+class ReturnsAHash(Opaque):
+    def apply(self, index, command):
+        return b"%d" % hash(super().apply(index, command))
+
+
+def test_different_snapshots_do_not_hide_the_cause(vary):
+    vary("hash_seed")
+    with pytest.raises(AssertionError, match="Cause: the hash seed"):
+        check_determinism(ReturnsAHash, COMMANDS)
+
+
+class FlagInTheClass(Opaque):
+    is_set = False
+
+    def apply(self, index, command):
+        FlagInTheClass.is_set |= command == b"set"
+        return b"%d" % self.is_set
+
+
+@pytest.mark.parametrize(("commands", "number"), [([b"set", b"get"], -4), ([b"get", b"set"], -1)])
+def test_a_restart_separates_two_commands_in_either_order(commands, number, vary):
+    vary("restores", number=number)
+    with pytest.raises(AssertionError, match="Cause: a restart"):
+        check_determinism(FlagInTheClass, commands)
 
 
 class Durable(Notes):
