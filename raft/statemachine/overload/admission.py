@@ -11,6 +11,7 @@ it.
 - Target: the delay, in seconds, that the window aims for in one stage.
 - Horizon: the same for both stages: the application's target plus the time to commit.
 - Patience: the seconds after which callers give up; see `waiting`.
+- Turn: the seconds for which a server admits commands between two pauses.
 
 For example, an `apply` of 20 ms completes 50 commands a second. With the default timeout of 10 s,
 its target is 1 s (`_BACKLOG`). If commits are fast, the horizon is also 1 s, so the windows of all
@@ -18,7 +19,7 @@ servers together hold about 50 commands. Shedding load halves the target, and so
 
 The rules are frozen. `tests/benchmarks/bench_overload.py` names the scenario that needs each.
 
-The number follows the application:
+The window's count follows the application:
 
 1. Count. The window holds what completes within a target delay, plus the time to commit.
    A long queue adds a few commands, so that the servers' queues stay even.
@@ -30,7 +31,7 @@ The number follows the application:
 7. Half batches. Under overload, half a window is admitted at a time, so that the disk and the
    application work in parallel. Each arrival admits one more command, so the window still fills.
 
-The bytes follow the links and the disks:
+Its bytes follow the links and the disks:
 
 8. Size. The window holds the bytes that commit within the target delay.
 9. Base delay. A slow sync adds delay without a queue, so the target rises with the shortest delay.
