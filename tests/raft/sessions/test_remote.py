@@ -68,7 +68,7 @@ def test_a_failure_omits_the_repr_of_the_transports_error():
         def __str__(self):
             return "503"
 
-    client, (attempt,) = started(b"x")
+    client, (attempt,) = started(b"x", servers=["a"])
     client.receive(attempt, HttpError("Authorization: secret"), 0.0)
     client.handle_timeout(3600.0)
 
