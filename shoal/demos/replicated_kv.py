@@ -127,7 +127,12 @@ class Process:
     async def start(self, *options: str) -> None:
         pipe = asyncio.subprocess.PIPE
         self._process = await asyncio.create_subprocess_exec(
-            *self._command, *options, stdin=pipe, stdout=pipe, stderr=asyncio.subprocess.STDOUT
+            *self._command,
+            *options,
+            stdin=pipe,
+            stdout=pipe,
+            stderr=asyncio.subprocess.STDOUT,
+            start_new_session=True,  # Ctrl-C would make a starting server print a traceback.
         )
         self._reader = asyncio.create_task(self._read(self._process))
 

@@ -21,7 +21,7 @@ from kvstore.results import PutOk, RangeOk
 from kvstore.testing import Read, Recorder, Write
 from memberlist import Address
 from shoal.compat.store_client import Client, OutcomeUnknown, RequestRefused
-from shoal.demos.replicated_kv import judge
+from shoal.demos.replicated_kv import Process, judge
 from shoal.process.arguments import parse_peers
 from tests.support.ports import free_address
 
@@ -47,6 +47,20 @@ def test_the_demonstration_kills_servers_and_loses_nothing() -> None:
     assert len(re.findall(r"n\d: belongs to cluster", story)) == 4
     assert "all three servers have the same state" in story
     assert "linearizability check: LEGAL" in story
+
+
+def test_a_server_is_outside_the_process_group_that_receives_ctrl_c():
+    async def group_of_child():
+        lines = asyncio.Queue()
+        program = "import os; print(os.getpgrp(), flush=True); input()"
+        process = Process([sys.executable, "-c", program], lines.put_nowait)
+        await process.start()
+        try:
+            return int(await lines.get())
+        finally:
+            await process.kill()
+
+    assert asyncio.run(group_of_child()) != os.getpgrp()
 
 
 def test_a_non_linearizable_history_is_judged_illegal(tmp_path: Path) -> None:
