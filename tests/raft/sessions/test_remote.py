@@ -69,8 +69,8 @@ def test_a_failure_omits_the_repr_of_the_transports_error():
             return "503"
 
     client, (attempt,) = started(b"x", servers=["a"])
-    client.receive(attempt, HttpError("Authorization: secret"), 0.0)
-    client.handle_timeout(3600.0)
+    client.receive(attempt, HttpError("Authorization: secret"), 10.0)
+    client.handle_timeout(10.0)
 
     (finished,) = (each for each in drain(client) if isinstance(each, CommandFinished))
     assert "HttpError: 503" in str(finished.outcome)
