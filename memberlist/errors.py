@@ -19,7 +19,8 @@ def reduce_error(error: Exception) -> tuple[object, ...]:
 class MemberlistError(Exception):
     """Base class of this package's exceptions."""
 
-    __reduce__ = reduce_error
+    def __reduce__(self) -> tuple[object, ...]:
+        return reduce_error(self)
 
 
 class DecodeError(MemberlistError):

@@ -16,7 +16,8 @@ def reduce_error(error: Exception) -> tuple[object, ...]:
 class SerfEventsError(Exception):
     """Base class of this package's exceptions."""
 
-    __reduce__ = reduce_error
+    def __reduce__(self) -> tuple[object, ...]:
+        return reduce_error(self)
 
 
 class DecodeError(SerfEventsError):

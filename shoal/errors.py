@@ -21,7 +21,8 @@ def reduce_error(error: Exception) -> tuple[object, ...]:
 class ShoalError(Exception):
     """Base class of the cluster-related errors that a member or a node raises."""
 
-    __reduce__ = reduce_error
+    def __reduce__(self) -> tuple[object, ...]:
+        return reduce_error(self)
 
 
 def _unpickle(kind: type[Exception], args: tuple[object, ...]) -> Exception:

@@ -29,6 +29,13 @@ def load(root, packages):
     return loader.modules_collection
 
 
+def has_only_moved_bases(change):
+    """Return whether a class keeps each base, although its internal module has changed."""
+    if change.kind is not griffe.BreakageKind.CLASS_REMOVED_BASE:
+        return False
+    return set(map(str, change.old_value)) <= set(map(str, change.obj.bases))
+
+
 def breakages(old_root, new_root, modules):
     """Return a line for each breaking change in `modules`, apart from their submodules."""
     packages = sorted({name.partition(".")[0] for name in modules})
@@ -42,7 +49,7 @@ def breakages(old_root, new_root, modules):
         found |= {
             f"{each.obj.path}: {each.kind.value} {getattr(each.old_value, 'name', '')}".strip()
             for each in changes
-            if each.kind not in ALLOWED
+            if each.kind not in ALLOWED and not has_only_moved_bases(each)
         }
     return sorted(found)
 
