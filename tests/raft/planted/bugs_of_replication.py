@@ -210,7 +210,7 @@ BUGS = (
             Edit(
                 _PROGRESS + "rejected",
                 "        if index <= self.match:\n            return False\n"
-                "        self.window.lost()\n        self.probe()",
+                "        self.losses += 1\n        self.window.lost()\n        self.probe()",
                 "        self.probe()\n        self.next = max(1, min(index, hint + 1))",
             ),
             Edit(
