@@ -29,7 +29,9 @@ def test_an_example_without_arguments_prints_its_usage(name, monkeypatch, capsys
     monkeypatch.setattr(sys, "argv", [path])
     with pytest.raises(SystemExit, match="2"):
         runpy.run_path(path, run_name="__main__")
-    assert capsys.readouterr().err.startswith("usage: ")
+    usage = " ".join(capsys.readouterr().err.lower().split())
+    assert usage.startswith("usage: ")
+    assert " name address" in usage
 
 
 @pytest.mark.slow
