@@ -253,7 +253,11 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             self._input(self.machine.stream_closed, stream)
             return
         self._writers[stream] = writer
-        self._input(self.machine.stream_opened, stream)
+        try:
+            self._input(self.machine.stream_opened, stream)
+        except BaseException:  # from `user_state`
+            self._writers.pop(stream).transport.abort()
+            raise
         await self._serve(stream, reader, writer)
 
     async def _connect(
