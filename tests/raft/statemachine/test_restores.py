@@ -1,6 +1,7 @@
 """Backups describe themselves, and a restored cluster mixes with no other."""
 
 from collections import deque
+from contextlib import nullcontext
 from hashlib import blake2b
 from random import Random
 
@@ -445,10 +446,11 @@ def restart(servers, name, application):
 def test_a_server_that_replays_its_log_adopts_the_logged_state_unless_it_is_durable(kind):
     servers = Servers({name: ledger(b"old", kind=kind) for name in "ab"})
     servers.ask("b", "submit", b"x")
-    restart(servers, "b", ledger(b"newer", kind=kind))
+    with pytest.warns(RuntimeWarning, match="is replaced") if kind is Ledger else nullcontext():
+        restart(servers, "b", ledger(b"a later release's", kind=kind))
 
     assert ("started with other data" in servers.all["b"].problem) == (kind is Durable)
-    assert servers.commands("b") == ([b"old", b"x"] if kind is Ledger else [b"newer"])
+    assert servers.commands("b") == ([b"old", b"x"] if kind is Ledger else [b"a later release's"])
 
 
 @pytest.mark.parametrize(("logged", "own"), [(0, 3), (10, 31), (100, 165)])
