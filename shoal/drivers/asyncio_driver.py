@@ -14,6 +14,7 @@ from typing import Any, Generic, TypeVar
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
+from shoal.net.listeners import close_listener
 
 #: The number of event-loop iterations needed to accept a connection and close it again. `close`
 #: waits for this many iterations, because a connection that is just being accepted would stay open
@@ -114,11 +115,13 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         """
         if self._timer is not None:
             self._timer.cancel()
+        assert self._packets is not None
         assert self._server is not None
         self._is_over = True
-        self._stop_listening()
+        self._packets.abort()
         for task in self._tasks.values():
             task.cancel()
+        await close_listener(self._server)
         await asyncio.gather(*self._tasks.values(), return_exceptions=True)
         for writer in self._writers.values():  # a task that never started ran no `finally`
             writer.transport.abort()

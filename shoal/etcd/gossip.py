@@ -26,6 +26,7 @@ from shoal.errors import CannotStart, describe_os_error
 from shoal.etcd.settings import Settings
 from shoal.frontend.node import FrontendNode
 from shoal.net.addresses import format_address
+from shoal.net.listeners import close_listener
 from shoal.node.wire.certificates import Certificates, FileCertificates
 from shoal.node.wire.tls import HELLO, TlsStream
 from shoal.serf.files import FileError, read_keyring, write_keyring
@@ -88,7 +89,7 @@ async def agree_on_key(settings: Settings, own: socket.socket) -> bytes:
                 break
             await asyncio.sleep(PAUSE)
     finally:
-        server.close()  # without waiting for clients that stay connected
+        await close_listener(server)  # without waiting for clients that stay connected
     settings.data_dir.mkdir(parents=True, exist_ok=True)
     write_keyring(settings.data_dir / NAME, [key])
     return key

@@ -16,6 +16,7 @@ from shoal.drivers.shared import find_own
 from shoal.errors import CannotStart, NotRunning, describe_os_error
 from shoal.frontend.faults import Faults, FaultyProtocol
 from shoal.frontend.node import FrontendNode
+from shoal.net.listeners import close_listener
 from shoal.net.sockets import tcp_listener
 
 
@@ -101,7 +102,8 @@ class FrontendServer(ABC):
             return make() if self._faults is None else FaultyProtocol(make(), self._faults)
 
         loop = asyncio.get_running_loop()
-        self._stack.callback((await loop.create_server(connect, sock=bound, ssl=tls)).close)
+        server = await loop.create_server(connect, sock=bound, ssl=tls)
+        self._stack.push_async_callback(close_listener, server)
 
 
 @contextmanager

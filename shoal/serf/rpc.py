@@ -12,6 +12,7 @@ from contextlib import suppress
 from typing import Any
 
 from memberlist import Address
+from shoal.net.listeners import close_listener
 from shoal.serf.journal import Journal
 from shoal.serf.session import Asked, RpcSession
 
@@ -111,10 +112,10 @@ class RpcServer:
         """Stop listening, and close all client connections."""
         if self._server is None:
             return
-        self._server.close()
         self._is_closed = True
         for task in self._tasks:
             task.cancel()
+        await close_listener(self._server)
         await asyncio.gather(*self._tasks, return_exceptions=True)
         for client in self.clients:  # a task that never started ran no `finally`
             client.abort()

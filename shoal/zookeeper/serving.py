@@ -13,6 +13,7 @@ from shoal.frontend.faults import Faults
 from shoal.frontend.server import FrontendServer, bind, listening
 from shoal.metrics.serving import metrics_at, serve_pages
 from shoal.net.addresses import format_address
+from shoal.net.listeners import close_listener
 from shoal.zookeeper.clients.connection import Connection
 from shoal.zookeeper.clients.figures import Figures
 from shoal.zookeeper.clients.pages import command_page
@@ -90,16 +91,16 @@ class Server(FrontendServer):
             self._begin(self._remove_initialize_file())
         figures = Figures(sessions, settings, tls)
         answer = partial(answer_word, figures)
+        stack.callback(sessions.end)
         for each, context in bound:
             await self._listen(lambda: Connection(sessions, settings, answer), each, context)
-        stack.callback(sessions.end)
         for name, at, page in (
             ("metricsProvider.httpPort", settings.metrics, metrics_at(figures.metrics)),
             ("admin.serverPort", settings.admin, partial(command_page, figures)),
         ):
             if at is not None:
                 with listening(f"{name} {format_address(at)}"):
-                    stack.callback((await serve_pages(page, *at)).close)
+                    stack.push_async_callback(close_listener, await serve_pages(page, *at))
 
     async def _remove_initialize_file(self) -> None:
         """Delete the file `initialize` once this server's replica has applied a log entry.

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from shoal.consul.dns.messages import Question, read_question, refuse, write_answer
 from shoal.consul.dns.resolver import Resolver
 from shoal.consul.rules.dns_answers import Answer
+from shoal.net.listeners import close_listener
 from shoal.net.sockets import tcp_listener
 from shoal.platforms import udp_socket
 
@@ -75,7 +76,7 @@ class DnsServer(asyncio.DatagramProtocol):
     async def close(self) -> None:
         """Close all sockets."""
         self._datagrams.close()
-        self._streams.close()
+        await close_listener(self._streams)
         tasks = [*self._open, *self._connections]
         for task in tasks:
             task.cancel()

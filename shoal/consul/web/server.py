@@ -47,6 +47,7 @@ from shoal.consul.web.response import (
 from shoal.consul.web.response_cache import JsonBody
 from shoal.consul.web.routes import PUBLIC, ROUTES, allowed, find
 from shoal.errors import NotRunning
+from shoal.net.listeners import stop_accepting
 from shoal.net.sockets import tcp_listener
 
 if TYPE_CHECKING:
@@ -180,13 +181,8 @@ class HttpServer:
 
     async def close(self) -> None:
         """Close all connections."""
-        # asyncio neither serves nor closes a connection that it accepted just before the listener
-        # closed, so stop accepting first, and let those connections reach the server.
-        while self._listeners:
-            with suppress(NotImplementedError):  # the Proactor loop
-                asyncio.get_running_loop().remove_reader(self._listeners.pop())
-        for _ in range(3):
-            await asyncio.sleep(0)
+        listeners, self._listeners = self._listeners, []
+        await stop_accepting(listeners)
         if self._runner is not None:
             await self._runner.cleanup()
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+from contextlib import suppress
 from unittest.mock import Mock
 
 import pytest
@@ -34,3 +35,33 @@ def test_a_connection_whose_task_has_not_started_is_closed(listen):
                 assert await asyncio.get_running_loop().sock_recv(connection, 1) == b""
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("listen", [driver, rpc_server])
+@pytest.mark.parametrize("iterations", range(5))
+def test_a_connection_is_closed_at_any_step_of_its_acceptance(listen, iterations):
+    async def main():
+        loop, errors = asyncio.get_running_loop(), []
+        loop.set_exception_handler(lambda _, context: errors.append(context))
+        listener, address, _ = await listen()
+        with socket.create_connection(address) as connection:
+            connection.setblocking(False)
+            for _ in range(iterations):
+                await asyncio.sleep(0)
+            async with asyncio.timeout(10):
+                await listener.close()
+                assert not errors
+                with suppress(ConnectionResetError):
+                    assert await loop.sock_recv(connection, 1) == b""
+
+    asyncio.run(main(), debug=True)  # Only debug mode reports a failed acceptance.
+
+
+def test_a_listener_closes_on_uvloop():
+    async def main():
+        listener, address, _ = await driver()
+        await listener.close()
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection(address)
+
+    pytest.importorskip("uvloop").run(main())

@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import json
 import os
+import re
 import subprocess
 import sys
 import threading
@@ -29,6 +30,10 @@ from tests.support.releases import LAST, unpack
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 UNAVAILABLE = OSError, HTTPException, KazooException, KazooTimeoutError
+#: What releases up to 1.0 print, from Python 3.13, if a client connects while they stop.
+ABANDONED_CONNECTION = re.compile(
+    r"Exception ignored .*_SelectorTransport\.__del__(?:.*\n(?!\d))+?TypeError: 'NoneType'.*\n"
+)
 
 
 def http(port, path, body=None, method="POST"):
@@ -159,6 +164,8 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind, rel
     def upgrade(number):
         processes[number].kill() if number == 1 else processes[number].terminate()
         processes[number].wait(120)
+        log = tmp_path / f"{number}.log"
+        log.write_text(ABANDONED_CONNECTION.sub("", log.read_text()))
         start(number, ROOT)
 
     def keep_writing(number):
