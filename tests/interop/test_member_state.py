@@ -24,6 +24,7 @@ logging.basicConfig(level=logging.WARNING)
 with shoal.sync.Member("them", bind="127.0.0.1:0", profile="local", join=[sys.argv[1]]) as member:
     sys.stdin.read()
     print(*member.machine.membership.stats.rejected, *member.machine.events.stats.rejected)
+    logging.disable()  # This release warns of a push/pull that its own leave aborts.
 """
 
 
