@@ -107,17 +107,21 @@ def test_the_simulated_test_fails_until_the_bug_is_fixed(fixed, tmp_path):
 def test_the_toolkits_service_runs_alone_and_recovers_on_udp(tmp_path):
     application, alone, _, serve, client = blocks("tutorial/toolkit.md", "python")
     shown = blocks("tutorial/toolkit.md", "text")
-    ports = {written: str(free_port()) for written in ("7001", "7002", "7003")}
-    serve, client = (re.sub(r"700\d", lambda it: ports[it[0]], text) for text in (serve, client))
     serve = serve.replace("while True:", "print('listening', flush=True)\nwhile True:")
     (tmp_path / "booking.py").write_text(application)
 
     assert python(tmp_path, "-c", alone) == shown[0]
     for expected in shown[1], shown[1].replace("reserved", "taken"):
+        # Each run has new ports, because Wine can leak the socket of a killed process.
+        ports = {id_: free_port() for id_ in (7001, 7002, 7003)}
+        server, caller = (
+            re.sub(r'(?<="127.0.0.1", )(int\(\w+\)|port)', rf"{ports}[\1]", text)
+            for text in (serve, client)
+        )
         with ExitStack() as stack:
-            for port in ports.values():
-                stack.enter_context(Background(tmp_path, "-c", serve, port)).wait_for("listening")
-            assert python(tmp_path, "-c", client) == expected
+            for id_ in map(str, ports):
+                stack.enter_context(Background(tmp_path, "-c", server, id_)).wait_for("listening")
+            assert python(tmp_path, "-c", caller) == expected
 
 
 @pytest.mark.parametrize("is_correct", [False, True])
