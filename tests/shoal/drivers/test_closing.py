@@ -65,3 +65,17 @@ def test_a_listener_closes_on_uvloop():
             socket.create_connection(address)
 
     pytest.importorskip("uvloop").run(main())
+
+
+def test_a_start_that_is_cancelled_at_its_last_step_closes_the_listener(monkeypatch):
+    servers, start_serving = [], asyncio.Server.start_serving
+
+    async def cancel(server):
+        servers.append(server)
+        asyncio.current_task().cancel()
+        await start_serving(server)
+
+    monkeypatch.setattr(asyncio.Server, "start_serving", cancel)
+    with pytest.raises(asyncio.CancelledError):
+        asyncio.run(driver())
+    assert [server.is_serving() for server in servers] == [False]
