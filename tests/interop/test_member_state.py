@@ -19,12 +19,13 @@ pytestmark = pytest.mark.interop
 LOCAL = {"bind": "127.0.0.1:0", "profile": "local"}
 
 OLD_MEMBER = """
-import logging, sys, shoal
+import logging, os, sys, shoal
 logging.basicConfig(level=logging.WARNING)
 with shoal.sync.Member("them", bind="127.0.0.1:0", profile="local", join=[sys.argv[1]]) as member:
     sys.stdin.read()
     print(*member.machine.membership.stats.rejected, *member.machine.events.stats.rejected)
-    logging.disable()  # This release warns of a push/pull that its own leave aborts.
+    sys.stdout.flush()
+    os._exit(0)  # A leave could abort a push/pull, which 0.3.3 logs as a dropped message.
 """
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import json
 import os
-import re
 import subprocess
 import sys
 import threading
@@ -30,10 +29,6 @@ from tests.support.releases import LAST, unpack
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 
 UNAVAILABLE = OSError, HTTPException, KazooException, KazooTimeoutError
-#: What releases up to 1.0 print, from Python 3.13, if a client connects while they stop.
-ABANDONED_CONNECTION = re.compile(
-    r"Exception ignored .*_SelectorTransport\.__del__(?:.*\n(?!\d))+?TypeError: 'NoneType'.*\n"
-)
 
 
 def http(port, path, body=None, method="POST"):
@@ -147,6 +142,7 @@ wait_until = partial(waiting.wait_until, ignore=UNAVAILABLE)
 def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind, release, version):
     old, servers = unpack(tmp_path / "release", release), kind()
     processes, acknowledged, is_over = {}, [[], [], []], threading.Event()
+    stopping = set()  # Releases up to 1.0 can print a traceback if a client connects meanwhile.
 
     def start(number, code):
         arguments = servers.arguments(tmp_path / str(number), number)
@@ -162,17 +158,19 @@ def test_no_acknowledged_write_is_lost_and_the_digests_agree(tmp_path, kind, rel
         stack.callback(process.kill)
 
     def upgrade(number):
+        stopping.add(number)
         processes[number].kill() if number == 1 else processes[number].terminate()
         processes[number].wait(120)
-        log = tmp_path / f"{number}.log"
-        log.write_text(ABANDONED_CONNECTION.sub("", log.read_text()))
+        stopping.remove(number)
         start(number, ROOT)
 
     def keep_writing(number):
         names = (f"key-{number}-{serial}" for serial in count())
         while not is_over.wait(0.05):
+            if number in stopping:
+                continue
             with suppress(*UNAVAILABLE), servers.writer(number) as write:
-                while not is_over.wait(0.01):
+                while not is_over.wait(0.01) and number not in stopping:
                     write(name := next(names))
                     acknowledged[number].append(name)
 
