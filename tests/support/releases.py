@@ -20,6 +20,7 @@ RELEASES = {
     "0.7.0": "3bceaced",
     "0.8.0": "ddd251e2",
     "1.0.0": "6209b9b0",
+    "1.1.0": "4a125e60",
 }
 LAST = list(RELEASES)[-1]
 
