@@ -5,8 +5,10 @@ profile replaces the built-in one. `--hypothesis-profile` on the command line ov
 """
 
 import argparse
+import fnmatch
 import gc
 import os
+import re
 import shlex
 from collections.abc import Iterator
 from pathlib import Path
@@ -74,6 +76,27 @@ LEFT_OUT = {
     "slow": "slow tests",
 }
 
+# The files in `tests/shoal` whose tests get the mark `glue`.
+GLUE_TESTS = (
+    "coordination/test_driver_*.py",
+    "drivers/*",
+    "engine/test_fork.py",
+    "metrics/*",
+    "net/*",
+    "serf/test_agent.py",
+    "serf/test_delivery.py",
+    "serf/test_errors.py",
+    "serf/test_glue.py",
+    "serf/test_pool.py",
+    "serf/test_routing.py",
+    "storage/*",
+    "sync/test_driver_*.py",
+    "test_errors.py",
+    "test_platform*.py",
+    "testing/determinism/*",
+)
+GLUE = re.compile("|".join(fnmatch.translate(f"tests/shoal/{each}") for each in GLUE_TESTS))
+
 
 def at_least_one(text: str) -> int:
     """Parse a command-line count, which must be at least 1."""
@@ -83,15 +106,15 @@ def at_least_one(text: str) -> int:
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    """Add `--seeds`, `--seed`, `--all` and `--rewrite`."""
+    """Add `--seeds`, `--seed`, `--all`, `--quick` and `--rewrite`."""
     group = parser.getgroup("shoal")
     group.addoption(
         "--seeds",
         type=at_least_one,
         default=None,
         metavar="N",
-        help=f"run each seeded test with the seeds 0 to N-1 (default: {SEEDS_DEFAULT}; 1 where "
-        "nobody said which tests to run)",
+        help=f"run each seeded test with the seeds 0 to N-1 (default: {SEEDS_DEFAULT}; 1 in the "
+        "default suite)",
     )
     group.addoption(
         "--seed",
@@ -101,6 +124,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         help="run each seeded test with this one seed: repeats a failure",
     )
     group.addoption("--all", action="store_true", help="run all tests, also those that take long")
+    group.addoption(
+        "--quick",
+        action="store_true",
+        help="run only the default suite's tests among those selected, with its seeds and examples",
+    )
     group.addoption(
         "--rewrite",
         action="store_true",
@@ -120,13 +148,17 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 
 
 def is_short(config: pytest.Config) -> bool:
-    """Whether no tests were selected explicitly, in which case slow tests are left out."""
+    """Whether slow tests are left out: with `--quick`, or if no tests were selected."""
+    if config.getoption("--quick"):
+        return True
     chosen = config.option.markexpr or config.option.keyword or config.getoption("--all")
     return not chosen and config.args_source is pytest.Config.ArgsSource.TESTPATHS
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Use few Hypothesis examples when no tests were selected explicitly."""
+    """Use few Hypothesis examples in the default suite."""
+    if config.getoption("--quick") and config.getoption("--all"):
+        raise pytest.UsageError("--quick and --all exclude each other")
     if is_short(config):
         settings.load_profile("few")
 
@@ -138,7 +170,9 @@ def is_default(item: pytest.Item) -> bool:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """Mark tests against upstream programs as depending on real time."""
+    """Derive the marks `glue` and `real_time`."""
+    if GLUE.match(item.nodeid.partition("::")[0]):
+        item.add_marker(pytest.mark.glue)
     if item.get_closest_marker("interop"):
         item.add_marker(pytest.mark.real_time)
 
@@ -161,7 +195,8 @@ def pytest_terminal_summary(
     """Report which tests were deselected, and how to run them."""
     if is_short(config):
         left_out = ", ".join(LEFT_OUT.values())
-        terminalreporter.write_line(f"Left out: {left_out}. Add --all for them.")
+        remedy = "Replace --quick with --all" if config.getoption("--quick") else "Add --all"
+        terminalreporter.write_line(f"Left out: {left_out}. {remedy} for them.")
 
 
 @pytest.hookimpl(wrapper=True)

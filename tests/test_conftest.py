@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import REQUIRE_PEERS, SEEDS_DEFAULT
+from tests.conftest import GLUE_TESTS, REQUIRE_PEERS, ROOT, SEEDS_DEFAULT
 
 pytest_plugins = ["pytester"]
 pytestmark = pytest.mark.slow
@@ -106,3 +106,32 @@ def test_slow_tests_are_deselected_and_reported_unless_requested(suite: pytest.P
     short.stdout.fnmatch_lines(["Left out: *slow tests. Add --all for them."])
     for asked in (["--all"], ["-m", "slow or not slow"], ["."]):
         suite.runpytest_subprocess(*asked).assert_outcomes(passed=2)
+
+
+def test_quick_applies_the_default_selection_to_a_path(suite: pytest.Pytester) -> None:
+    suite.makeini("[pytest]\nmarkers =\n    slow: takes seconds")
+    suite.makepyfile(
+        test_it="""
+        import hypothesis, pytest
+
+        def test_short(seed):
+            assert hypothesis.settings().max_examples == 10
+
+        @pytest.mark.slow
+        def test_long(): pass
+        """
+    )
+
+    suite.runpytest_subprocess("--quick", "test_it.py").assert_outcomes(passed=1)
+    assert suite.runpytest_subprocess("--quick", "--all").ret == pytest.ExitCode.USAGE_ERROR
+
+
+def test_the_glues_tests_are_marked_by_path(suite: pytest.Pytester) -> None:
+    names = ("drivers/nested/test_a", "coordination/test_driver_b", "coordination/test_c")
+    suite.makepyfile(**{f"tests/shoal/{name}": "def test_it(): pass" for name in names})
+
+    suite.runpytest_subprocess("-m", "glue").assert_outcomes(passed=2, deselected=1)
+
+
+def test_each_pattern_of_the_glues_tests_matches_a_file() -> None:
+    assert [each for each in GLUE_TESTS if not any((ROOT / "tests/shoal").glob(each))] == []
