@@ -13,6 +13,8 @@ nav:
       - how-to/asyncio-service.md
       - how-to/web-server.md
       - how-to/threaded-service.md
+      - how-to/recipes.md
+      - reference/locks.md
       - how-to/simulators.md
       - examples/index.md
   - Concepts:
@@ -55,7 +57,6 @@ nav:
   - The runtime:
       - Tutorial: [tutorial/*]
       - How-to guides:
-          - how-to/recipes.md
           - how-to/connect.md
           - how-to/replicated-objects.md
           - how-to/membership.md
