@@ -9,24 +9,15 @@ from contextlib import asynccontextmanager, suppress
 from logging import WARNING
 from math import inf
 from threading import Semaphore, get_ident
-from typing import Any, Final
+from typing import Final, Protocol, runtime_checkable
 
+from raft import Config
 from raft.arguments import check_type
-from raft.messages import KINDS, AppendEntries, InstallSnapshot, Propose, TimeoutNow
+from raft.codec import split_urgent
 from shoal.drivers.call_transport.framing import SIZE_MIN, MalformedBody, Reassembler
 from shoal.drivers.call_transport.link import Link, LinkSettings
-from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.raft_driver.log_messages import ServerLog
 
-#: Raft detects losses with empty messages of these kinds, which must not overtake the full ones.
-_ORDERED: Final = (AppendEntries, InstallSnapshot, Propose, TimeoutNow)
-#: The first bytes of the other messages in `raft.codec`: a short array, version 1 and the kind.
-_URGENT: Final = frozenset(
-    bytes([array, 1, number])
-    for array in range(0x90, 0xA0)
-    for number, kind in enumerate(KINDS)
-    if kind not in _ORDERED
-)
 #: Election timeouts after which an unused link or an incomplete message is dropped.
 _IDLE: Final = 20
 #: Bodies from other threads that may wait for the loop.
@@ -36,8 +27,23 @@ _EARLY_MAX: Final = 5
 _NOT_RUNNING: Final = "the transport is not running: use `async with transport.run(server)`"
 
 
+@runtime_checkable
+class Driver(Protocol):
+    """What the transport uses of a `RaftDriver` or a `GroupsDriver`."""
+
+    @property
+    def name(self) -> str: ...
+
+    def constructed_with(self) -> tuple[object, Config, object]: ...
+
+    def receive(self, data: bytes, /) -> None: ...
+
+    async def stop(self) -> None:
+        """Stop the driver if it runs. May raise `RuntimeError` if it has not started."""
+
+
 class CallTransport:
-    """Carries the messages of a `RaftDriver` in calls, such as HTTP POSTs or unary RPCs.
+    """Carries the messages of a `RaftDriver` or `GroupsDriver` in calls, such as HTTP POSTs.
 
     It batches small messages, splits large ones, and sends heartbeats first. Each peer has a queue
     of 32 MiB. Bodies may be lost, repeated, reordered or damaged. The transport opens no socket, so
@@ -77,18 +83,21 @@ class CallTransport:
             raise ValueError(f"size_max must be at least {SIZE_MIN}, not {size_max}")
         self._call = call
         self._size_max = size_max
-        self._server: RaftDriver[Any] | None = None
+        self._server: Driver | None = None
         self._links: dict[str, Link] = {}
         self._run_deadline: float | None = None
 
     @asynccontextmanager
-    async def run(self, server: RaftDriver[Any]) -> AsyncIterator[None]:
+    async def run(self, server: Driver) -> AsyncIterator[None]:
         """Carry the messages of `server`: `async with transport.run(server), server`.
 
         Leaving the block stops the server if it still runs, and sends its last messages for up to
         an election timeout. Close your client and your endpoint afterwards.
         """
-        check_type(server, RaftDriver, "server")
+        if not isinstance(server, Driver):
+            raise TypeError(
+                f"server must be a RaftDriver or a GroupsDriver, not {type(server).__name__}"
+            )
         if self._server is not None:
             raise RuntimeError("the transport is already running: create one for each server")
         _, config, _ = server.constructed_with()
@@ -115,12 +124,13 @@ class CallTransport:
                 await self._close()
 
     def send(self, name: str, data: bytes) -> None:
-        """Queue a message for a server. Pass this method to `RaftDriver` as `send`."""
+        """Queue a message for a server. Pass this method to the driver as `send`."""
         if self._server is None:
             raise RuntimeError(_NOT_RUNNING)
         if (link := self._links.get(name)) is None:
             link = self._links[name] = Link(name, self._settings)
-        link.send(data, is_urgent=data[:3] in _URGENT)
+        for message, is_urgent in split_urgent(data):
+            link.send(message, is_urgent=is_urgent)
 
     def receive(self, body: bytes | bytearray | memoryview) -> None:
         """Handle the body of a peer's call, or a bare Raft message. Any thread may call this.
