@@ -10,6 +10,7 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Callable
 
+from memberlist.callbacks import is_true
 from memberlist.config import META_SIZE_MAX, Config
 from memberlist.dissemination import Dissemination
 from memberlist.members import MemberTable
@@ -79,7 +80,7 @@ class Admission:
                 return "table-full"
             if len(node.name) > self._short_name_max and not self._fits_probe(node.name):
                 return "name-too-large"
-        return None if self._accept(node) else "not-accepted"
+        return None if is_true(self._accept(node), "accept") else "not-accepted"
 
     def merge_refusal(self, state: PushPull, news: list[Node]) -> str | None:
         """Return the reason for rejecting a peer's push/pull `state`, or None to accept the state.
@@ -95,7 +96,7 @@ class Admission:
                 alive.add(versions)
         if reason := verify_protocol(alive, everyone):
             return reason
-        if state.join and not self._accept_merge(state.nodes):
+        if state.join and not is_true(self._accept_merge(state.nodes), "accept_merge"):
             return "not-accepted"
         return None
 

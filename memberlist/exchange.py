@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from attrs import define
 
+from memberlist.callbacks import check_not_coroutine
 from memberlist.core import Core
 from memberlist.detector import Probe
 from memberlist.errors import DecodeError, QueueFull
@@ -657,6 +658,7 @@ class Exchanges:
         Application state that exceeds `user_state_size_max` is omitted.
         """
         state = self._user_state(join)
+        check_not_coroutine(state, "user_state")
         if len(state) > self._core.config.user_state_size_max:
             self._core.stats.reject("user-state-too-large")
             state = b""

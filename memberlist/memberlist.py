@@ -30,6 +30,7 @@ from memberlist.arguments import (
     check_transport,
     check_type,
 )
+from memberlist.callbacks import check_plain
 from memberlist.config import Config
 from memberlist.core import Core
 from memberlist.detector import FailureDetector, Probe
@@ -158,6 +159,11 @@ class Memberlist:
         stream_ping: Callable[[Node], bool] = _accept_all,
         known: Iterable[Node] = NOBODY,
     ) -> None:
+        check_plain(entropy, "entropy")
+        check_plain(user_state, "user_state")
+        check_plain(accept, "accept")
+        check_plain(accept_merge, "accept_merge")
+        check_plain(stream_ping, "stream_ping")
         check_type(config, Config, "config")
         check_type(incarnation, int, "incarnation")
         check_type(known, Iterable, "known")

@@ -10,6 +10,7 @@ from random import Random
 from typing import Any, Final
 from warnings import warn
 
+from serfevents.callbacks import check_plain
 from serfevents.members import VALID_NAME_SIZE_MAX, pack_ip, unpack_ip
 from serfevents.records import Address
 
@@ -70,6 +71,7 @@ def check_keys(keys: object) -> None:
     The function must return the gossip encryption keys. A list is not accepted, because the state
     machine needs the current keys, which can change.
     """
+    check_plain(keys, "keys")
     if keys is not None and not callable(keys):
         raise TypeError(
             f"keys must be a function that returns the encryption keys, not {type(keys).__name__}"
@@ -77,6 +79,7 @@ def check_keys(keys: object) -> None:
 
 
 def check_forget_after(forget_after: object) -> None:
+    check_plain(forget_after, "forget_after")
     if forget_after is not None and not callable(forget_after):
         raise TypeError(
             "forget_after must be a function that takes a member and a timeout, not "

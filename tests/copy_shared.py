@@ -15,6 +15,7 @@ FIVE = ("memberlist", "serfevents", "vivaldi", "raft", "kvstore")
 
 #: File name -> the comments around its shared section; None if the whole file is shared.
 SHARED = {
+    "callbacks.py": None,
     "claims.py": None,
     "clients.py": None,
     "saved_text.py": None,

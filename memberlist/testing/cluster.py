@@ -17,6 +17,7 @@ from typing import Any
 
 from attrs import define, evolve, field, frozen
 
+from memberlist.callbacks import check_not_coroutine, check_plain
 from memberlist.config import Config
 from memberlist.memberlist import Memberlist
 from memberlist.node import ALIVE, DEAD, Address, Node
@@ -183,7 +184,8 @@ class Cluster(Hosts):
         super().__init__(seed, latency=latency, buffer=buffer)
         self.config = config or Config.lan()
         self.view = view
-        self.on_event = on_event
+        check_plain(on_event, "on_event")
+        self.on_event: Callable[[str, Any], object] | None = on_event
         self.trace: list[tuple[float, str, Any]] = []
         self.messages = self.bytes = 0
         self.false_positives = self.false_positives_at_healthy = 0
@@ -650,7 +652,7 @@ class Cluster(Hosts):
         elif kind is MemberlistLeft:
             self.disturb(name)
         if self.on_event is not None:
-            self.on_event(name, event)
+            check_not_coroutine(self.on_event(name, event), "on_event")
 
     def _failed(self, name: str, event: MemberFailed) -> None:
         subject = self._labels.get(event.node.name, "")

@@ -7,6 +7,7 @@ from random import Random
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from raft.arguments import check_type
+from raft.callbacks import check_not_coroutine, check_plain_methods
 from raft.discovery.bootstrap import BootstrapState, Promise
 from raft.discovery.peers import BACKUP_DIGITS, server_name
 from raft.membership.changes import ID_BYTES_MAX, MEMBERS_MAX
@@ -35,7 +36,8 @@ class Identity(NamedTuple):
     has_log: bool = False  # reveals a log that was deleted without this record
 
     def save(self, storage: DiscoveryStorage) -> None:
-        storage.save_discovery(bytes([self.has_log]) + self.state.encode())
+        result = storage.save_discovery(bytes([self.has_log]) + self.state.encode())
+        check_not_coroutine(result, "save_discovery")
 
 
 def check_storage(storage: object) -> DiscoveryStorage:
@@ -49,6 +51,7 @@ def check_storage(storage: object) -> DiscoveryStorage:
             "the storage must have the methods `load`, `load_discovery` and `save_discovery`, but"
             f" {type(storage).__name__} does not"
         )
+    check_plain_methods(storage, "load", "load_discovery", "save_discovery")
     return storage
 
 

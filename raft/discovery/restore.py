@@ -13,6 +13,7 @@ from hashlib import sha256
 from math import inf
 from typing import Final
 
+from raft.callbacks import check_plain
 from raft.discovery.bootstrap import BootstrapState, is_bootstrapped
 from raft.discovery.peers import BACKUP_DIGITS, Liveness, Peer, Stage
 from raft.membership.configuration import Configuration
@@ -42,6 +43,7 @@ class Restore:
                 "backup must be a function that returns the backup, such as"
                 f" `Path(name).read_bytes`, not {type(read).__name__}"
             )
+        check_plain(read, "backup")
         self._server, self._read = server, read
         self._digest = "" if read is None else None
         self._problem = ""

@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
+from raft.callbacks import check_plain
 from raft.raft import Raft
 from raft.statemachine.outputs import FailureCode, Output, RequestCompleted, TakeSnapshot
 from raft.statemachine.reasons import Failure
@@ -29,6 +30,7 @@ class Snapshots:
     def __init__(
         self, raft: Raft, emit: Callable[[Output], None], is_due: Callable[[int, int, int], bool]
     ) -> None:
+        check_plain(is_due, "snapshot_due")
         self._raft = raft
         self._emit = emit
         self._is_due = is_due

@@ -10,6 +10,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from typing import Protocol
 
+from raft.callbacks import check_plain_methods
 from raft.stored import SnapshotData
 
 
@@ -44,6 +45,10 @@ class Files(Protocol):
 
     def delete(self, name: str, /) -> None:
         """Delete a file; until the directory is synced, a crash may undo the deletion."""
+
+
+def check_files(disk: Files) -> None:
+    check_plain_methods(disk, "names", "read", "append", "sync", "sync_directory", "delete")
 
 
 def discard(disk: Files, names: Iterable[str]) -> None:

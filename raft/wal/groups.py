@@ -26,6 +26,7 @@ from typing import Final
 
 import msgpack
 
+from raft.callbacks import check_plain_methods
 from raft.entries import NO_ENTRIES, Entries
 from raft.errors import StoredInvalid
 from raft.membership.configuration import Configuration
@@ -170,6 +171,7 @@ class GroupStorage:
     def __init__(
         self, log: LogStorage, snapshot_disk: Files | None = None, *, slack_bytes: int = 32 << 20
     ) -> None:
+        check_plain_methods(log, "load", "write")
         if slack_bytes < 1:
             raise ValueError(f"slack_bytes must be positive, not {slack_bytes}")
         self._log = log

@@ -17,7 +17,7 @@ from raft.entries import NO_ENTRIES
 from raft.outputs import Persist
 from raft.stored import SnapshotData, Stored
 from raft.wal.errors import WalFailed
-from raft.wal.files import Files, creating
+from raft.wal.files import Files, check_files, creating
 from raft.wal.guard import WriteGuard
 from raft.wal.names import WATERMARK, segment_name, snapshot_name, snapshot_names
 from raft.wal.reading import read_log
@@ -79,6 +79,7 @@ class WalStorage:
             raise TypeError(
                 f"disk must implement `raft.wal.files.Files`, but {type(disk).__name__} does not"
             )
+        check_files(disk)
         self._disk = disk
         self._trailing = trailing
         self.syncs = 0

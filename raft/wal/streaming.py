@@ -17,10 +17,11 @@ from zlib import crc32
 
 from attrs import evolve
 
+from raft.callbacks import check_plain_methods
 from raft.outputs import Persist, SnapshotChunkRequested
 from raft.stored import Snapshot, SnapshotData, SnapshotFile, Stored
 from raft.wal.errors import WalDamaged, WalFailed
-from raft.wal.files import Files, creating, discard
+from raft.wal.files import Files, check_files, creating, discard
 from raft.wal.guard import WriteGuard
 from raft.wal.names import CHUNKS_SUFFIX
 from raft.wal.storage import WalStorage
@@ -45,6 +46,7 @@ class SnapshotFiles:
     """
 
     def __init__(self, disk: Files) -> None:
+        check_files(disk)
         if not hasattr(disk, "sync_directory"):
             raise TypeError(
                 f"disk must implement `raft.wal.Files`, but {type(disk).__name__} does not"
@@ -236,6 +238,7 @@ class StreamingStorage:
     """
 
     def __init__(self, log: LogStorage, disk: Files) -> None:
+        check_plain_methods(log, "load", "write", "load_discovery", "save_discovery")
         self._log, self._disk = log, disk
         self._has_failed = False
         self._guard = WriteGuard(self.stored)

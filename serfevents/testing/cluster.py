@@ -14,6 +14,7 @@ from functools import partial
 from random import Random
 from typing import Any, Final
 
+from serfevents.callbacks import check_not_coroutine
 from serfevents.config import Config
 from serfevents.outputs import (
     Broadcast,
@@ -123,7 +124,7 @@ class Cluster(Network):
         self.fired: list[tuple[float, str, tuple[int, str, bytes]]] = []
         self.files: dict[str, bytearray] = {}
         self.keyrings: dict[str, list[bytes]] = {}
-        self.on_event: Callable[[str, Any], None] | None = None
+        self.on_event: Callable[[str, Any], object] | None = None
         self.invariants: Invariants | None = None
         self.watched = check
         if check:
@@ -538,7 +539,7 @@ class Cluster(Network):
         if type(event) is Left:
             self._finished(name, self._host(name).queue.clear())
         if self.on_event is not None:
-            self.on_event(name, event)
+            check_not_coroutine(self.on_event(name, event), "on_event")
 
     def _remember(self, name: str, record: Record) -> None:
         file, snapshot = self.files[name], self._snapshots[name]

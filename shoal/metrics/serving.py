@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from memberlist.callbacks import check_plain
 from shoal.errors import ShoalError
 from shoal.metrics.families import CONTENT_TYPE
 
@@ -45,6 +46,8 @@ async def serve(
     Raises:
         OSError: The address cannot be bound, for example because the port is in use.
     """
+    check_plain(text, "text")
+    check_plain(missing, "missing")
     return await serve_pages(metrics_at(text, missing), host, port)
 
 

@@ -22,6 +22,7 @@ import memberlist
 import serfevents
 import vivaldi
 from memberlist import Address, Keyring, MemberJoined, Memberlist, MemberState, Node
+from memberlist.callbacks import check_plain, check_plain_methods, is_true
 from serfevents import (
     KeyChange,
     Member,
@@ -75,6 +76,7 @@ def _check_snapshot(snapshot: object, recovered: Recovered | None) -> None:
         raise TypeError(
             f"snapshot must be a shoal.disk.SerfSnapshot, not {type(snapshot).__name__}"
         )
+    check_plain_methods(snapshot, "append", "resume")
     if recovered is not None:
         raise ValueError("pass snapshot= or recovered=, not both")
 
@@ -147,6 +149,9 @@ class SerfAgent(Routing):
         known: Iterable[Node] = (),
         entropy: Callable[[int], bytes] = urandom,
     ) -> None:
+        check_plain(accept, "accept")
+        check_plain(accept_merge, "accept_merge")
+        check_plain(hears, "hears")
         super().__init__(now, keyring, stores_keys=stores_keys)
         if address in (None, (name, 0)) and hears is not _accept_all:
             raise ValueError(
@@ -297,7 +302,7 @@ class SerfAgent(Routing):
 
     def receive_datagram(self, data: bytes, source: Address, now: float) -> None:
         """Process one UDP packet, which may contain arbitrary bytes."""
-        if self._hears(source[0]) and self._advance(now):
+        if is_true(self._hears(source[0]), "hears") and self._advance(now):
             self.membership.receive_datagram(data, source, self._now)
             self._route()
 
@@ -313,7 +318,7 @@ class SerfAgent(Routing):
 
     def stream_accepted(self, source: Address, now: float) -> int:
         """Register an inbound TCP connection; return its stream ID, or -1 if it is rejected."""
-        if not self._hears(source[0]) or not self._advance(now):
+        if not is_true(self._hears(source[0]), "hears") or not self._advance(now):
             return -1
         stream = self.membership.stream_accepted(source, self._now)
         self._route()

@@ -18,6 +18,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from kvstore.callbacks import check_not_coroutine
 from kvstore.commands import Noop, Put, SessionClose, SessionOpen, SessionRenew, Tick, Txn
 from kvstore.config import KEY_SIZE_LIMIT, Config
 from kvstore.copying import NoShallowCopy
@@ -286,12 +287,12 @@ class Zookeeper(NoShallowCopy):
         session: int,
         requests: Sequence[Request],
         now: int | None,
-        permit: Callable[[Request], None] | None = None,
+        permit: Callable[[Request], object] | None = None,
         time: int | None = None,
         *,
         enforces_quotas: bool = False,
         size_max: int = PACKET_SIZE_MAX,
-        on_result: Callable[[Result], None] | None = None,
+        on_result: Callable[[Result], object] | None = None,
     ) -> list[Result]:
         """Apply requests atomically, as one transaction.
 
@@ -338,12 +339,12 @@ class Zookeeper(NoShallowCopy):
         session: int,
         requests: Sequence[Request],
         now: int | None,
-        permit: Callable[[Request], None] | None = None,
+        permit: Callable[[Request], object] | None = None,
         time: int | None = None,
         *,
         enforces_quotas: bool = False,
         size_max: int = PACKET_SIZE_MAX,
-        on_result: Callable[[Result], None] | None = None,
+        on_result: Callable[[Result], object] | None = None,
     ) -> Steps[list[Result]]:
         """Like `write`, but yield between the steps of a large transaction; see `ticking`."""
         if packet_size(requests) > size_max:
@@ -357,13 +358,13 @@ class Zookeeper(NoShallowCopy):
                 yield
             try:
                 if permit is not None:
-                    permit(request)
+                    check_not_coroutine(permit(request), "permit")
                 size_before = 0 if allowance is None else draft.size(request.path)
                 result = draft.run(request)
                 if allowance is not None:
                     allowance.take(request, result, size_before)
                 if on_result is not None:
-                    on_result(result)
+                    check_not_coroutine(on_result(result), "on_result")
                 results.append(result)
             except ZookeeperError as refused:
                 self.store.apply(Noop(), now=now)

@@ -15,6 +15,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Final
 
+from kvstore.callbacks import check_not_coroutine, check_plain
 from kvstore.change import Change
 from kvstore.dialects.zookeeper.nodes import ROOT, is_at_or_below, is_path, parent_of, path_of_birth
 from kvstore.dialects.zookeeper.values import AddWatchMode, EventType, WatchedEvent, WatcherType
@@ -153,6 +154,8 @@ class Watches:
                 # A session that watches both the node and its children gets one event.
                 sessions |= self._children.trigger(event)
             may_receive = None if self.audience is None else self.audience(event)
+            check_not_coroutine(may_receive, "audience")
+            check_plain(may_receive, "audience")
             for session in sessions if may_receive is None else filter(may_receive, sessions):
                 self._waiting.setdefault(session, deque()).append(event)
 

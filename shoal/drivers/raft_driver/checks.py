@@ -4,18 +4,30 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from contextlib import suppress
-from inspect import CO_COROUTINE, iscoroutine, iscoroutinefunction
+from inspect import CO_ASYNC_GENERATOR, CO_COROUTINE
 from types import FunctionType
 from typing import Final
 from weakref import WeakValueDictionary
 
+from raft.callbacks import check_not_coroutine, check_plain, check_plain_methods
 from raft.statemachine import Extended
+
+__all__ = [
+    "check_announcements",
+    "check_application",
+    "check_functions",
+    "check_not_coroutine",
+    "check_read",
+    "mark_used",
+]
 
 _METHODS: Final = (
     *("apply", "query", "snapshot", "restore", "snapshot_chunks", "restore_chunks"),
     *("state_digest", "upgrade", "next_deadline", "expire", "backup_restored"),
     *("load_checkpoint", "save_checkpoint", "append_checkpoint"),
 )
+
+_ASYNC: Final = CO_COROUTINE | CO_ASYNC_GENERATOR
 
 #: The applications that a driver has run, by `id`.
 _used: Final[WeakValueDictionary[int, object]] = WeakValueDictionary()
@@ -25,9 +37,7 @@ def check_application(application: object) -> None:
     for part in _parts(application):
         check_application(part)
     name = type(application).__name__
-    for method in _METHODS:
-        if iscoroutinefunction(getattr(application, method, None)):
-            raise TypeError(f"`{name}.{method}` must not be async: it runs on a thread of its own")
+    check_plain_methods(application, *_METHODS)
     if id(application) in _used and not hasattr(application, "load_checkpoint"):
         raise ValueError(
             f"another driver has used this {name}, and the log would be applied to it twice: pass a"
@@ -50,24 +60,13 @@ def check_functions(**functions: object) -> None:
     for name, function in functions.items():
         if function is not None and not callable(function):
             raise TypeError(f"`{name}` must be a function, not {type(function).__name__}")
-        if iscoroutinefunction(function):
-            raise _not_a_plain_function(name)
+        check_plain(function, name)
 
 
 def check_read(function: object) -> None:
     """Like `check_functions`, which would take much of a read's time."""
-    if type(function) is not FunctionType or function.__code__.co_flags & CO_COROUTINE:
+    if type(function) is not FunctionType or function.__code__.co_flags & _ASYNC:
         check_functions(function=function)
-
-
-def check_not_coroutine(result: object, name: str) -> None:
-    if iscoroutine(result):
-        result.close()
-        raise _not_a_plain_function(name)
-
-
-def _not_a_plain_function(name: str) -> TypeError:
-    return TypeError(f"`{name}` must be a plain function, which is not awaited")
 
 
 def check_announcements(texts: Iterable[str | bytes | None]) -> list[str | bytes]:

@@ -1,0 +1,143 @@
+"""The toolkit refuses an async function wherever it would not await it."""
+
+import asyncio
+import inspect
+from functools import partial, wraps
+from importlib import import_module
+from random import Random
+from unittest.mock import AsyncMock, Mock
+
+import pytest
+
+import kvstore as kv
+from kvstore.dialects import zookeeper as zk
+from memberlist import Memberlist, SendMessage
+from raft.discovery import server_id
+from raft.statemachine import InlineStateMachine, MemoryStorage
+from raft.testing import SimulatedDisk
+from raft.wal import GroupStorage, StreamingStorage, WalStorage
+from serfevents import SerfEvents
+from shoal import SerfAgent
+from shoal.drivers import GossipDiscovery, RaftDriver
+
+COPIES = [
+    import_module(f"{it}.callbacks") for it in ("memberlist", "serfevents", "raft", "kvstore")
+]
+ADDRESS = ("127.0.0.1", 7946)
+
+
+async def deny(*_):
+    return False
+
+
+async def generate(*_):
+    yield
+
+
+class Deny:
+    __call__ = method = deny
+
+
+def refused(name):
+    return pytest.raises(TypeError, match=f"{name}` must .* never awaited")
+
+
+def test_the_copies_are_the_same():
+    assert len(set(map(inspect.getsource, COPIES))) == 1
+
+
+@pytest.mark.parametrize("checks", COPIES)
+def test_each_form_of_an_async_function_is_refused(checks):
+    for form in deny, generate, Deny(), Deny().method, partial(deny), partial(Deny()), AsyncMock():
+        with refused("f"):
+            checks.check_plain(form, "f")
+    with refused("Deny.method"):
+        checks.check_plain_methods(Deny(), "absent", "method")
+    for check in checks.check_not_coroutine, checks.is_true:
+        with refused("f"):
+            check(deny(), "f")
+
+
+@pytest.mark.parametrize("checks", COPIES)
+def test_a_plain_function_may_return_a_task_unless_it_is_a_predicate(checks):
+    @wraps(deny)
+    def spawn():
+        return asyncio.create_task(deny())
+
+    async def main():
+        checks.check_not_coroutine(task := spawn(), "f")
+        with refused("f"):
+            checks.is_true(task, "f")
+        assert await task is False
+
+    for form in None, print, spawn, partial(spawn), Deny, Mock(), Mock(spec=refused):
+        checks.check_plain(form, "f")
+    checks.check_plain_methods([], "append")
+    assert [checks.is_true(it, "f") for it in (True, "x", None)] == [True, True, False]
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("kind", "names"),
+    [
+        (Memberlist, "accept accept_merge user_state stream_ping entropy"),
+        (SerfEvents, "keys forget_after"),
+        (SerfAgent, "accept accept_merge hears entropy"),
+    ],
+)
+def test_gossip_refuses_async_callbacks(kind, names):
+    for name in names.split():
+        with refused(name):
+            kind("a", ADDRESS, rng=Random(1), now=0.0, **{name: deny})
+
+
+@pytest.mark.parametrize("kind", [Memberlist, SerfAgent])
+@pytest.mark.parametrize("name", ["accept", "accept_merge"])
+def test_a_lambda_that_returns_a_coroutine_admits_nobody(kind, name):
+    guarded = kind("a", None, rng=Random(1), now=0.0, **{name: lambda _: deny()})
+    stranger = kind("b", None, rng=Random(1), now=0.0)
+    stranger.join(["a"], 0.0)
+    [request] = (it for it in iter(stranger.poll, None) if isinstance(it, SendMessage))
+    with refused(name):
+        guarded.receive_message(request.data, 0.0)
+    assert len(guarded.members) == 1
+
+
+def test_a_lambda_that_returns_a_coroutine_hears_nobody():
+    agent = SerfAgent("a", ADDRESS, rng=Random(1), now=0.0, hears=lambda _: deny())
+    for receive in agent.stream_accepted, partial(agent.receive_datagram, b"x"):
+        with refused("hears"):
+            receive(ADDRESS, 0.0)
+
+
+def test_async_storage_is_refused():
+    with refused("append"):
+        SerfAgent("a", None, rng=Random(1), now=0.0, snapshot=Mock(append=deny))
+    with refused("sync"):
+        WalStorage(Mock(sync=deny), log_id=bytes(16))
+    with refused("sync"):
+        StreamingStorage(MemoryStorage(), Mock(sync=deny))
+    for wrapper in StreamingStorage, GroupStorage:
+        with refused("write"):
+            wrapper(Mock(write=deny), SimulatedDisk(Random(1)))
+    for save in deny, lambda *_: deny():
+        with refused("save_discovery"):
+            server_id("a", type("Log", (MemoryStorage,), {"save_discovery": save})(), Random(1))
+
+
+def test_servers_refuse_async_callbacks():
+    with refused("snapshot_due"):
+        InlineStateMachine(kv.Replica(), "a", rng=Random(1), now=0.0, snapshot_due=deny)
+    with refused("send"):
+        RaftDriver(kv.Replica(), "a", MemoryStorage(), send=Deny())
+    with refused("on_members"):
+        GossipDiscovery(ADDRESS, on_members=Deny())
+
+
+@pytest.mark.parametrize("name", ["permit", "on_result"])
+def test_a_zookeeper_write_with_an_async_callback_changes_nothing(name):
+    server = zk.Zookeeper(kv.Store())
+    revision = server.store.revision
+    with refused(name):
+        server.write(0, [zk.Create("/a", b"")], 0, **{name: deny})
+    assert server.store.revision == revision
