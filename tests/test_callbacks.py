@@ -139,5 +139,5 @@ def test_a_zookeeper_write_with_an_async_callback_changes_nothing(name):
     server = zk.Zookeeper(kv.Store())
     revision = server.store.revision
     with refused(name):
-        server.write(0, [zk.Create("/a", b"")], 0, **{name: deny})
+        server.write(0, [zk.values.CreateRequest("/a", b"")], 0, **{name: deny})
     assert server.store.revision == revision
