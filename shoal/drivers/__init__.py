@@ -2,6 +2,7 @@
 
 `RaftDriver` runs a replicated application on asyncio, and `RaftClient` calls it from outside the
 cluster. `CallTransport` carries its messages, and `GossipDiscovery` finds its servers.
+`GroupsDriver` runs many Raft groups on one host.
 `asyncio_driver`, `selectors_driver` and `threads_driver` run a gossip state machine on UDP and TCP.
 """
 
@@ -14,6 +15,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from shoal.drivers.call_transport.transport import CallTransport
     from shoal.drivers.gossip_discovery import GossipDiscovery
+    from shoal.drivers.groups_driver.driver import GroupsDriver
+    from shoal.drivers.groups_driver.status import GroupStatus, HostStatus
     from shoal.drivers.raft_client import RaftClient
     from shoal.drivers.raft_driver.driver import RaftDriver
     from shoal.drivers.raft_driver.errors import RequestError
@@ -22,6 +25,9 @@ if TYPE_CHECKING:
 __all__ = [
     "CallTransport",
     "GossipDiscovery",
+    "GroupStatus",
+    "GroupsDriver",
+    "HostStatus",
     "RaftClient",
     "RaftDriver",
     "RequestError",
@@ -31,6 +37,9 @@ __all__ = [
 _HOMES = {
     "CallTransport": "call_transport.transport",
     "GossipDiscovery": "gossip_discovery",
+    "GroupStatus": "groups_driver.status",
+    "GroupsDriver": "groups_driver.driver",
+    "HostStatus": "groups_driver.status",
     "RaftClient": "raft_client",
     "RaftDriver": "raft_driver.driver",
     "RequestError": "raft_driver.errors",

@@ -1,4 +1,4 @@
-"""The exception of `RaftDriver`'s requests."""
+"""The exception of the Raft drivers' requests."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from shoal.errors import ShoalError
 
 
 class RequestError(ShoalError):
-    """A request to a `RaftDriver` ended without a result.
+    """A request to a `RaftDriver` or a `GroupsDriver` ended without a result.
 
     Attributes:
         reason: A description of the failure.

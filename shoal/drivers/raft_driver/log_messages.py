@@ -56,7 +56,7 @@ class ServerLog:
             self.recurring(key, warning, now, None if is_expected else error)
         elif isinstance(event, SnapshotFailed):
             self.write(ERROR, "could not take a snapshot, and keeps the log", event.error)
-        elif found := _routine(event) or _fault(event):
+        elif found := _routine(event) or fault(event):
             self.write(*found)
 
     def recurring(
@@ -110,7 +110,8 @@ def _routine(event: object) -> tuple[int, str] | None:
     return (level, message) if message else None
 
 
-def _fault(event: object) -> tuple[int, str] | None:
+def fault(event: object) -> tuple[int, str] | None:
+    """Return the level and the message of an event that shows a fault."""
     level, message = ERROR, ""
     match event:
         case DiscoveryProblem(reason):

@@ -1,0 +1,447 @@
+"""`GroupsDriver`: the arguments, the requests, and the start and end of a host."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from logging import INFO
+from random import Random
+from threading import get_ident
+from typing import Any, Final, Generic, Self, TypeVar
+from warnings import warn
+
+from attrs import evolve
+
+from raft import Config, Stored
+from raft.arguments import check_type
+from raft.groups import Groups
+from raft.groups.identity import check_host, host_of, rank
+from raft.raft import DEFAULT_CONFIG
+from raft.statemachine import AnyApplication, Extended, FailureCode, Query, Settings
+from raft.statemachine.draining import LoadableStorage
+from raft.statemachine.settings import DEFAULT_SETTINGS
+from shoal.drivers.groups_driver import operations, status
+from shoal.drivers.groups_driver.replica import ReplicaMachine, check_make, new_application
+from shoal.drivers.groups_driver.runner import Runner, lacks_quorum
+from shoal.drivers.groups_driver.status import HostStatus
+from shoal.drivers.raft_driver.checks import check_functions, check_read
+from shoal.drivers.raft_driver.errors import RequestError
+
+ApplicationT = TypeVar("ApplicationT", bound=AnyApplication)
+_T = TypeVar("_T")
+
+_NOT_STARTED: Final = "the host has not started: use `async with`"
+
+
+class GroupsDriver(Generic[ApplicationT]):
+    """Runs one host of many Raft groups on asyncio, over your transport.
+
+    The host runs inside `async with`, and leaving the block calls `stop`. An exception from the
+    storage or `on_event` stops the host and cancels the block, which then raises that exception.
+    An exception from applying a group's log fails only that replica, which keeps its data. A
+    snapshot that an application fails to take is reported as a problem, and tried again later.
+
+    The storage runs on a thread of its own. **The applications run on the event loop**, so a slow
+    call delays every group. Call the methods of this class on the loop's thread.
+
+    A request that fails raises `RequestError`. Its code is `REMOVED` if this host has no replica of
+    the group, `STOPPED` if the replica has failed, and `BUSY` under overload. A cancelled command
+    is dropped if it has not been sent. Any other cancelled request may take effect.
+
+    Examples:
+        >>> import asyncio, kvstore as kv
+        >>> from raft.statemachine import MemoryStorage
+        >>> async def main():
+        ...     driver = GroupsDriver(lambda group: kv.Replica(), "a", MemoryStorage(), send=print)
+        ...     async with driver as host:
+        ...         await host.create("s7", ["a"])
+        ...         await host.submit("s7", kv.encode_command(kv.Put("k", b"v")))
+        ...         return await host.read("s7", lambda replica: replica.store.get("k").value)
+        >>> asyncio.run(main())
+        b'v'
+
+    Args:
+        make: Called with a group's name to return a new, empty `raft.statemachine.Application`
+            that keeps its state in memory.
+        name: Unique among the hosts, and the same at every start.
+        storage: The durable log that the groups share, such as a `shoal.disk.LogDirectory`.
+        send: Called with a host's name and a frame for that host's `receive`. It must not block,
+            and may lose the frame. An exception is logged, and counts as a loss.
+        config: The settings of Raft, with the same `election_timeout` on every host. `quiescence`
+            and `forwarding` are always on, and `lease_reads` causes a warning.
+        settings: Each group's snapshot policy, timeouts and limits. `membership_timeout` applies
+            to `create`, `move`, `add_replica`, `remove_replica` and `drop`.
+        pending_max: The number of pending commands and reads at which this host refuses more.
+            Groups without a leader are refused at half of it, which leaves room for the others.
+        log_bytes_max: The total size of the logs in memory above which the largest are compacted.
+        on_event: Called on the loop with each `raft.groups.Event`, and with a `GroupOutput` for
+            each event of a group. It must ignore the events that it does not know.
+
+    Attributes:
+        name: This host's name.
+    """
+
+    def __init__(
+        self,
+        make: Callable[[str], ApplicationT],
+        name: str,
+        storage: LoadableStorage,
+        *,
+        send: Callable[[str, bytes], object],
+        config: Config = DEFAULT_CONFIG,
+        settings: Settings = DEFAULT_SETTINGS,
+        pending_max: int = 512,
+        log_bytes_max: int = 64 << 20,
+        on_event: Callable[[Any], object] | None = None,
+    ) -> None:
+        check_functions(make=make, send=send, on_event=on_event)
+        check_make(make)
+        if send is None:
+            raise TypeError("`send` is required")
+        if not hasattr(storage, "load") or hasattr(storage, "snapshots"):
+            kind = type(storage).__name__
+            raise TypeError(f"`storage` must be a log such as a `LogDirectory`, not {kind}")
+        check_type(config, Config, "config")
+        check_type(settings, Settings, "settings")
+        for limit, value in ("pending_max", pending_max), ("log_bytes_max", log_bytes_max):
+            check_type(value, int, limit)
+            if value < 1:
+                raise ValueError(f"{limit} must be positive, not {value}")
+        if config.lease_reads:
+            message = "`GroupsDriver` confirms every read with a quorum: remove `lease_reads`"
+            warn(message, RuntimeWarning, stacklevel=2)
+        self.name = check_host(name)
+        self._make, self._storage, self._send, self._on_event = make, storage, send, on_event
+        self._config, self._settings = evolve(config, quiescence=True, forwarding=True), settings
+        self._pending_max, self._log_bytes_max = pending_max, log_bytes_max
+        self._held: set[str] = set()  # may include groups that no longer run here
+        self._runner: Runner | None = None
+        self._supervisor: asyncio.Task[None] | None = None  # set once the host has started
+        self._owner: asyncio.Task[Any] | None = None  # the task inside the `async with`
+        self._is_leaving = False  # whether `stop` was called
+        self._has_cancelled = False  # whether a failure has cancelled the owner
+        self._entered, self._stopping = asyncio.Event(), asyncio.Lock()
+
+    # --- start and end
+
+    async def __aenter__(self) -> Self:
+        """Load the log, and start its replicas without waiting for their groups; see `ready`."""
+        if self._runner is not None:
+            raise RuntimeError("a driver runs once: create a new one")
+        self._thread = get_ident()
+        runner = Runner(self.name, self._storage, self._send, self._on_event, self._on_failure)
+        self._runner, grain = runner, self._config.heartbeat_interval / 4
+        try:
+            await runner.start(make=self._build, grain=grain, log_bytes_max=self._log_bytes_max)
+        except BaseException:
+            await runner.close(self._settings.request_timeout)
+            raise
+        finally:
+            self._entered.set()
+        self._owner = asyncio.current_task()
+        self._cancelling = self._owner.cancelling() if self._owner else 0
+        self._supervisor = asyncio.create_task(operations.supervise(runner, self._config))
+        runner.log.write(INFO, f"started with {len(runner.replicas)} groups")
+        runner.flush()  # applies the stored logs
+        return self
+
+    def _build(self, group: str, server: str, stored: Stored, now: float) -> ReplicaMachine:
+        application = new_application(self._make, group)
+        options = {"rng": Random(), "now": now, "stored": stored, "settings": self._settings}
+        return ReplicaMachine(group, self._held, application, server, self._config, **options)
+
+    async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        """Stop the host. The transport must still be open, for the handover."""
+        runner, owner, self._owner = self._started(), self._owner, None
+        cancellation = error if isinstance(error, asyncio.CancelledError) else None
+        if self._has_cancelled and owner is not None and owner is asyncio.current_task():
+            try:
+                await asyncio.sleep(0)  # The block may have ended before it saw the request.
+            except asyncio.CancelledError as raised:
+                cancellation = raised
+            if owner.uncancel() <= self._cancelling:
+                cancellation = None  # It was the driver's own.
+        await self.stop()
+        if runner.failure is not None:
+            if cancellation is not None:
+                raise cancellation from runner.failure
+            raise runner.failure from runner.failure.__cause__
+        runner.log.write(INFO, "stopped")
+
+    async def stop(self) -> None:
+        """Stop the host before its block ends, while the transport is still open.
+
+        The host hands over its leaderships, and waits up to an election timeout for the pending
+        requests. It takes snapshots within `Settings.request_timeout`, or logs why it could not.
+        It then fails the remaining requests, and closes the storage. Any task may call this
+        method, also repeatedly. If cancelled, it waits only for the storage to close.
+        """
+        if self._runner is not None:
+            await self._entered.wait()
+        runner, timeout = self._started(), self._settings.request_timeout
+        assert self._supervisor is not None
+        self._is_leaving = True
+        self._supervisor.cancel()
+        try:
+            async with self._stopping:
+                await operations.hand_over(runner, self._config)
+                await operations.take_last_snapshots(runner, self._config, timeout)
+        finally:
+            await runner.close(timeout)
+
+    def _on_failure(self) -> None:
+        if self._owner is not None and not self._is_leaving:
+            self._has_cancelled = self._owner.cancel()
+
+    # --- inputs from the transport
+
+    def receive(self, data: bytes) -> None:
+        """Handle a frame that another host passed to its `send`.
+
+        Malformed bytes are logged and dropped. Outside the block, every frame is dropped.
+        """
+        if self._supervisor is not None:
+            self._started().receive(data if type(data) is bytes else bytes(memoryview(data)))
+
+    def unreachable(self, host: str) -> None:
+        """Report that `host` has failed or restarted. The report lasts until its next frame.
+
+        The call is optional: the hosts' own heartbeats detect both within three election timeouts.
+        """
+        check_host(host)
+        if self._supervisor is not None and (runner := self._started()).is_running:
+            runner.groups.unreachable(host, runner.now())
+            runner.wake()
+
+    # --- commands and reads
+
+    async def submit(self, group: str, command: bytes) -> bytes:
+        """Execute a command on a group's replicas, at most once, and return the result of `apply`.
+
+        Any host with a replica accepts the call, and retries for up to `Settings.request_timeout`.
+        Concurrent commands may be executed in any order.
+        """
+        check_type(command, bytes, "command")
+        runner = self._admit(group)
+        if isinstance(runner.replicas[group].machine.application, Extended):
+            await operations.await_extension(runner, group, command)
+        return await runner.request(group, ReplicaMachine.submit, command)  # type: ignore[no-any-return]
+
+    async def query(self, group: str, query: bytes) -> Any:
+        """Return the result of the `query` of a group's application. The read is linearizable."""
+        check_type(query, bytes, "query")
+        runner = self._admit(group)
+        await operations.await_extension(runner, group, query)
+        result = _serving(await runner.catch_up(group)).applier.run(Query(0, query))
+        if isinstance(result, Exception):
+            code, reason = FailureCode.QUERY_RAISED, f"the query of {group!r} raised {result!r}"
+            runner.log.recurring(code, reason, runner.now(), result)
+            raise RequestError(reason, code) from result
+        return result
+
+    async def read(
+        self, group: str, function: Callable[[ApplicationT], _T], *, stale: bool = False
+    ) -> _T:
+        """Return `function(application)` for a group. The read is linearizable unless `stale`.
+
+        The function must not change the state, and must copy any mutable part that it returns. An
+        exception that it raises fails only this call.
+        """
+        check_read(function)
+        return function(_serving(await self._machine(group, stale=stale)).application)
+
+    async def backup(self, group: str, *, local: bool = False) -> bytes:
+        """Return a backup, for `create`, with every command that was acknowledged before the call.
+
+        Args:
+            group: The group's name.
+            local: Back up what this replica has, without a quorum, even if it has halted or
+                diverged. The backup may then lack acknowledged commands.
+
+        Raises:
+            ValueError: The replica has no state yet.
+        """
+        return (await self._machine(group, stale=local)).applier.backup()
+
+    async def _machine(self, group: str, *, stale: bool) -> ReplicaMachine:
+        if not stale:
+            return await self._admit(group).catch_up(group)
+        return self._open().replica(group).machine
+
+    def _admit(self, group: str) -> Runner:
+        runner = self._open()
+        replica, pending = runner.replica(group), len(runner.pending)
+        if replica.raft.leader is None:
+            if lacks_quorum(replica):
+                missing = {host_of(server): why for server, why in replica.missing.items()}
+                reason = f"{group!r} has no quorum, because replicas are missing: {missing}"
+                raise RequestError(reason, FailureCode.STOPPED)
+            pending *= 2
+        if pending >= self._pending_max:
+            reason = f"too many requests are pending (pending_max={self._pending_max})"
+            raise runner.counted(RequestError(reason, FailureCode.BUSY))
+        return runner
+
+    # --- the groups and their replicas
+
+    async def create(
+        self,
+        group: str,
+        hosts: Iterable[str],
+        *,
+        generation: int = 1,
+        state: bytes | Iterable[bytes] | None = None,
+        version: int | None = None,
+    ) -> None:
+        """Create or restore a group, and return once a quorum has stored it.
+
+        Call it on one or more of `hosts`, with equal arguments. Repeating the call is harmless; see
+        `raft.groups.Groups.create`. A new group has no hold, so the call gives a `RuntimeWarning`
+        while this host's groups are held by `hold_versions`.
+
+        Args:
+            group: The group's name.
+            hosts: The hosts of the first replicas, including this host.
+            generation: To restore a group or to reuse its name, pass a higher one than before.
+            state: The initial state: a `backup`, or a snapshot of the application.
+            version: The version of a snapshot, if the application supports several.
+
+        Raises:
+            ValueError: `hosts` lacks this host, this generation exists with other arguments, or
+                the backup is damaged.
+        """
+        runner = self._open()
+        is_new = group not in runner.replicas or rank(runner.replicas[group].id)[0] != generation
+        if is_new and any(each in runner.replicas for each in self._held):
+            warn(
+                f"versions are held, but the new group {group!r} has no hold, and may activate a"
+                " version that prevents a rollback: create it after the rollout",
+                RuntimeWarning,
+                stacklevel=2,
+            )
+        options = {"state": state} if version is None else {"state": state, "version": version}
+        timeout = self._settings.membership_timeout
+        await runner.change(
+            runner.groups.create, group, hosts, generation=generation, timeout=timeout, **options
+        )
+
+    async def move(self, group: str, source: str, target: str) -> None:
+        """Replace a group's replica on `source`, which may be down, with a new one on `target`.
+
+        Call it on any host with a replica, and repeat it after a crash. `raft.groups.Groups.move`
+        states when a move is queued or rolled back.
+        """
+        await self._change(Groups.move, group, source, target)
+
+    async def add_replica(self, group: str, host: str) -> None:
+        """Add a voter on `host`, like a `move` without a source."""
+        await self._change(Groups.add_replica, group, host)
+
+    async def remove_replica(self, group: str, host: str) -> None:
+        """Delete the replica on `host`, unless that would leave no live majority of the voters.
+
+        Raises:
+            ValueError: `host` has no replica of the group.
+        """
+        check_host(host)
+        machine = await self._open().catch_up(group)
+        if host not in (hosts := sorted(map(host_of, machine.raft.configuration.members))):
+            raise ValueError(f"{host!r} is not among the hosts of {group!r}, {hosts}")
+        await self._change(Groups.remove_replica, group, host)
+
+    async def drop(self, group: str, *, generation: int) -> None:
+        """Delete one generation of a group, with its data, and return once every host has."""
+        await self._change(Groups.drop, group, generation=generation)
+
+    async def _change(
+        self, method: Callable[..., int], group: str, *hosts: str, **options: int
+    ) -> None:
+        runner, timeout = self._open(), self._settings.membership_timeout
+        try:
+            await runner.change(method, runner.groups, group, *hosts, timeout=timeout, **options)
+        except KeyError as error:
+            reason = error.args[0] if options else runner.absence(group).reason
+            raise RequestError(reason, FailureCode.REMOVED) from None
+
+    async def transfer(self, group: str, host: str) -> None:
+        """Make `host` the leader of a group. Call it on any host with a replica.
+
+        Raises:
+            ValueError: `host` has no voter of the group.
+        """
+        await operations.transfer(self._open(), group, host)
+
+    async def hold_versions(self, held: bool) -> None:
+        """Hold back the activation of versions in every group of this host, or allow it.
+
+        Failed replicas, and groups whose majority is missing, are logged and skipped. After a
+        `RequestError`, repeat the call.
+        """
+        check_type(held, bool, "held")
+        await operations.hold_versions(self._open(), held)
+
+    # --- monitoring
+
+    async def ready(self) -> None:
+        """Wait until each voter on this host has a leader, and its application has caught up.
+
+        With a `state_digest`, a restarted replica also waits for a comparison of digests. Failed
+        replicas, and groups whose majority is missing, are ignored, so that a fix can be deployed.
+        The call has no timeout.
+
+        Raises:
+            RequestError: The host has stopped, or a replica has halted or diverged.
+        """
+        if self._runner is not None:
+            await self._entered.wait()
+        while self.why_not_ready():
+            status.check_replicas(self._open())
+            await asyncio.sleep(self._config.heartbeat_interval / 2)
+
+    def why_not_ready(self) -> str:
+        """Return why this host is not `ready`, or "" if it is."""
+        try:
+            runner = self._open()
+        except RequestError as error:
+            return error.reason
+        return status.disk_stall(runner, self._config) or status.why_not_ready(runner)
+
+    def leader(self, group: str) -> str | None:
+        """Return the host of a group's leader, or None if no replica on this host knows it."""
+        runner = self._runner
+        if runner is None or not runner.is_running or group not in runner.replicas:
+            return None
+        return runner.groups.leader(group)
+
+    def status(self) -> HostStatus:
+        """Return this host's groups, their leaders, and the problems. It wakes no idle group."""
+        return status.status_of(self._started(), self._config, is_ready=not self.why_not_ready())
+
+    def constructed_with(self) -> tuple[Callable[[str], ApplicationT], Config, Settings]:
+        """Return `make` and the settings, for `CallTransport`."""
+        return self._make, self._config, self._settings
+
+    def _open(self) -> Runner:
+        """Return the runner, if the host accepts requests."""
+        if self._supervisor is None:
+            raise RequestError(_NOT_STARTED, FailureCode.STOPPED)
+        runner = self._started()
+        if runner.is_stopped or self._is_leaving:
+            raise runner.stop_error()
+        return runner
+
+    def _started(self) -> Runner:
+        if self._runner is None or self._supervisor is None:
+            raise RuntimeError(_NOT_STARTED)
+        if get_ident() != self._thread:
+            raise RuntimeError(
+                "call the driver on its event loop's thread, for example with"
+                " `loop.call_soon_threadsafe` or `asyncio.run_coroutine_threadsafe`"
+            )
+        return self._runner
+
+
+def _serving(machine: ReplicaMachine) -> ReplicaMachine:
+    if failure := machine.failure:
+        raise RequestError(failure.reason, failure.code)
+    return machine

@@ -1,0 +1,195 @@
+"""The procedures of a host that take several steps."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator
+from contextlib import suppress
+from logging import ERROR, WARNING
+from typing import Final
+
+from raft import Config, RaftError
+from raft.groups.identity import host_of
+from raft.statemachine import FailureCode
+from raft.statemachine.extended import required_version
+from raft.statemachine.replicated.control import HOLD, control_entry
+from shoal.drivers.groups_driver.replica import ReplicaMachine
+from shoal.drivers.groups_driver.runner import Replica, Runner, lacks_quorum
+from shoal.drivers.groups_driver.status import group_problems, host_problems, why_not_ready
+from shoal.drivers.raft_driver.errors import RequestError
+
+#: Election timeouts after which a host logs why it is not ready.
+_REPORT_AFTER: Final = 10
+#: Groups whose hold changes at the same time. Their reads count as pending requests.
+_HOLDS_MAX: Final = 64
+
+
+async def _attempts(seconds: float, pause: float) -> AsyncIterator[None]:
+    now = asyncio.get_running_loop().time
+    deadline = now() + seconds
+    yield
+    while now() < deadline:
+        await asyncio.sleep(pause)
+        yield
+
+
+async def supervise(runner: Runner, config: Config) -> None:
+    """Send heartbeats, repeat what has failed, and log what no event reports."""
+    problems: list[str] = []
+    reason, ready_at, log = "", runner.now(), runner.log
+    try:
+        while runner.is_running:
+            now = runner.now()
+            if runner.has_changed:  # An idle host visits no group.
+                runner.has_changed = False
+                _visit_replicas(runner, now)
+                problems, reason = list(group_problems(runner)), why_not_ready(runner)
+            runner.peers.tick(now)
+            runner.wake()
+            log.problems([*problems, *host_problems(runner, config)])
+            if not reason:
+                ready_at = now
+            elif now - ready_at > _REPORT_AFTER * config.election_timeout:
+                log.recurring("ready", f"not ready: {reason}", now)
+            step, runner.longest_step = runner.longest_step, 0.0
+            if step > config.election_timeout / 2:
+                advice = "if commands are slow, lower `pending_max`"
+                log.recurring(
+                    "step", f"the groups blocked the loop for {step:.2f} s: {advice}", now
+                )
+            await asyncio.sleep(config.election_timeout)
+    except Exception as error:  # noqa: BLE001
+        runner.fail(error)
+
+
+def _visit_replicas(runner: Runner, now: float) -> None:
+    servers: set[str] = set()
+    for name, replica in runner.replicas.items():
+        servers.update(replica.raft.configuration.members)
+        runner.probe(name)
+        if replica.machine.snapshot_error is not None:
+            runner.has_changed = True
+            if now >= replica.machine.retry_at:
+                runner.touch(name).retry_snapshot(now)
+    runner.peers.set_hosts(set(map(host_of, servers)) - {runner.name})
+
+
+async def await_extension(runner: Runner, group: str, data: bytes) -> None:
+    """Hold back a request for an inactive extension, because the base would receive it."""
+    machine = runner.replica(group).machine
+    version, config = required_version(machine.application, data), machine.raft.config
+    if version == 1 or version <= machine.version:
+        return
+    async for _ in _attempts(config.election_timeout, config.heartbeat_interval):
+        if version <= (await runner.catch_up(group)).version:
+            return
+    raise RequestError(
+        f"the extension needs version {version}, which is not active in {group!r}: deploy it on"
+        " every host, and end any `hold_versions`",
+        FailureCode.VERSION_INACTIVE,
+    )
+
+
+async def transfer(runner: Runner, group: str, host: str) -> None:
+    machine = await runner.catch_up(group)
+    voters = {host_of(voter): voter for voter in machine.raft.configuration.voters}
+    if host not in voters:
+        raise ValueError(f"{host!r} is not among the hosts of {group!r}, {sorted(voters)}")
+    config, asked_in = machine.raft.config, None
+    async for _ in _attempts(machine.settings.request_timeout, config.heartbeat_interval / 2):
+        raft = runner.replica(group).raft
+        if raft.leader == voters[host]:
+            return
+        if raft.term != asked_in:  # Each attempt pauses the group's writes.
+            with suppress(RaftError):
+                runner.touch(group).transfer(voters[host], runner.now())
+                asked_in = raft.term
+    reason = f"{host!r} has not become the leader of {group!r}"
+    raise RequestError(reason, FailureCode.TIMEOUT, indeterminate=True)
+
+
+async def hold_versions(runner: Runner, held: bool) -> None:
+    names, errors = iter(list(runner.replicas)), dict[str, RequestError]()
+    skipped = list(runner.groups.failed)
+
+    async def work() -> None:
+        for name in names:
+            try:
+                await _hold(runner, name, held)
+            except RequestError as error:
+                if name in runner.replicas and not lacks_quorum(runner.replicas[name]):
+                    errors[name] = error
+                else:
+                    skipped.append(name)
+
+    await asyncio.gather(*(work() for _ in range(_HOLDS_MAX)))
+    if skipped:
+        message = f"`hold_versions` skipped the groups that are not running: {sorted(skipped)}"
+        runner.log.write(WARNING, message)
+    if errors:
+        name, error = min(errors.items())
+        reason = f"`hold_versions` failed in {len(errors)} group(s); in {name!r}: {error.reason}"
+        raise RequestError(reason, error.code, indeterminate=True)
+
+
+async def _hold(runner: Runner, group: str, held: bool) -> None:
+    """A follower forwards the entry. If only leaders acted, an election could skip a group."""
+    machine = runner.replica(group).machine
+    pause = machine.raft.config.heartbeat_interval
+    async for _ in _attempts(machine.settings.request_timeout, pause):
+        control = (await runner.catch_up(group)).control
+        if control.is_held == held:
+            return
+        entry = control_entry(HOLD, control.hold_generation + 1, held)
+        with suppress(RaftError):
+            runner.touch(group).raft.forward([entry], runner.now())
+    raise RequestError("the change was not committed", FailureCode.TIMEOUT)
+
+
+async def hand_over(runner: Runner, config: Config) -> None:
+    """Step down, and wait for the successors, the pending requests and the last commit indexes."""
+    last = {replica: replica.raft.last_index for replica in runner.replicas.values()}
+    led: set[Replica] = set()
+    async for _ in _attempts(config.election_timeout, config.heartbeat_interval / 10):
+        if not runner.is_running:
+            return
+        is_waiting = bool(runner.pending)
+        for name, replica in runner.replicas.items():
+            raft = replica.raft
+            if raft.leader == raft.id and _has_successor(runner, name):
+                runner.touch(name).step_down(runner.now())
+                led.add(replica)
+            is_behind = raft.applied_index < last.get(replica, 0)
+            is_waiting |= replica in led if raft.leader is None else is_behind
+        if not is_waiting:
+            return
+
+
+def _has_successor(runner: Runner, group: str) -> bool:
+    return bool(set(runner.groups.hosts(group)) - {runner.name, *runner.peers.down})
+
+
+async def take_last_snapshots(runner: Runner, config: Config, timeout: float) -> None:
+    """Take snapshots, so that the next start does not replay the logs under changed code."""
+    runner.is_receiving = False  # Later commands would follow the snapshots.
+    waiting: dict[str, tuple[ReplicaMachine, asyncio.Future[object]]] = {}
+    for name, replica in runner.replicas.items():
+        if runner.is_running and _needs_snapshot(machine := replica.machine):
+            future = asyncio.get_running_loop().create_future()
+            machine.retry_snapshot(runner.now())
+            runner.touch(name).take_snapshot(runner.now(), context=future)
+            runner.pending[future], waiting[name] = machine, (machine, future)
+    runner.flush()
+    async for _ in _attempts(timeout, config.heartbeat_interval / 10):
+        if all(future.done() or machine.snapshot_error for machine, future in waiting.values()):
+            break
+    for name, (machine, future) in waiting.items():
+        if not future.done():
+            error = machine.snapshot_error or TimeoutError(f"not stored within {timeout:g} s")
+            runner.log.write(ERROR, f"group {name!r}: could not take the last snapshot", error)
+
+
+def _needs_snapshot(machine: ReplicaMachine) -> bool:
+    """A snapshot of a doubtful state would destroy the log from which it can be rebuilt."""
+    is_doubtful = machine.problem or machine.control.disputed or machine.digest_comparison.differing
+    return not is_doubtful and (machine.raft.term_at(machine.applied_index) or 0) > 1

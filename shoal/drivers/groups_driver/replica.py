@@ -1,0 +1,88 @@
+"""The state machine of one replica, and the checks of its application."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from inspect import signature
+from typing import Any, Final
+
+from raft.statemachine import InlineStateMachine, TakeSnapshot
+from raft.statemachine.replicated.state import ReplicaStatus
+from shoal.drivers.raft_driver.checks import check_application, check_not_coroutine, mark_used
+
+#: Election timeouts after which a snapshot that has raised is tried again.
+_RETRY_AFTER: Final = 10
+
+
+class ReplicaMachine(InlineStateMachine[Any]):
+    """Survives an exception from `snapshot`, which would otherwise fail every replica of a group.
+
+    Attributes:
+        has_caught_up: Whether a linearizable read has completed in this run.
+        snapshot_error: The exception from the latest snapshot, or None.
+    """
+
+    def __init__(self, group: str, held: set[str], *arguments: Any, **options: Any) -> None:
+        self._group, self._held = group, held
+        self.has_caught_up = False
+        self.snapshot_error: Exception | None = None
+        self._unfinished: TakeSnapshot | None = None
+        self.retry_at = 0.0
+        super().__init__(*arguments, **options)
+
+    @property
+    def version(self) -> int:
+        return self.control.version(self.applier.name)
+
+    def update(self, status: ReplicaStatus, now: float) -> None:
+        """Keep the host's set of held groups, so that `create` need not visit every group."""
+        (self._held.add if status.control.is_held else self._held.discard)(self._group)
+        super().update(status, now)
+
+    def _run_inline(self, output: Any) -> None:
+        if type(output) is not TakeSnapshot:
+            super()._run_inline(output)
+            return
+        try:
+            data = self.applier.run(output)
+        except Exception as error:  # noqa: BLE001  # The state and the log are intact.
+            self._unfinished, self.snapshot_error = output, error
+            self.retry_at = self.now + _RETRY_AFTER * self.raft.config.election_timeout
+        else:
+            self.snapshot_error = None
+            self.finished(output, data, self.now)
+
+    def retry_snapshot(self, now: float) -> None:
+        task, self._unfinished = self._unfinished, None
+        if task is not None:
+            self.finished(task, self.snapshot_error, now)
+
+
+def check_make(make: Callable[..., object]) -> None:
+    """Refuse a class whose optional first parameter would receive the group's name."""
+    if not _accepts(make, "group") or (isinstance(make, type) and _accepts(make)):
+        raise TypeError("`make` must take a group's name, as `lambda group: Application()` does")
+
+
+def _accepts(function: Callable[..., object], *arguments: object) -> bool:
+    try:
+        signature(function).bind(*arguments)
+    except TypeError:
+        return False
+    return True
+
+
+def new_application(make: Callable[[str], Any], group: str) -> Any:
+    application = make(group)
+    check_not_coroutine(application, "make")
+    if hasattr(application, "load_checkpoint"):  # Two generations of a group would share the data.
+        raise TypeError(
+            f"{type(application).__name__} stores its own data (`load_checkpoint`), which"
+            " `GroupsDriver` does not support: use a `RaftDriver` for each group"
+        )
+    try:
+        check_application(application)
+    except ValueError:
+        raise ValueError(f"`make` must return a new application for {group!r}") from None
+    mark_used(application)
+    return application

@@ -1,0 +1,352 @@
+"""Passes inputs to `Groups`, and performs its outputs.
+
+An input only changes the state machines and calls `wake`, so the inputs of one turn of the loop
+share a write and a frame. After its constructor, `Groups` reads the storage only in `persisted`,
+when no write is running.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
+from logging import ERROR, INFO
+from math import inf
+from typing import Any, TypeAlias
+
+from raft import LeaderChanged, MessageRejected, ProposalDropped, ReadRefused
+from raft.groups import (
+    FrameRejected,
+    GroupOutput,
+    Groups,
+    PersistGroups,
+    ReplicaCreated,
+    ReplicaFailed,
+    ReplicaRemoved,
+    SendFrame,
+)
+from raft.groups.group import Group
+from raft.groups.identity import host_of
+from raft.statemachine import FailureCode, RequestCompleted, RequestFailed
+from raft.statemachine.draining import OUTCOMES
+from raft.wal import GroupStorage
+from shoal.drivers.groups_driver.peers import HEARTBEAT_PREFIX, Peers
+from shoal.drivers.groups_driver.replica import ReplicaMachine
+from shoal.drivers.raft_driver.calls import Call
+from shoal.drivers.raft_driver.checks import check_not_coroutine
+from shoal.drivers.raft_driver.errors import RequestError, refusal
+from shoal.drivers.raft_driver.log_messages import ServerLog, fault
+from shoal.drivers.raft_driver.runner import SendFailed
+from shoal.drivers.raft_driver.workers import Mailbox, Worker
+
+Replica: TypeAlias = Group[ReplicaMachine]
+
+
+def lacks_quorum(replica: Replica) -> bool:
+    """Return whether so many replicas have failed or are lost that no leader can be elected."""
+    if not replica.missing or replica.raft.leader is not None:
+        return False
+    voters = replica.raft.configuration.voters
+    return 2 * sum(voter in replica.missing for voter in voters) >= len(voters)
+
+
+class Runner:
+    """Owns a host's `Groups`, its timer and the disk thread.
+
+    Attributes:
+        replicas: The running replicas, for reading. `groups[name]` would cause a poll.
+        pending: The replicas' requests that have no outcome, even if their callers have left.
+        has_changed: Whether any group may have changed since this flag was cleared.
+        longest_step: The longest time for which the groups have blocked the loop, in seconds.
+    """
+
+    groups: Groups[ReplicaMachine]
+    replicas: dict[str, Replica]
+    peers: Peers
+
+    def __init__(
+        self,
+        name: str,
+        log: Any,
+        send: Callable[[str, bytes], object],
+        on_event: Callable[[Any], object] | None,
+        on_failure: Callable[[], None],
+    ) -> None:
+        self._loop = loop = asyncio.get_running_loop()
+        self.name, self.now, self.log = name, loop.time, ServerLog(name)
+        self._wal, self._send, self._on_event, self._on_failure = log, send, on_event, on_failure
+        self._mailbox = Mailbox(loop, self.flush)
+        self.disk = Worker(f"shoal-{name}-disk", self._mailbox, self.fail)
+        self.is_running = self.is_receiving = self.is_stopped = False
+        self.failure: BaseException | None = None
+        self.pending: dict[asyncio.Future[Any], ReplicaMachine] = {}
+        self.has_changed = True
+        self.longest_step = 0.0
+        self.refusals = 0
+        self._changes: set[asyncio.Future[Any]] = set()  # the requests to `Groups` itself
+        self._corked: dict[str, ReplicaMachine] = {}
+        self._unwritten: list[PersistGroups] = []
+        self._is_writing = self._is_woken = False
+        self._timer: asyncio.TimerHandle | None = None
+        self._armed_for = self._close_by = inf
+        self._closed: asyncio.Future[Exception | None] = loop.create_future()
+
+    async def start(self, **options: Any) -> None:
+        """Load the log, and start its replicas. `options` are arguments of `Groups`."""
+        loading = Call(partial(GroupStorage, self._wal))
+        self.disk.run(loading.run, loading.finish)
+        self._storage: GroupStorage = await loading
+        self.groups = Groups(host=self.name, storage=self._storage, now=self.now(), **options)
+        self.replicas = self.groups._groups  # noqa: SLF001
+        self.peers = Peers(self.name, self.groups, self._transmit)
+        self.is_running = self.is_receiving = True
+
+    # --- inputs
+
+    def receive(self, data: bytes) -> None:
+        if not self.is_receiving:
+            return
+        try:
+            if not data.startswith(HEARTBEAT_PREFIX):
+                self.has_changed = True
+                self.groups.receive(data, self.now())
+            elif not self.peers.receive(data, self.now()):
+                self._report(FrameRejected("malformed"))
+        except Exception as error:  # noqa: BLE001
+            self.fail(error)
+        self.wake()
+
+    def replica(self, group: str) -> Replica:
+        """Return a running replica, or raise `RequestError`."""
+        if self.is_stopped:
+            raise self.stop_error()
+        if (replica := self.replicas.get(group)) is None:
+            raise self.absence(group)
+        return replica
+
+    def absence(self, group: str) -> RequestError:
+        if (cause := self.groups.failed.get(group)) is None:
+            return RequestError(f"{self.name!r} has no replica of {group!r}", FailureCode.REMOVED)
+        reason = f"the replica of {group!r} on {self.name!r} has failed: {cause!r}"
+        error = RequestError(reason, FailureCode.STOPPED)
+        error.__cause__ = cause
+        return error
+
+    def touch(self, group: str) -> ReplicaMachine:
+        """Return a replica's state machine for an input, and process its outputs soon."""
+        self.wake()
+        return self.groups[group]
+
+    def _runs(self, group: str, machine: ReplicaMachine) -> bool:
+        replica = self.replicas.get(group)
+        return self.is_running and replica is not None and replica.machine is machine
+
+    async def request(self, group: str, method: Callable[..., int], *arguments: object) -> Any:
+        """Call a request method of a running replica, and return the result."""
+        machine, future, now = self.touch(group), self._loop.create_future(), self.now()
+        try:
+            number = method(machine, *arguments, now, context=future)
+        except ProposalDropped as error:
+            raise self.counted(refusal(error, host_of)) from error
+        except ReadRefused as error:
+            raise self.counted(RequestError(str(error), FailureCode.BUSY)) from error
+        self.pending[future] = machine
+        if group not in self._corked:  # Further commands in this turn of the loop form a run.
+            self._corked[group] = machine
+            machine.cork(now)
+        try:
+            return self._result(await future)
+        except asyncio.CancelledError:
+            if self._runs(group, machine):
+                self.touch(group).cancel(number, self.now())
+            raise
+
+    async def catch_up(self, group: str) -> ReplicaMachine:
+        """Return a replica's state machine once it has applied every acknowledged command."""
+        machine = self.replica(group).machine
+        await self.request(group, ReplicaMachine.check_quorum)
+        # The replica may have failed, or been replaced, before this task resumed.
+        return machine if self._runs(group, machine) else await self.catch_up(group)
+
+    async def change(self, method: Callable[..., int], *arguments: object, **options: Any) -> None:
+        """Call a request method of `Groups`, and wait for the outcome."""
+        future = self._loop.create_future()
+        method(*arguments, self.now(), context=future, **options)
+        self._changes.add(future)
+        self.wake()
+        self._result(await future)
+
+    def probe(self, group: str) -> None:
+        """Start a linearizable read, whose success shows that the replica has caught up."""
+        machine = self.replicas[group].machine
+        if not (machine.has_caught_up or machine.problem or machine.raft.leader is None):
+            with suppress(ReadRefused):  # It is repeated.
+                self.touch(group).check_quorum(self.now(), context=machine)
+
+    def _result(self, outcome: RequestCompleted | RequestFailed) -> Any:
+        if isinstance(outcome, RequestCompleted):
+            return outcome.result
+        error = RequestError(outcome.reason, outcome.code, indeterminate=outcome.indeterminate)
+        raise self.counted(error) from self.failure
+
+    def counted(self, error: RequestError) -> RequestError:
+        if error.code is FailureCode.BUSY:
+            self.refusals += 1
+            self.log.recurring(error.code, f"refusing requests: {error.reason}", self.now())
+        return error
+
+    # --- outputs
+
+    def wake(self) -> None:
+        if not self._is_woken:
+            self._is_woken = True
+            self._loop.call_soon(self._on_wake)
+
+    def _on_wake(self) -> None:
+        self._is_woken = False
+        self.flush()
+
+    def _on_timer(self) -> None:
+        # The frames that wait in the transport go first, or a blocked loop would cause elections.
+        self._timer, self._armed_for = None, inf
+        self.wake()
+
+    def flush(self) -> None:
+        """Process the disk thread's results and all outputs now."""
+        try:
+            while self._mailbox.letters:
+                callback, argument = self._mailbox.letters.popleft()
+                callback(argument)
+            if self.is_running:
+                self._pump()
+        except Exception as error:  # noqa: BLE001
+            self.fail(error)
+
+    def _pump(self) -> None:
+        groups, now = self.groups, self.now()
+        corked, self._corked = self._corked, {}
+        for group, machine in corked.items():
+            if self._runs(group, machine):
+                groups[group].uncork(now)
+        if self._timer is None:
+            groups.handle_timeout(now)
+        while (output := groups.poll()) is not None:
+            self._perform(output)
+        if self._unwritten and not self._is_writing:
+            batch, self._unwritten, self._is_writing = self._unwritten, [], True
+            self.disk.run(partial(self._storage.write, batch), self._on_written)
+        if (due := groups.next_timeout()) is not None and due < self._armed_for:
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer, self._armed_for = self._loop.call_at(max(due, now), self._on_timer), due
+        self.longest_step = max(self.longest_step, self.now() - now)
+
+    def _perform(self, output: object) -> None:
+        self.has_changed = True
+        if type(output) is SendFrame:
+            self._transmit(output.to, output.data)
+        elif type(output) is PersistGroups:
+            self._unwritten.append(output)
+        elif type(output) is GroupOutput and type(output.output) in OUTCOMES:
+            self._complete(output.output)
+        else:
+            self._report(output)
+
+    def _on_written(self, seq: int) -> None:
+        self._is_writing = False
+        if self.is_running:
+            self.groups.persisted(seq, self.now())
+
+    def _transmit(self, to: str, data: bytes) -> None:
+        try:
+            result = self._send(to, data)
+        except Exception as error:  # noqa: BLE001  # A mistyped name would stop every leader.
+            self.log.event(SendFailed(to, error), self.now())
+        else:
+            check_not_coroutine(result, "send")
+
+    def _complete(self, outcome: RequestCompleted | RequestFailed) -> None:
+        context = outcome.context
+        if type(context) is ReplicaMachine:
+            context.has_caught_up |= type(outcome) is RequestCompleted
+        elif self.pending.pop(context, None) or context in self._changes:
+            self._changes.discard(context)
+            if not context.done():
+                context.set_result(outcome)
+
+    def _report(self, event: object) -> None:
+        match event:
+            case GroupOutput(group, LeaderChanged()):
+                self.probe(group)
+            case GroupOutput(_, MessageRejected() as rejected):
+                self.log.event(rejected, self.now())
+            case GroupOutput(group, inner) if found := fault(inner):
+                self.log.write(found[0], f"group {group!r}: {found[1]}")
+            case ReplicaFailed(group, _, error):
+                self.log.write(ERROR, f"group {group!r}: this host's replica has failed", error)
+            case ReplicaCreated(group, replica):
+                self.log.write(INFO, f"group {group!r}: created the replica {replica!r}")
+            case ReplicaRemoved(group, replica):
+                self.log.write(INFO, f"group {group!r}: deleted the replica {replica!r}")
+            case FrameRejected(reason):
+                self.log.recurring(reason, f"rejected a frame: {reason}", self.now())
+        if self._on_event is not None:
+            check_not_coroutine(self._on_event(event), "on_event")
+
+    # --- stopping
+
+    def stop_error(self) -> RequestError:
+        cause = "" if self.failure is None else f" after {self.failure!r}"
+        error = RequestError(f"the host has stopped{cause}", FailureCode.STOPPED)
+        error.__cause__ = self.failure
+        return error
+
+    def fail(self, error: BaseException) -> None:
+        """Stop because of an exception, and report it."""
+        if self.failure is None:
+            self.failure = error
+            self.log.write(ERROR, "stopped by an exception", error)
+            self._stop()
+            self._on_failure()
+
+    def _stop(self) -> None:
+        if self.is_stopped:
+            return
+        self.is_running, self.is_receiving, self.is_stopped = False, False, True
+        if self._timer is not None:
+            self._timer.cancel()
+        self.disk.stop(self._close_storage)
+        reason = self.stop_error().reason
+        for machine in dict.fromkeys(self.pending.values()):
+            for outcome in machine.abandon(reason, self.now()):
+                self._complete(outcome)
+        for future in (*self.pending, *self._changes):
+            self._complete(RequestFailed(0, reason, True, future, code=FailureCode.STOPPED))
+
+    def _close_storage(self) -> None:
+        """On the disk thread."""
+        error = None
+        try:
+            if hasattr(self._wal, "close"):
+                self._wal.close()
+        except Exception as raised:  # noqa: BLE001
+            error = raised
+        self._mailbox.post(self._closed.set_result, error)
+
+    async def close(self, timeout: float) -> None:
+        """Stop, and wait until the storage is closed. A cancellation is raised afterwards."""
+        self._stop()
+        self._close_by, cancellation = min(self._close_by, self.now() + timeout), None
+        while not self._closed.done() and (left := self._close_by - self.now()) > 0:
+            try:
+                await asyncio.wait([self._closed], timeout=left)
+            except asyncio.CancelledError as raised:
+                cancellation = raised
+        if not self._closed.done():
+            reason = f"a call of the storage has not returned within {timeout:g} s: end the process"
+            self.fail(TimeoutError(reason))
+        elif (error := self._closed.result()) is not None:
+            self.fail(error)
+        if cancellation is not None:
+            raise cancellation
