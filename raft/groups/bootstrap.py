@@ -154,6 +154,19 @@ class Bootstrap:
                 stacklevel=6,
             )
 
+    def warn_if_repeating(self, machine: object, last_used: int) -> None:
+        """A snapshot may only reuse the name, unless its application tracks restores."""
+        if self.chunks is None or self.first_index >= last_used:
+            return
+        if self.backup is not None or getattr(machine, "_marks_restores", False):
+            remedy = "the backup through `advance_backup`" if self.backup else "an `Applier.backup`"
+            warn(
+                f"the group {self.group!r} will repeat log indexes of an earlier generation, and so"
+                f" its fencing tokens: pass {remedy}",
+                RuntimeWarning,
+                stacklevel=6,
+            )
+
     def warn_if_incomplete(self, old: Raft, applied: int) -> None:
         """Warn if a snapshot of the application cannot include all commands of the replaced log."""
         unapplied = old.entries(applied + 1, old.last_index).commands()

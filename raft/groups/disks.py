@@ -30,7 +30,7 @@ from attrs import evolve
 
 from raft.errors import StoredInvalid
 from raft.groups.batches import Batches
-from raft.groups.group import Group, M, Stopped
+from raft.groups.group import HAS_FAILED, Group, M, Stopped
 from raft.groups.identity import View, host_of, rank
 from raft.groups.mover import INITIAL, JOINING, marked
 from raft.groups.notices import NAMES_MAX, Disks, Missing, Probe
@@ -89,6 +89,9 @@ class DiskChecks(Generic[M]):
             self._report(group, server, _LOST, disk, now)
         elif notice.reason:
             self._report(group, server, notice.reason, disk, now)
+            if notice.reason == HAS_FAILED:
+                self._replicas.touch(group)
+                group.raft.wake(now)
 
     def on_disks(self, group: Group[M], notice: Disks, now: float) -> None:
         """Merge a peer's records with this replica's (invariants 2, 4 and 5)."""

@@ -35,15 +35,15 @@ def pump(
         storage: The host's durable log.
         handle: Called with each output that is not a frame, a write or a request outcome. Unless
             the state machines are `InlineStateMachine`s, these include a `GroupOutput` for each
-            `Task`.
+            `Task`. Without `handle`, a `ReplicaFailed` gives a `RuntimeWarning`.
 
     Returns:
         The `RequestCompleted` and `RequestFailed` outputs of all groups, in the order of emission.
         Identify them by their `context`, because each group numbers its own requests.
 
     Raises:
-        raft.statemachine.ServerFailed: The storage or a running group's application has raised, or
-            a call was interrupted. Restart the host.
+        raft.statemachine.ServerFailed: The storage or an unmanaged host's application has raised,
+            or a call was interrupted. Restart the host.
         TypeError: A group emitted a task, and there is no `handle`.
     """
     if not hasattr(storage, "write"):

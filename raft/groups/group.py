@@ -33,6 +33,8 @@ _PROBE_INTERVAL_MAX: Final = 32
 _UNANSWERED_MAX: Final = 10
 #: The timeout that the leader is given for a move without one, in seconds.
 _NO_TIMEOUT: Final = 1e9
+#: The reason in a `Missing` notice for a replica that may return when its host restarts.
+HAS_FAILED: Final = "it has failed"
 
 
 class Machine(Protocol):
@@ -414,6 +416,8 @@ class Group(Generic[M]):
         if server in self.invited:
             self.invited[server] = _UNANSWERED_MAX
         self.missing.pop(server, None)
+        if server == self.raft.leader:  # A follower would not hear a failed replica return.
+            self.missing = {each: why for each, why in self.missing.items() if why != HAS_FAILED}
         if server in self.awaited:
             self.awaited[server] = min(
                 self.awaited[server], now - self.raft.config.election_timeout

@@ -39,8 +39,9 @@ class Groups(NoShallowCopy, Generic[M]):
     """The Raft groups of one host.
 
     With `host`, `storage`, `make` and `now`, `Groups` manages the replicas: it starts the stored
-    ones, and creates and deletes replicas as their groups change. Without them, the application
-    starts each replica with `add` and deletes it with `remove`.
+    ones, and creates and deletes replicas as their groups change. A replica whose application
+    raises is set aside with `ReplicaFailed`. Without these arguments, the application starts each
+    replica with `add` and deletes it with `remove`, and `poll` propagates exceptions.
 
     `create`, `move`, `add_replica`, `remove_replica` and `drop` return a negative request number.
     `poll` later returns one `GroupOutput` with a `RequestCompleted` or a `RequestFailed` that
@@ -157,12 +158,18 @@ class Groups(NoShallowCopy, Generic[M]):
 
         Look up the state machine again for each request: the outputs of a call through a stored
         reference would be delayed. Never call the state machine's own `poll`.
+
+        Raises:
+            KeyError: No replica runs here. If one has failed, its exception is the cause.
         """
-        return self._replicas.touch(self._groups[group])
+        if (replica := self._groups.get(group)) is None:
+            stopped = self._replicas.stopped.get(group)
+            raise KeyError(group) from (stopped.error if stopped else None)
+        return self._replicas.touch(replica)
 
     @property
     def failed(self) -> dict[str, Exception]:
-        """The groups whose replicas could not start or are fenced, with the causes.
+        """The groups whose replicas have raised or are fenced, with the causes.
 
         They are not in `self`. Each keeps its data until `remove` or `drop` deletes it.
         """
@@ -177,6 +184,13 @@ class Groups(NoShallowCopy, Generic[M]):
         replica = self._groups[group]
         voters = replica.raft.configuration.voters
         return sorted(host_of(voter) for voter in voters if voter not in replica.missing)
+
+    def missing(self, group: str) -> dict[str, str]:
+        """Return the hosts whose replicas of a group are known to be missing, with the reasons.
+
+        While the group has a leader, only its host keeps track of failed replicas.
+        """
+        return {host_of(server): why for server, why in self._groups[group].missing.items()}
 
     def leader(self, group: str) -> str | None:
         """Return the host of a group's leader, or None if the leader is unknown."""
@@ -207,7 +221,9 @@ class Groups(NoShallowCopy, Generic[M]):
         `state`. Their replicas on `hosts` are suspended until the new group has restored `state`
         and elected a leader. A replaced group is then deleted if it has shared a host with the new
         one, and is otherwise fenced once its former hosts lead to it. If the application cannot
-        restore `state`, the request fails and nothing is replaced.
+        restore `state`, the request fails and nothing is replaced. A backup that would repeat the
+        log indexes of a generation that this host knows gives a `RuntimeWarning`; see
+        `raft.statemachine.advance_backup`.
 
         Args:
             group: The group's name.

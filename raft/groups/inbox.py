@@ -7,7 +7,7 @@ from typing import Generic
 from raft.groups.batches import Batches
 from raft.groups.disks import DiskChecks
 from raft.groups.fences import Fenced
-from raft.groups.group import FAILED, Group, M, Stopped
+from raft.groups.group import FAILED, HAS_FAILED, Group, M, Stopped
 from raft.groups.identity import DROPPED, Fence, Replica, View, host_of, rank
 from raft.groups.notices import (
     Disks,
@@ -194,7 +194,7 @@ class Inbox(Generic[M]):
         elif own and own[0].id == to:
             if own[0].phase is FAILED:
                 is_fenced = isinstance(replicas.stopped[name].error, Fenced)
-                reason = "it is fenced" if is_fenced else "it could not start"
+                reason = "it is fenced" if is_fenced else HAS_FAILED
                 self._say_missing(name, message, reason, now)
         elif type(message) is Invite:
             self._on_invite(message, disk, now)

@@ -59,15 +59,20 @@ class UnknownGroup:
 
 @frozen
 class ReplicaFailed:
-    """This host's replica of `group`, with the server ID `replica`, could not start or is fenced.
+    """This host's replica of `group`, with the server ID `replica`, has raised or is fenced.
 
-    The replica is listed in `Groups.failed`, and keeps its data. If it failed to restore the
-    `state` of `Groups.create`, it is deleted instead.
+    The replica is listed in `Groups.failed`, keeps its data, and starts again with its host. Its
+    pending requests fail with `FailureCode.STOPPED`. If it failed to restore the `state` of
+    `Groups.create`, it is deleted instead.
+
+    Attributes:
+        has_crashed: Whether the replica raised `error` after it had started.
     """
 
     group: str
     replica: str
     error: Exception
+    has_crashed: bool = field(default=False, kw_only=True)
 
 
 @frozen

@@ -10,7 +10,7 @@ A managed host starts and deletes its replicas itself:
     RESTORING   the application has restored it               STARTING
     RESTORING   an exception, before any peer knows of it     (none)
     STARTING    it has applied an entry of a leader           RUNNING
-    STARTING    an exception                                  FAILED
+    any         an exception                                  FAILED
     any         a peer knows it with another disk             FAILED
     any         a fence covers it                             FAILED
     any         a successor is created or invited             SUSPENDED
@@ -47,6 +47,7 @@ from raft.groups.fences import Fenced, Fences
 from raft.groups.group import (
     EXCLUDED,
     FAILED,
+    HAS_FAILED,
     RESTORING,
     RESUMING,
     RUNNING,
@@ -58,7 +59,7 @@ from raft.groups.group import (
     Stopped,
 )
 from raft.groups.identity import DROPPED, HISTORY_MAX, Fence, Record, View, host_of, rank
-from raft.groups.notices import DISK_ID_SIZE, FenceResponse, Gone, Invite
+from raft.groups.notices import DISK_ID_SIZE, FenceResponse, Gone, Invite, Missing
 from raft.groups.outputs import GroupOutput, Output, ReplicaFailed
 from raft.groups.requests import Request
 from raft.groups.tombstones import Tombstones
@@ -66,6 +67,7 @@ from raft.membership.configuration import Configuration
 from raft.outputs import Persist, ReplicaCreated, ReplicaRemoved, SendMessage
 from raft.raft import Raft
 from raft.server.forcing import complete_log
+from raft.statemachine.errors import ServerFailed
 from raft.statemachine.outputs import FailureCode, RequestFailed
 from raft.stored import HardState, Stored
 from raft.wal.groups import DISK, GroupStorage, all_records, group_of, suspended_name, unverified
@@ -349,6 +351,7 @@ class Replicas(Generic[M]):
             self._check_made(machine, server, stored)
             bootstrap.warn_if_unversioned(machine)
             bootstrap.warn_if_unmarked(machine)
+            bootstrap.warn_if_repeating(machine, self._last_used_index(bootstrap))
             if (old := self.groups.get(name)) is not None:
                 bootstrap.warn_if_incomplete(old.raft, old.applied)
             is_accepted = True
@@ -372,6 +375,21 @@ class Replicas(Generic[M]):
         else:
             group.requests = invited.requests
         group.request(request, now)
+
+    def _last_used_index(self, bootstrap: Bootstrap) -> int:
+        """Return the highest log index that this host has seen in the name's earlier groups."""
+        name = bootstrap.group
+        known = [(view, view.commit) for view in self._views(name)]
+        if (old := self.groups.get(name)) is not None:
+            known.append((old.view, old.raft.last_index))
+        return max(
+            (
+                at
+                for view, at in known
+                if view.has_formed and view.generation < bootstrap.generation
+            ),
+            default=0,
+        )
 
     def _predecessors(self, bootstrap: Bootstrap) -> tuple[str, ...]:
         """Return the name's earlier groups that this host or the backup knows, newest first."""
@@ -418,14 +436,16 @@ class Replicas(Generic[M]):
 
     def poll(self, group: Group[M], now: float) -> Any:
         """Return a replica's next output, and advance its phase."""
-        if group.phase is RUNNING or group.phase is EXCLUDED:
+        if not self.is_managed:
             return group.machine.poll()
         while group.phase is not STORING:
             try:
                 output = group.machine.poll()
             except Exception as error:  # noqa: BLE001  # The host's other groups must run.
-                self.fail(group, error, now)
+                self._on_exception(group, error, now)
                 break
+            if group.phase is RUNNING:
+                return output
             if group.phase is RESTORING:
                 if group.is_restored:
                     group.phase = STARTING
@@ -441,13 +461,25 @@ class Replicas(Generic[M]):
             return output
         return None
 
-    def fail(self, group: Group[M], error: Exception, now: float) -> None:
+    def _on_exception(self, group: Group[M], error: Exception, now: float) -> None:
+        if isinstance(error, ServerFailed) and isinstance(error.error, Exception):
+            error = error.error
+        self.fail(group, error, now, has_crashed=group.phase is RUNNING)
+        if group.phase is RUNNING:  # Quiescent peers would not notice.
+            for server in group.raft.configuration.members:
+                if server != group.id:
+                    header = group.name, server, group.id, group.cluster_id
+                    self._batches.notify(Missing(*header, HAS_FAILED))
+
+    def fail(
+        self, group: Group[M], error: Exception, now: float, *, has_crashed: bool = False
+    ) -> None:
         """Set a replica aside, or delete it if nothing depends on it."""
         name, reason = group.name, _failure(error)
         is_first = group.is_new or (name in self._suspended and group.raft.term == 1)
         is_void = group.phase is RESTORING and is_first and not isinstance(error, Fenced)
         self._stop(group, FailureCode.STOPPED, reason, now)
-        self._batches.outputs.append(ReplicaFailed(name, group.id, error))
+        self._batches.outputs.append(ReplicaFailed(name, group.id, error, has_crashed=has_crashed))
         if is_void:
             self._vacate(name, group.id)
         else:
@@ -533,7 +565,9 @@ class Replicas(Generic[M]):
         if (abandon := getattr(replica.machine, "abandon", None)) is not None:
             for outcome in abandon(reason, now):
                 if type(outcome.context) is not LogBudget:
-                    is_abandoned = type(outcome) is RequestFailed and outcome.reason == reason
+                    is_abandoned = (
+                        type(outcome) is RequestFailed and outcome.code is FailureCode.STOPPED
+                    )
                     replica.emit(evolve(outcome, code=code) if is_abandoned else outcome)
 
     def remove(self, replica: Group[M] | Stopped, view: View, now: float) -> None:
@@ -623,4 +657,4 @@ def _stored_name(replica: Stopped) -> str:
 def _failure(error: Exception | None) -> str:
     if isinstance(error, Fenced):
         return str(error)
-    return f"this host's replica could not start: {error!r}"
+    return f"this host's replica has failed: {error!r}"

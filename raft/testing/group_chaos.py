@@ -228,6 +228,7 @@ class GroupChaos:
     def _create(self, host: str, group: str, hosts: list[str], **options: Any) -> None:
         with catch_warnings():  # The operator gives up the writes that a snapshot lacks.
             filterwarnings("ignore", ".* has not applied its last commands")
+            filterwarnings("ignore", ".* will repeat log indexes")  # No client holds a token.
             self.cluster.request(host, "create", group, hosts, timeout=20.0, **options)
 
     def _create_again(self, group: str, *, everywhere: bool = False) -> None:

@@ -84,8 +84,9 @@ class GroupCluster(Network):
     """Hosts that each run `Groups` on a simulated disk, network and clock.
 
     `InvariantBroken` is raised if a group has two leaders, its replicas' entries, results or
-    digests differ, a removed replica is created again, or a request has two outcomes. `Network` has
-    the methods that inject network faults and advance time.
+    digests differ, a removed replica is created again, or a request has two outcomes. An exception
+    from a running replica's application propagates. `Network` has the methods that inject network
+    faults and advance time.
 
     Args:
         seed: The same seed reproduces the same run.
@@ -268,7 +269,9 @@ class GroupCluster(Network):
                 # The ID of a replica whose group never formed may be used again.
                 if self._histories.get((output.group, Replica.parse(output.replica).generation)):
                     self._removed.add((output.group, output.replica))
-            elif type(output) is ReplicaFailed and isinstance(output.error, InvariantBroken):
+            elif type(output) is ReplicaFailed and (
+                output.has_crashed or isinstance(output.error, InvariantBroken)
+            ):
                 raise output.error
 
     def _write(self, host: str, writes: list[PersistGroups], _: None) -> None:

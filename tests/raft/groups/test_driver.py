@@ -86,7 +86,7 @@ def test_tasks_need_a_handler():
         without.run()
 
 
-def test_a_host_continues_after_handle_raises_but_not_after_apply_does():
+def test_a_host_continues_after_handle_raises_but_not_after_its_log_does():
     hosts = Hosts(inline, "a")
     groups = hosts.groups["a"]
     groups.create("g", ["a"], 0.0)
@@ -98,7 +98,7 @@ def test_a_host_continues_after_handle_raises_but_not_after_apply_does():
     assert groups.next_timeout() == now
     assert [each.result for each in groups.pump(now, print)] == [b"x"]
 
-    groups["g"].application.apply = Mock(side_effect=KeyError("bug"))
+    hosts.storages["a"].write = Mock(side_effect=KeyError("bug"))
     groups["g"].submit(b"y", now)
     for error in (KeyError, ServerFailed, ServerFailed):
         with pytest.raises(error, match="bug"):

@@ -9,7 +9,7 @@ from raft import Configuration
 from raft.groups import GroupOutput, PersistGroups, ReplicaFailed
 from raft.groups.identity import Record, View, rank
 from raft.groups.notices import Invite, Members, encode_notices, with_disk_id
-from raft.statemachine import Applier, ReplicatedStateMachine, RequestFailed, Task
+from raft.statemachine import Applier, ReplicatedStateMachine, RequestFailed, Task, advance_backup
 from raft.testing.group_cluster import Ledger
 from raft.wal import WalDamaged
 from tests.raft.groups.support import CONFIG, Hosts, Lone, make, new_storage
@@ -53,7 +53,7 @@ def test_a_state_that_cannot_be_restored_keeps_the_last_replica(backup, streamin
 
     failure = hosts.ask("a", "create", ["a", "d", "e"], generation=2, **backup)
 
-    assert ("could not start" in failure.reason, failure.indeterminate) == (True, False)
+    assert ("has failed" in failure.reason, failure.indeterminate) == (True, False)
     assert (commands(hosts, "a"), hosts.lives("d")) == ([b"first"], [])
     hosts.restart("a")
     assert (commands(hosts, "a"), hosts.machines["a"].failed) == ([b"first"], {})
@@ -197,6 +197,50 @@ def test_a_backup_whose_last_command_fails_keeps_the_survivor(monkeypatch):
     assert ("ZeroDivisionError" in failure.reason, hosts.raft("a").id) == (True, "a#g1r1")
 
 
+@pytest.mark.parametrize("replica", ["runs", "has failed", "has moved"])
+def test_a_second_restore_warns_unless_the_backup_is_advanced(replica, monkeypatch):
+    hosts = Hosts()
+    backup = hosts.backup("a")
+    hosts.do("a", "create", ABC, generation=2, state=backup)
+    hosts.do("a", "submit", b"second")
+    used = hosts.raft("a").last_index
+    if replica == "has moved":
+        hosts.do("a", "move", "a", "d")
+        hosts.run(3.0)
+    elif replica == "has failed":
+        with monkeypatch.context() as patch:
+            break_make(hosts, patch)
+            hosts.restart("a")
+
+    with pytest.raises(RuntimeWarning, match="advance_backup"):
+        hosts.request("a", "create", "g", ABC, generation=3, state=backup)
+
+    hosts.do("a", "create", ABC, generation=3, state=advance_backup(backup, past=backup))
+    assert hosts.raft("a").first_index > used
+
+
+def test_a_restore_that_never_formed_has_used_no_index():
+    hosts = Hosts()
+    backup = hosts.backup("a")
+    hosts.crash("d")
+    hosts.ask("a", "create", ["a", "d"], generation=2, state=backup, first_index=2**40, timeout=1.0)
+
+    hosts.do("a", "create", ABC, generation=3, state=backup)
+
+
+def test_a_snapshot_of_an_application_that_tracks_restores_gives_a_warning():
+    class Locks(Ledger):
+        def backup_restored(self, index):
+            pass
+
+    hosts = Hosts(application=Locks)
+
+    with pytest.warns(RuntimeWarning, match="fencing tokens: pass an `Applier") as caught:
+        hosts.machines["a"].create("g", ABC, hosts.now, generation=2, state=b"first")
+
+    assert caught[0].filename == __file__
+
+
 # --- replicas that cannot start
 
 
@@ -242,9 +286,9 @@ def test_a_replica_that_cannot_start_is_set_aside_and_can_be_replaced(damage, mo
 
     assert (failures(hosts), list(hosts.machines["c"].failed)) == ([("c", "c#g1r1")], ["g"])
     assert hosts.wait(hosts.request("c", "submit", "healthy", b"x")).succeeded
-    assert "could not start" in hosts.ask("c", "create", ABC).reason
+    assert "has failed" in hosts.ask("c", "create", ABC).reason
     assert "not running" in hosts.ask("c", "move", "c", "d").reason
-    assert "could not start" in hosts.ask("a", "add_replica", "c").reason
+    assert "has failed" in hosts.ask("a", "add_replica", "c").reason
 
     if damage is break_make:
         hosts.give("c", "remove", ("g",))
