@@ -9,6 +9,7 @@ from heapq import heappop, heappush
 from typing import Any, Generic
 
 from raft.arguments import check_time, check_type, later_time
+from raft.callbacks import check_plain
 from raft.codec import DecodeError, decode_batch
 from raft.copying import NoShallowCopy
 from raft.groups.batches import Batches
@@ -107,6 +108,7 @@ class Groups(NoShallowCopy, Generic[M]):
         frame_size_max: int = 1 << 20,
         log_bytes_max: int | None = 64 << 20,
     ) -> None:
+        check_plain(make, "make")
         limits = {"idle_timeout": idle_timeout, "grain": grain, "frame_size_max": frame_size_max}
         for name, value in {**limits, "log_bytes_max": log_bytes_max}.items():
             if value is not None and not 0 < value < math.inf:
