@@ -427,8 +427,9 @@ def upward_imports(graph):
 def test_a_folder_of_the_runtime_imports_only_lower_folders():
     # `SerfAgent` is a pure state machine, although it shares a folder with its runtime.
     allowed = ["shoal.drivers.gossip_discovery imports shoal.serf.agent"]
+    allowed += ["shoal.coordination.driver_drain imports shoal.compat.long_holds"]  # on demand
 
-    assert upward_imports(dependencies(runtime())) == allowed
+    assert sorted(upward_imports(dependencies(runtime()))) == sorted(allowed)
 
 
 def test_an_upward_import_is_found():

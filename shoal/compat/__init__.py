@@ -1,1 +1,1 @@
-"""Module names from version 0.1 that programs may still import."""
+"""Names and behaviour of earlier releases that programs may still rely on."""

@@ -143,7 +143,7 @@ class Backend(ABC):
     def __init__(self, name: str) -> None:
         self.name = name
         self.sessions = LeasePool(self, name)
-        self.drain = Drain()
+        self.drain: Drain[Any] = Drain()
         self.idle_workers = IdleWorkers(self)
         self.isolation = Isolation()
         self.metrics = RecipeMetrics()

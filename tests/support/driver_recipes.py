@@ -37,16 +37,19 @@ def run_virtually(main):
     play(run, 1, ("n1",))
 
 
-def on_followers(**options):
+def on_followers(grace=None, **options):
     """Pass a test any of `rig`, and `one` and `two`, the followers' coordinators."""
 
     def decorate(test):
         async def main():
-            async with Rig(**options) as rig, rig.connect() as one, rig.connect() as two:
+            async with Rig(**options) as rig, rig.connect(grace=grace) as one, rig.connect() as two:
                 given = {"rig": rig, "one": one, "two": two}
                 await test(*(given[name] for name in signature(test).parameters))
 
-        return lambda: run_virtually(main)
+        def run():  # pytest cannot mark a lambda
+            run_virtually(main)
+
+        return run
 
     return decorate
 
@@ -107,9 +110,11 @@ class Rig(AsyncExitStack):
         self.mute.clear()
         self.deaf.clear()
 
-    def connect(self, actor=None, **_):
+    def connect(self, actor=None, grace=None, **_):
         """Return a coordinator on the next of the first followers."""
-        return shoal.DriverCoordinator(self.servers[next(self._followers)], actor=actor)
+        return shoal.DriverCoordinator(
+            self.servers[next(self._followers)], actor=actor, grace=grace
+        )
 
     async def compact(self, store, revision):
         await store.execute(kv.Compact(revision))

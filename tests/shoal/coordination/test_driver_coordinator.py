@@ -28,6 +28,7 @@ def test_conformance(scenario):
     run_virtually(main)
 
 
+@pytest.mark.smoke
 @on_followers()
 async def test_a_holder_that_is_cut_off_stops_before_the_next_starts(rig, one, two):
     holder = await started(hold(one))

@@ -40,6 +40,8 @@ def parameters(function):
 def test_both_forms_have_the_same_documented_members(name):
     members, blocking = public(getattr(shoal, name)), public(getattr(shoal.sync, name))
     members.pop("replica", None)  # a hook for subclasses
+    if name == "DriverCoordinator":
+        del blocking["call"]
 
     assert members.keys() == blocking.keys()
     for key, member in members.items():

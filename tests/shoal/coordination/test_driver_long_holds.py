@@ -1,4 +1,4 @@
-"""A stop passes no hold on while an executor works: real threads, on asyncio's loop and uvloop.
+"""Without `grace`, a stop releases a long hold once the executors are idle; with real threads.
 
 CI runs this file on each supported Python.
 """
@@ -7,8 +7,8 @@ import asyncio
 import gc
 import threading
 import time
-from concurrent.futures import Executor, Future, ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from concurrent.futures import Future, ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import asynccontextmanager, suppress
 from multiprocessing import get_context
 
 import anyio.to_thread
@@ -19,8 +19,8 @@ import kvstore as kv
 import shoal
 from raft import Config
 from raft.statemachine import MemoryStorage
-from shoal.coordination import driver_drain, driver_executors
-from shoal.coordination.driver_executors import ExecutorMonitor
+from shoal.compat import long_holds
+from shoal.coordination import driver_drain
 from shoal.drivers import RaftDriver
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -40,7 +40,8 @@ lock = RECIPES["lock"]
 def _isolated(monkeypatch):
     gc.collect()
     gc.freeze()  # hides the futures that other tests have left
-    monkeypatch.setattr(driver_drain, "DRAIN_TIMEOUT", 30)
+    monkeypatch.setattr(driver_drain, "GRACE", 0.02)
+    monkeypatch.setattr(long_holds, "TIMEOUT", 30)
 
 
 @pytest.fixture(params=["asyncio", "uvloop"])
@@ -145,34 +146,10 @@ async def cancelled(call, work):
     task.cancel()
 
 
-async def short_steps(work):
-    async def steps():
-        work.started.set()
-        while not work.finish.is_set():
-            call = pool.submit(int)
-            call.result()  # No poll sees a running call.
-            await asyncio.sleep(0)
-
-    pool = ThreadPoolExecutor()
-    await asyncio.wait([asyncio.create_task(steps())])
-
-
 async def frozen(work):
     call = in_executor(work)
     gc.freeze()
     await call
-
-
-class OwnExecutor(Executor):
-    """Its futures are of a subclass, and can be cancelled while they run."""
-
-    class Result(Future):
-        pass
-
-    def submit(self, work):
-        future = self.Result()
-        threading.Thread(target=lambda: future.set_result(work())).start()
-        return future
 
 
 SPELLINGS = {
@@ -186,9 +163,7 @@ SPELLINGS = {
     "bare_future": lambda work: asyncio.gather(in_executor(work)),
     "never_awaited": never_awaited,
     "in_finally": in_finally,
-    "short_steps": short_steps,
     "wrap_future": lambda work: asyncio.wrap_future(ThreadPoolExecutor().submit(work)),
-    "own_executor": lambda work: in_executor(work, OwnExecutor()),
     "anyio": lambda work: anyio.to_thread.run_sync(work, abandon_on_cancel=True),
 }
 
@@ -233,23 +208,12 @@ def test_a_holder_that_is_cancelled_just_before_the_stop_keeps_its_hold(run):
         await check_handover(stop(), lock(two), work)
 
 
-def test_a_block_that_fails_because_of_the_stop_keeps_its_hold(run):
-    @run
-    async def _(one, two):
-        work, empty = Work(), one.queue("empty").take()
-        holder = await holding(
-            lock(one),
-            lambda: asyncio.gather(in_executor(work), AsyncExitStack().enter_async_context(empty)),
-        )
-        await check_handover(one.stop(), lock(two), work)
-        await holder
-
-
 def test_the_next_holder_enters_after_the_call_in_a_process(run):
     @run
     async def _(one, two):
         with ProcessPoolExecutor(1, get_context("spawn")) as pool:
             call = pool.submit(time.sleep, 0.1)
+            await until(lambda: call.running() or call.done())
             holder = await holding(lock(one), lambda: asyncio.wrap_future(call))
             await one.stop()
             async with lock(two):
@@ -280,7 +244,9 @@ def test_a_handler_thread_keeps_the_hold_that_a_task_has_for_it(run, bridge):
         async with BlockingPortal() as portal:
             (handler := threading.Thread(target=handle)).start()
             await until(work.started.is_set)
-            await check_handover(one.stop(), lock(two), work)
+            await one.stop()
+            assert not await lock(two).acquire(timeout=0)
+            work.finish.set()
             await until(lambda: not handler.is_alive())
 
 
@@ -311,10 +277,10 @@ def test_a_task_that_another_thread_started_does_not_delay_the_holds_of_others(r
 
 def test_a_thread_counts_after_gc_freeze_and_the_heap_stays_frozen(run, monkeypatch):
     gc.unfreeze()
-    left = set(driver_executors.find_futures(Work()))  # by other tests
-    is_working = driver_executors._is_working
+    left = {each for each in gc.get_objects() if issubclass(type(each), Future)}  # by other tests
+    is_working = long_holds._is_working
     monkeypatch.setattr(
-        driver_executors, "_is_working", lambda it, *rest: it not in left and is_working(it, *rest)
+        long_holds, "_is_working", lambda it, *rest: it not in left and is_working(it, *rest)
     )
 
     @run
@@ -327,21 +293,42 @@ def test_a_thread_counts_after_gc_freeze_and_the_heap_stays_frozen(run, monkeypa
 
 
 def test_a_missing_private_field_counts_as_work():
-    monitor, future = ExecutorMonitor(Work()), Future()
+    future = Future()
     future.set_result(None)
-    assert [monitor.is_busy(), monitor.is_busy()] == [True, False]
+    assert not long_holds._is_working(future, ())
     del future._condition
-    assert [monitor.is_busy(), monitor.is_busy()] == [True, True]
+    assert long_holds._is_working(future, ())
 
 
-def test_an_abandoned_write_that_fails_reports_nothing_to_the_loop(run):
+def test_the_release_follows_the_cleanup_and_recommends_grace(run, caplog):
     @run
-    async def _(*_):
-        reports = []
-        asyncio.get_running_loop().set_exception_handler(lambda _, it: reports.append(it))
-        server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, initial=["a", "b", "c"])
-        async with server, shoal.DriverCoordinator(server) as store:
-            with pytest.raises(TimeoutError):
-                await asyncio.wait_for(store.put("key", b""), 0.01)
-        gc.collect()
-        assert not reports
+    async def _(one, two):
+        async def body():
+            try:
+                await forever()
+            finally:
+                await asyncio.sleep(0.05)
+                await one.put("cleaned up", b"")
+
+        holder = await holding(lock(one), body)
+        stop = asyncio.create_task(one.stop())
+        async with lock(two):
+            assert await two.get("cleaned up")
+        await asyncio.gather(holder, stop)
+
+    assert "pass `grace`" in caplog.text
+    assert "to expire" not in caplog.text
+
+
+def test_a_hold_expires_if_an_executor_stays_busy(run, monkeypatch, caplog):
+    monkeypatch.setattr(long_holds, "TIMEOUT", 0.05)
+
+    @run
+    async def _(one, two):
+        work = Work()
+        holder = await holding(lock(one), lambda: in_executor(work))
+        await asyncio.gather(one.stop(), holder)
+        work.finish.set()
+        assert not await lock(two).acquire(timeout=0)
+
+    assert "leaves the lock 'it' to expire" in caplog.text
