@@ -179,6 +179,9 @@ class ThreadEngine:
                 thread's event loop is blocked in the meantime.
         """
         self._check(work)
+        if threading.get_ident() == self._thread.ident and not self.is_over:
+            work.close()
+            raise RuntimeError("a blocking call on Shoal's event loop would deadlock: use `await`")
         call = BlockingCall(self, work if until is None else self._limited(work, until))
         try:
             # Unlike `_post`, `append` cannot be interrupted before it has queued the call.

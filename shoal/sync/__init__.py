@@ -16,6 +16,7 @@ including under gevent. Use `shoal.sync.timeout` to limit how long a call blocks
 
 from shoal.sync.blocking import timeout
 from shoal.sync.client import Client, connect
+from shoal.sync.driver_coordinator import DriverCoordinator
 from shoal.sync.lock import Hold, Lock, Semaphore
 from shoal.sync.member import Member
 from shoal.sync.node import Node
@@ -28,6 +29,7 @@ __all__ = [
     "Barrier",
     "Client",
     "Coordinator",
+    "DriverCoordinator",
     "Election",
     "Hold",
     "Job",

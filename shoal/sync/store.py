@@ -26,9 +26,9 @@ else:
 
 
 class Coordinator(BlockingWrapper[_Original]):
-    """The base class of `Node` and `Client`, with their keys, watches, locks and other recipes.
+    """The keys, watches, locks and other recipes of `Node`, `Client` and `DriverCoordinator`.
 
-    Use it to annotate code that works with both.
+    Use it to annotate code that works with any of them.
     """
 
     @property

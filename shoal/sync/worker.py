@@ -41,6 +41,8 @@ class HandlerThreads:
             tasks.append(asyncio.create_task(self._worker.run(self._run, self._stopping.wait)))
             while not tasks[0].done() and not stop.is_set():
                 await asyncio.wait(tasks, timeout=POLL_INTERVAL)
+            if tasks[0].done():  # After a stop, `finish` cannot report its error.
+                tasks.pop().result()
 
         async def finish() -> None:
             self._stopping.set()
@@ -62,11 +64,13 @@ class HandlerThreads:
 
     async def _run(self, job: Job) -> None:
         done, errors = Latch(), list[BaseException]()
+        stopped = job._acquisition.resource.store.drain.finished
         self._calls.put((job, done, errors))
         while not done.is_set:
             with suppress(asyncio.CancelledError):  # after a loss, the thread is still occupied
-                await done.wait()
-            if self._worker.is_out_of_time and not done.is_set:
+                async with stopped.interrupting():
+                    await done.wait()
+            if (self._worker.is_out_of_time or stopped.is_set) and not done.is_set:
                 raise asyncio.CancelledError
         if errors:
             error = errors.pop()
@@ -77,6 +81,7 @@ class HandlerThreads:
     def _serve(self) -> None:
         while (call := self._calls.get()) is not None:
             job, done, errors = call
+            job._acquisition.resource.store.drain.enter(job._acquisition)
             try:
                 _check_result(self._handler(job))
             except BaseException as error:  # noqa: BLE001 - `_run` raises it

@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, assert_type
 import shoal
 from kvstore.change import Event
 from kvstore.entry import Entry
+from kvstore.replica import Replica
+from shoal.drivers import RaftDriver
 from shoal.sync.blocking import Items
 
 if TYPE_CHECKING:
@@ -71,3 +73,11 @@ if TYPE_CHECKING:
                 assert_type(event, Event)
             with node.lock("cron") as lock:
                 assert_type(lock, shoal.sync.Hold)
+
+    def of_a_driver(store: shoal.sync.DriverCoordinator, server: RaftDriver[Replica]) -> None:
+        """`call` checks the arguments, and infers the result."""
+        assert_type(store.call(server.submit, b""), bytes)
+        assert_type(store.call(server.why_not_ready), str)
+        assert_type(store.call(server.read, lambda it: it.store.get("k")), Entry | None)
+        assert_type(store.call(lambda: server.leader), str | None)
+        store.call(server.submit, "text")  # type: ignore[call-overload]
