@@ -8,9 +8,9 @@ Runs that are due while there is no leader are skipped.
 """
 
 import asyncio
+import signal
 import sys
 from argparse import ArgumentParser, RawTextHelpFormatter
-from contextlib import suppress
 
 from apscheduler.schedulers.asyncio import AsyncIOScheduler
 
@@ -22,24 +22,37 @@ async def report(name: str, token: int) -> None:
     print(f"{name} runs the job with fencing token {token}", flush=True)
 
 
-async def lead(node: shoal.Node) -> None:
-    """Wait to be elected, and run the scheduler until the leadership is lost."""
-    async with node.election("scheduler").lead(node.name.encode()) as hold:
+async def lead(node: shoal.Node, stopping: asyncio.Event) -> None:
+    """If elected within a second, run the scheduler until the stop or a lost leadership."""
+    running = asyncio.Lock()
+
+    async def job() -> None:
+        async with running:
+            await report(node.name, hold.fencing)
+
+    async with node.election("scheduler").lead(node.name.encode(), timeout=1) as hold:
         scheduler = AsyncIOScheduler()
-        scheduler.add_job(report, "interval", seconds=1, args=(node.name, hold.fencing))
+        scheduler.add_job(job, "interval", seconds=1)
         scheduler.start()
         try:
-            await asyncio.Event().wait()  # cancelled when the leadership is lost
+            await stopping.wait()  # cancelled when the leadership is lost
+            scheduler.pause()
+            await running.acquire()  # lets a running job finish
         finally:
             scheduler.shutdown()  # also cancels running coroutine jobs
 
 
 async def main(name: str, address: str, *others: str) -> None:
     """Run one of three servers; the server campaigns again after a lost leadership or an outage."""
+    stopping, loop = asyncio.Event(), asyncio.get_running_loop()
+    for number in signal.SIGINT, signal.SIGTERM:
+        signal.signal(number, lambda *_: loop.call_soon_threadsafe(stopping.set))
     async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
-        while True:
+        while not stopping.is_set():
             try:
-                await lead(node)
+                await lead(node, stopping)
+            except shoal.LockTimeout:
+                pass
             except (shoal.LockLost, shoal.NoAnswer, shoal.OutcomeUnknown) as error:
                 print(f"{name} is not the leader: {error}", file=sys.stderr, flush=True)
 
@@ -50,5 +63,4 @@ if __name__ == "__main__":
     parser.add_argument("address", help="HOST:PORT")
     parser.add_argument("others", nargs="*", default=[], help="the addresses to join")
     args = parser.parse_args()
-    with suppress(KeyboardInterrupt):
-        asyncio.run(main(args.name, args.address, *args.others))
+    asyncio.run(main(args.name, args.address, *args.others))

@@ -10,10 +10,12 @@ Tasks that are due while there is no leader are skipped.
 """
 
 import logging
+import signal
 import sys
 import time
 from argparse import ArgumentParser, RawTextHelpFormatter
-from contextlib import closing, suppress
+from contextlib import closing
+from threading import Event
 
 from celery import Celery
 from celery.beat import Scheduler
@@ -30,22 +32,28 @@ def report() -> None:
     print("report")
 
 
-def lead(node: shoal.sync.Node) -> None:
-    """Wait to be elected, and send the tasks that are due until the leadership is lost."""
+def lead(node: shoal.sync.Node, stopping: Event) -> None:
+    """If elected within a second, send the due tasks until the stop or a lost leadership."""
     # The scheduler runs in this process: a child process would survive `kill -9` of the leader.
-    with node.election("beat").lead(node.name.encode()) as hold, closing(Scheduler(app)) as beat:
+    leadership = node.election("beat").lead(node.name.encode(), timeout=1)
+    with leadership as hold, closing(Scheduler(app)) as beat:
         print(f"{node.name} is the leader", flush=True)
-        while hold.is_held:  # a blocking `with` block is not cancelled
+        while hold.is_held and not stopping.is_set():  # a blocking `with` block is not cancelled
             time.sleep(max(0.0, min(beat.tick(), 1.0)))
 
 
 def main(name: str, address: str, *others: str) -> None:
     """Run one of three servers; the server campaigns again after a lost leadership or an outage."""
     logging.basicConfig()  # Celery logs broker errors instead of raising them
+    stopping = Event()
+    for number in signal.SIGINT, signal.SIGTERM:
+        signal.signal(number, lambda *_: stopping.set())
     with shoal.sync.Node(name, directory=name, bind=address, join=others, expect=3) as node:
-        while True:
+        while not stopping.is_set():
             try:
-                lead(node)
+                lead(node, stopping)
+            except shoal.LockTimeout:
+                pass
             except (shoal.LockLost, shoal.NoAnswer, shoal.OutcomeUnknown) as error:
                 print(f"{name} is not the leader: {error}", file=sys.stderr, flush=True)
 
@@ -56,5 +64,4 @@ if __name__ == "__main__":
     parser.add_argument("address", help="HOST:PORT")
     parser.add_argument("others", nargs="*", default=[], help="the addresses to join")
     args = parser.parse_args()
-    with suppress(KeyboardInterrupt):
-        main(args.name, args.address, *args.others)
+    main(args.name, args.address, *args.others)

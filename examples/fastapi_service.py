@@ -3,8 +3,7 @@
     python fastapi_service.py n1 127.0.0.1:7001 &
     python fastapi_service.py n2 127.0.0.2:7001 127.0.0.1:7001 &
     python fastapi_service.py n3 127.0.0.3:7001 127.0.0.1:7001 &
-    sleep 5
-    curl 127.0.0.2:8000/tickets --json '{"customer": "ann"}'
+    curl --retry 30 --retry-connrefused 127.0.0.2:8000/tickets --json '{"customer": "ann"}'
 
 `test_fastapi_service.py` runs the service unchanged under faults, with HTTP clients.
 """

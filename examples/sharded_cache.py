@@ -2,9 +2,8 @@
 
     python sharded_cache.py n1 8001 127.0.0.1:7001 &
     python sharded_cache.py n2 8002 127.0.0.1:7002 127.0.0.1:7001 &
-    sleep 5
-    curl -X PUT '127.0.0.1:8001/cache?key=colour' --data blue
-    curl -i '127.0.0.1:8002/cache?key=colour'
+    curl --retry 30 --retry-connrefused -X PUT '127.0.0.1:8001/cache?key=colour' --data blue
+    curl --retry 30 --retry-connrefused -i '127.0.0.1:8002/cache?key=colour'
 
 Values are not replicated: when a process joins or leaves, the keys that move become cache misses.
 """

@@ -7,8 +7,9 @@ import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor, as_completed, wait
 from contextlib import ExitStack, suppress
-from itertools import islice
+from itertools import count, islice
 from textwrap import indent
+from threading import Event
 
 import httpx
 import pytest
@@ -19,7 +20,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 SOURCE = (ROOT / "examples/flask_raft.py").read_text()
-CALL, LOCK, CONFIG = blocks("how-to/threaded-service.md", "python")
+RUNNING, LOCK, SCHEDULE, CONFIG = blocks("how-to/threaded-service.md", "python")
 
 # Files let a test keep a handler under its lock, and make a disk write fail.
 HOOKS = """
@@ -41,9 +42,24 @@ class LogDirectory(LogDirectory):
         return super().write(*arguments)
 """
 
+# Each holder records its start and its end, outside the store.
+DRILL = """
+def record(file, seconds):
+    with open(file, "a", buffering=1) as lines:
+        lines.write(f"begin {store.name}\\n")
+        time.sleep(seconds)
+        lines.write(f"end {store.name}\\n")
+
+def work(suffix):
+    record("locks", 0.05)
+
+def job(hold):
+    record("jobs", 20)
+"""
+
 
 class Servers(ExitStack):
-    def __init__(self, folder, names):
+    def __init__(self, folder, names, hooks=""):
         super().__init__()
         self.folder = folder
         self.processes = {}
@@ -52,7 +68,7 @@ class Servers(ExitStack):
         limits = httpx.Limits(max_keepalive_connections=0)
         self.http = self.enter_context(httpx.Client(trust_env=False, timeout=90, limits=limits))
         self.pool = self.enter_context(ThreadPoolExecutor(24))
-        source = SOURCE.replace("time.sleep(0.1)", "work(suffix)") + HOOKS
+        source = SOURCE.replace("time.sleep(0.1)", "work(suffix)") + HOOKS + hooks
         (folder / "flask_raft.py").write_text(source)
         (folder / "gunicorn.conf.py").write_text(CONFIG + "control_socket_disable = True\n")
 
@@ -208,15 +224,74 @@ def test_a_failure_of_the_driver_replaces_the_worker(tmp_path):
             servers.request("a", "PUT /keys/other")
 
         assert servers.retry("a", "GET /keys/k") == "kept"
-        assert re.search("(?s)Raft server failed.*a broken disk.*Booting worker", servers.log("a"))
+        assert re.search("(?s)server has failed.*a broken disk.*Booting worker", servers.log("a"))
+
+
+def test_a_reload_waits_for_the_old_worker(tmp_path):
+    with Servers(tmp_path, "a") as servers:
+        servers.start("--preload")
+        holder = servers.hold("a")
+        servers.processes["a"].send_signal(signal.SIGHUP)
+        wait_until(lambda: servers.log("a").count("Booting worker") == 2)
+        assert not wait([holder], timeout=1).done
+        servers.finish_work()
+
+        assert holder.result().status_code == 200
+        assert servers.retry("a", "GET /keys/k") == "slow"
+        assert "Traceback" not in servers.log("a")
+
+
+@pytest.mark.interop
+def test_drill_no_holds_overlap_through_stops_and_reloads(tmp_path):
+    def lines(file):
+        return (tmp_path / file).read_text().splitlines()
+
+    def load(name):
+        while not done.wait(0.01):
+            with suppress(httpx.TransportError):
+                number = str(next(numbers))
+                if servers.request(name, "POST /append/k", f"{number} ").is_success:
+                    acknowledged.add(number)
+
+    def leader_of_job(number):
+        return wait_until(lambda: lines("jobs")[2 * number :], timeout=60)[0].split()[1]
+
+    done, numbers, acknowledged = Event(), count(), set()
+    (tmp_path / "jobs").touch()
+    with Servers(tmp_path, "abc", DRILL) as servers:
+        servers.callback(done.set)
+        servers.start("--preload")
+        clients = [servers.pool.submit(load, name) for name in "abc" * 2]
+        for number, stop in enumerate([signal.SIGTERM, signal.SIGHUP]):
+            leader, before = leader_of_job(number), len(acknowledged)
+            servers.processes[leader].send_signal(stop)
+            assert leader_of_job(number + 1) != leader
+            if stop == signal.SIGTERM:
+                assert servers.processes[leader].wait(60) == 0
+                servers.spawn(leader, "--preload")
+            servers.retry(leader, "GET /ready")
+            assert len(acknowledged) > before
+        done.set()
+        for client in clients:
+            client.result()
+        stored = servers.retry("a", "GET /keys/k").split()
+
+    assert acknowledged <= set(stored)
+    assert len(stored) == len(set(stored))
+    for file in "jobs", "locks":
+        for begin, end in zip(lines(file)[::2], lines(file)[1::2], strict=False):
+            assert (begin.split()[0], end) == ("begin", begin.replace("begin", "end"))
+    assert not re.search("to expire|lost the|Traceback", "".join(map(servers.log, "abc")))
+    print(len(acknowledged), "acknowledged appends; jobs:", *lines("jobs"))
 
 
 def test_a_second_worker_stops_gunicorn(tmp_path):
     with Servers(tmp_path, "a") as servers:
         assert servers.spawn("a", "--workers=2").wait(90) != 0
-        assert "in use" in servers.log("a")
+        assert "exactly one worker" in servers.log("a")
 
 
 def test_the_guide_quotes_the_example():
-    assert CALL in SOURCE
+    assert RUNNING in SOURCE
+    assert SCHEDULE in SOURCE
     assert indent(LOCK, "    ") in SOURCE

@@ -131,6 +131,7 @@ def test_a_scheduler_campaigns_again_after_an_outage(example, tmp_path, monkeypa
     ]
     main.__globals__["lead"] = (AsyncMock if is_async else Mock)(side_effect=errors)
     monkeypatch.setattr("logging.basicConfig", Mock())
+    monkeypatch.setattr("signal.signal", Mock())
 
     with pytest.raises(shoal.NotRunning, match="stopped"):
         asyncio.run(main("n1", "127.0.0.1:0")) if is_async else main("n1", "127.0.0.1:0")
