@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from kvstore.callbacks import check_plain
 from shoal.coordination.acquisition import Resource
 from shoal.coordination.arguments import (
     check_name,
@@ -263,6 +264,7 @@ class CoordinationAPI(KeyValueAPI):
         """
         if decode is not None and not callable(decode):
             raise TypeError(f"decode must be a function of bytes, not {decode!r}")
+        check_plain(decode, "decode")
         from shoal.coordination.view import View  # noqa: PLC0415
 
         return View(self._backend, check_text("prefix", prefix), decode or bytes)

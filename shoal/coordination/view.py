@@ -15,6 +15,7 @@ from math import inf
 from types import MappingProxyType
 from typing import Final, Self, TypeVar
 
+from kvstore.callbacks import is_true
 from kvstore.entry import Entry
 from shoal.coordination.arguments import check_timeout
 from shoal.coordination.backend import Backend, Position, under
@@ -360,6 +361,6 @@ class View(Cache[_T], PublicObject):
         async with asyncio.timeout(check_timeout(timeout)):
             while True:
                 snapshot, revision = self._versioned()
-                if predicate(snapshot):
+                if is_true(predicate(snapshot), "predicate"):
                     return snapshot
                 await self.changed(after=revision)

@@ -8,6 +8,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Any, Generic, Self, TypeVar, overload
 
+from kvstore.callbacks import is_true
 from kvstore.change import Event
 from shoal.coordination import barrier, election, queue, registration, view, watch
 from shoal.coordination.arguments import check_timeout
@@ -334,7 +335,7 @@ class View(view.Cache[_T], PublicObject):
         deadline = _deadline(timeout)
         while True:
             snapshot, revision = self._versioned()
-            if predicate(snapshot):
+            if is_true(predicate(snapshot), "predicate"):
                 return snapshot
             self._wait(revision, deadline)
             if deadline is not None and time.monotonic() > deadline:
