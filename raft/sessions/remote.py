@@ -1,10 +1,10 @@
-"""A client outside the cluster, which finds the leader and retries commands in a session.
+"""A client outside the cluster, which finds a server and retries commands in a session.
 
 The client sends to one server at a time. After any failure it picks the next server, considers all
 attempts in flight lost, and sends a single attempt until one succeeds. As in TCP, one timer covers
 the oldest attempt and restarts when that is answered, so a long queue causes no retries.
 
-A window limits the attempts in flight. It shrinks when the leader refuses one. While callers give
+A window limits the attempts in flight. It shrinks when a server refuses one. While callers give
 up, it also keeps the round trip short, and commands that have waited long yield to newer ones.
 
 Source: Raft dissertation 6.1 to 6.3.
@@ -118,16 +118,16 @@ class Attempt:
 class RemoteClient(NoShallowCopy):
     """Executes each command at most once on a cluster, over any request-response transport.
 
-    The client registers a session, finds the leader and retries. `poll` returns each `Attempt` to
+    The client registers a session, follows redirects and retries. `poll` returns each `Attempt` to
     send, and one `CommandFinished` for each command. A server passes the attempt's data to
     `execute`, and responds with `encode_reply`. The transport may lose, delay and reorder attempts
     and replies, but must not retry by itself. Concurrent commands are executed in any order.
-    The client sends fewer at a time to an overloaded leader.
+    The client sends fewer at a time to an overloaded server.
 
     Once it has used a restored cluster, the client refuses the cluster that the backup came from.
 
     Args:
-        servers: All servers' IDs or, with `raft.discovery`, their names. If the servers relay
+        servers: All servers' IDs or, with `raft.discovery`, their names. If the servers forward
             requests to the leader, one name of your choice is enough. The collection is read for
             each attempt, so it may be a `dict` of addresses that you keep up to date.
         rng: Chooses the first server, and the jitter of retries.
@@ -410,12 +410,12 @@ class RemoteClient(NoShallowCopy):
         self._reply_timeout = max(self._retry_timeout, min(3 * round_trip, limit))
 
     def _is_busy(self, server: str, reply: Reply) -> bool:
-        """Return whether a refusal names no better server. An unlisted leader's may be relayed."""
+        """Return whether a refusal names no better server. A balancer's servers are unlisted."""
         is_refusal = reply.status is Status.DROPPED and reply.leader is not None
         return is_refusal and self._listed(reply.leader) in (server, None)
 
     def _on_busy(self, attempt: int, reply: Reply) -> None:
-        """The leader has refused one attempt, and will still answer the others."""
+        """The server has refused one attempt, and will still answer the others."""
         self._window = max(1, min(self._window, len(self._in_flight)) - 1)
         if len(self._in_flight) == 1:
             self._try_another(reply.reason, reply.leader)

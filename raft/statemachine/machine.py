@@ -26,7 +26,7 @@ from raft.entries import Entries, LogId
 from raft.errors import Drop, NotLeader, ProposalDropped
 from raft.membership.changes import AddVoter, Change, SingleChange
 from raft.membership.configuration import Configuration
-from raft.messages import AppendEntries, Message, Propose, ProposeResponse
+from raft.messages import AppendEntries, InstallSnapshot, Message, Propose, ProposeResponse
 from raft.outputs import (
     ConfigurationChanged,
     ElectionFailed,
@@ -79,6 +79,7 @@ from raft.statemachine.replicated.state import (
 )
 from raft.statemachine.replicated.tail import LogTail
 from raft.statemachine.requests.commands import Commands
+from raft.statemachine.requests.forwarded import Forwarded
 from raft.statemachine.requests.outbox import Outbox
 from raft.statemachine.requests.proposals import Proposals
 from raft.statemachine.requests.queries import Queries
@@ -229,6 +230,9 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._lag_notices, self._timekeeper = LagNotices(raft, admission), Timekeeper(raft)
         self._queries = Queries(raft, emit, settings.request_timeout, self._lag_notices)
         self._commands = Commands(self._outbox, admission, nonces, emit)
+        self._forwarded_requests = Forwarded(
+            raft, admission, self._origin, emit, outbox=self._outbox, rng=nonces
+        )
         self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
         self._monitor = Monitor(raft, emit, settings.digest_interval)
         self._membership = Membership(
@@ -305,7 +309,7 @@ class ReplicatedStateMachine(NoShallowCopy):
 
         If pending commands have waited longer than that without any result, return their wait.
         """
-        pending = filter(None, (self._commands.pending, self._proposals.pending))
+        pending = [owner.pending for owner in self._command_owners() if owner.pending]
         oldest = min((next(iter(each.values())).since for each in pending), default=self.now)
         return self._admission.command_delay(oldest, self.now)
 
@@ -385,6 +389,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         own = min(self._monitor.due, self._timekeeper.due, self._proposals.due, self._admission.due)
         if self._commands.pending or self._membership.due != inf:
             own = min(own, self._outbox.due, self._commands.due, self._membership.due)
+        if self._forwarded_requests.pending:
+            own = min(own, self._outbox.due, self._forwarded_requests.due)
         return due if own == inf or (due is not None and due <= own) else own
 
     def handle_timeout(self, now: float) -> None:
@@ -404,6 +410,9 @@ class ReplicatedStateMachine(NoShallowCopy):
             commands.handle_timeout(self.raft, now)
             membership.handle_timeout(now)
             outbox.handle_timeout(now)
+        if self._forwarded_requests.pending:
+            self._forwarded_requests.handle_timeout(now)
+            outbox.handle_timeout(now)
         if self._admission.due <= now:
             self._admission.resume(now)
         if self._admission.urgent:
@@ -413,7 +422,7 @@ class ReplicatedStateMachine(NoShallowCopy):
 
     # --- inputs from the driver
 
-    def receive(self, message: Message | bytes, now: float) -> None:
+    def receive(self, message: Message | bytes, now: float) -> None:  # noqa: C901  # hot path
         """Handle a peer's message, given as an object or as bytes from `raft.codec.encode`.
 
         Bytes that are not a message are dropped and reported by `MessageRejected`. While more than
@@ -439,6 +448,8 @@ class ReplicatedStateMachine(NoShallowCopy):
             and tasks.is_overloaded(self.settings)
         ):
             return  # The sender retransmits, as after a lost message.
+        if type(message) is AppendEntries or type(message) is InstallSnapshot:
+            self._forwarded_requests.on_replication(message, now)
         self._raft_server.receive(message, now)
         if type(message) is ProposeResponse:
             self._lag_notices.receive(message, now)
@@ -475,14 +486,15 @@ class ReplicatedStateMachine(NoShallowCopy):
     def quiesce(self, now: float) -> bool:
         """Stop heartbeats and timers if the Raft group is idle; see `Raft.quiesce`.
 
-        The call returns False and has no effect while a submitted command or a membership change is
-        pending.
+        The call returns False and has no effect while a submitted command, a forwarded request or a
+        membership change is pending.
         """
         now = self._clock(now)
         return self._is_idle() and self.raft.quiesce(now)
 
     def _is_idle(self) -> bool:
-        return self._membership.due == inf and not self._commands.pending
+        has_commands = self._commands.pending or self._forwarded_requests.pending
+        return self._membership.due == inf and not has_commands
 
     def snapshot_chunk_read(
         self, request: SnapshotChunkRequested, chunk: bytes, now: float
@@ -605,28 +617,34 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._queries.fail_waiting(REMOVED)
         return self._next_number()
 
-    def execute(self, request: bytes, now: float, *, context: Any = None) -> int:
+    def execute(
+        self, request: bytes, now: float, *, context: Any = None, forward: bool = False
+    ) -> int:
         """Propose a request from a client that has its own `raft.sessions.ClientSession`.
 
-        Only the leader accepts this call, and the request is neither forwarded nor retried. The
-        client may resend the request to the same leader or a later leader, and the command is still
-        executed at most once. The request ends within `Settings.request_timeout`.
+        By default, only the leader accepts this call. The client may resend the request to any
+        server, and the command is still executed at most once. The request ends within
+        `Settings.request_timeout`.
 
         Args:
             request: The request, as `raft.sessions` encodes it.
             now: The current time.
             context: Any value. It is returned in `RequestCompleted` or `RequestFailed`.
+            forward: Whether a follower forwards the request to the leader, and obtains the result
+                by applying it. That requires `Settings.forwarding`, and a member that has a leader,
+                applies commands and is not far behind.
 
         Returns:
             The request number. If the request succeeds, its `RequestCompleted` contains the value
             that `Applier.apply` returned for the request.
 
         Raises:
-            ProposalDropped: This server is not the leader (`NotLeader`), or cannot accept the
-                proposal. For example, the proposal is too large, or too many entries are waiting to
-                be committed or applied.
+            ProposalDropped: This server neither leads nor forwards (`NotLeader`), or cannot accept
+                the proposal. For example, the proposal is too large, or too many entries are
+                waiting to be committed or applied.
         """
         _check_bytes(request, "request")
+        check_type(forward, bool, "forward")
         now = self._clock(now)
         if self._log_tasks.dispatched > self._log_tasks.applied:
             self._check_backlog()
@@ -639,8 +657,12 @@ class ReplicatedStateMachine(NoShallowCopy):
                 raise _too_many("the snapshot is still being restored")
         proposals, core, number = self._proposals, self._raft_core, self._number + 1
         entry = request_entry(request, milliseconds(now))
+        is_serving = core.leader == core.id
+        if forward and not is_serving and self._can_forward(now):
+            check_payload(entry, core.config.payload_size_max)
+            proposals, is_serving = self._forwarded_requests, True
         pending = Request(proposals, number, request, context, now, self.settings.request_timeout)
-        may_wait = self._has_admission and core.leader == core.id
+        may_wait = self._has_admission and is_serving
         if not may_wait or self._admission.is_open() or proposals.try_bypass(pending):
             proposals.propose(pending, entry, now)
         else:
@@ -663,7 +685,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         """
         check_type(request, int, "request")
         now = self._clock(now)
-        for owner in self._commands, self._proposals:
+        for owner in self._command_owners():
             if (pending := owner.pending.get(request)) is not None:
                 is_unsent = not pending.entry
                 owner.cancel(pending, now)
@@ -844,8 +866,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._commands.is_paused = monitor.is_early
         self._admission.urgent_prefixes = status.urgent_prefixes
         if monitor.problem:
-            self._commands.fail_all(monitor.problem)
-            self._proposals.fail_all(monitor.problem)
+            for owner in self._command_owners():
+                owner.fail_all(monitor.problem)
             if status.halted is not None:
                 self._log_tasks.is_halted = True
                 self._snapshots.fail(monitor.problem)
@@ -948,6 +970,13 @@ class ReplicatedStateMachine(NoShallowCopy):
         """Make `execute` propose at once, for an owner that has its own admission control."""
         self._has_admission = self._lag_notices.is_active = False
 
+    def _command_owners(self) -> tuple[Commands | Proposals, ...]:
+        return self._commands, self._proposals, self._forwarded_requests
+
+    def _can_forward(self, now: float) -> bool:
+        is_allowed = self.settings.forwarding and self._exclusion is None
+        return is_allowed and self._forwarded_requests.is_available(now)
+
     def _adjusted(self, config: Config) -> Config:
         check_type(config, Config, "config")
         return evolve(config, forwarding=True) if self._forwards else config
@@ -996,6 +1025,7 @@ class ReplicatedStateMachine(NoShallowCopy):
     def _fail_requests(self, failure: Failure) -> None:
         """Fail the requests that wait for a leader."""
         self._commands.fail_all(failure)
+        self._forwarded_requests.fail_all(failure)
         self._membership.fail_all(failure, self.now)
         self._queries.fail_waiting(failure)
 
@@ -1106,7 +1136,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         if not isinstance(result, Results) or result.status.halted is None:
             self._log_tasks.on_restored(task)
             self._snapshots.size = 0
-            self._commands.on_restored()
+            if self._commands.on_restored() | self._forwarded_requests.on_restored():
+                self._outbox.resend_all()  # A copy yields the result that the snapshot hides.
         self._admission.on_restored(index, now)
         self._lag_notices.start_catching_up(now)
         self.raft.snapshot_restored(index, now)
@@ -1122,6 +1153,8 @@ class ReplicatedStateMachine(NoShallowCopy):
         in_flight, last = admission.count, None
         if self._proposals.pending:
             last = self._proposals.on_applied(entries, results)
+        if self._forwarded_requests.pending:
+            last = self._forwarded_requests.on_applied(entries, results) or last
         if self._commands.pending:
             last = self._commands.on_applied(entries, results) or last
         if last is not None and self._has_admission:

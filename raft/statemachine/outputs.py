@@ -128,7 +128,7 @@ class FailureCode(StrEnum):
     LEADERSHIP_LOST = "leadership_lost"
     """Another leader took over before this leader committed the request."""
     SESSION_EXPIRED = "session_expired"
-    """This server's client session expired before the command's result was known."""
+    """The command's session expired, or refused it, before its result was known."""
     REMOVED = "removed"
     """This server was removed from the cluster."""
     WITNESS = "witness"

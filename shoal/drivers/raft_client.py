@@ -19,7 +19,7 @@ _REPEAT_INTERVAL: Final = 60.0
 class RaftClient:
     """Submits commands to a cluster from outside it, over your transport.
 
-    The client finds the leader, and retries without applying a command twice. It belongs to the
+    The client follows redirects, and retries without applying a command twice. It belongs to the
     event loop that first uses it. Close it with `async with` or `aclose`. If a server leads it to
     an unrelated cluster, it continues there, and logs a warning to `shoal.raft`.
 
@@ -36,8 +36,8 @@ class RaftClient:
         b'1'
 
     Args:
-        servers: The names to pass to `call`: any one if the servers relay requests to the leader,
-            and otherwise those of all servers. It may be a `dict` that you keep up to date.
+        servers: The names to pass to `call`: those of the servers, or any one name for a load
+            balancer. It may be a `dict` that you keep up to date.
         call: An async function that carries bytes to the named server's `RaftDriver.execute`, and
             returns the result. It must not retry, and needs no timeout. An exception counts as a
             lost reply; one caused by `ConnectionRefusedError`, as an undelivered request.
@@ -79,7 +79,8 @@ class RaftClient:
         """Execute a command at most once, and return the result of `apply`.
 
         Concurrent commands may be executed in any order. A cancelled command is not retried, but
-        may still take effect.
+        may still take effect. A command must fit the size limit of `call`'s channel, or it holds up
+        the client's other commands until it times out.
 
         Raises:
             raft.sessions.CommandFailed: The command ended without a result.

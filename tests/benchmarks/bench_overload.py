@@ -136,6 +136,28 @@ async def twice_remote_slow_sync():
     return await Callers([Remote(cluster) for _ in range(20)]).overload(50, 2, 30, prompt=3.5)
 
 
+@scenario
+async def twice_one_address():
+    """Twice, from 20 `RemoteClient`s, through a balancer that rotates over the servers."""
+    cluster = await Cluster()
+    return await Callers([Remote(cluster, cluster.all) for _ in range(20)]).overload(50, 2, 30)
+
+
+@scenario
+async def twice_one_address_slow_sync():
+    """The same, but a sync takes 0.6 s."""
+    cluster = await Cluster(sync=0.6)
+    clients = [Remote(cluster, cluster.all) for _ in range(20)]
+    return await Callers(clients).overload(50, 2, 30, prompt=3.5)
+
+
+@scenario
+async def twice_one_follower():
+    """Twice, from 20 `RemoteClient`s that reach only one follower."""
+    cluster = await Cluster()
+    return await Callers([Remote(cluster, cluster.follower) for _ in range(20)]).overload(50, 2, 30)
+
+
 async def after_a_stall(load, seconds, cluster, prompt=1.0, limit=45, **options):
     callers = Callers(cluster.all, **options)
     await callers.offer(load, 3)

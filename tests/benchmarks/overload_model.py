@@ -216,11 +216,12 @@ class Cluster:
 
 
 class Remote:
-    """A `RemoteClient` with an awaitable `submit`."""
+    """A `RemoteClient` with an awaitable `submit`. Its one address may rotate over `balanced`."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, balanced=()):
         self.cluster, self.timer = cluster, None
-        self.client = RemoteClient(cluster.names, rng=new_random())
+        self.client = RemoteClient(["balancer"] if balanced else cluster.names, rng=new_random())
+        self.balancer = cycle(balanced)
 
     async def submit(self, data):
         future = LOOP.create_future()
@@ -234,7 +235,8 @@ class Remote:
             raise
 
     async def carry(self, attempt):
-        reply = await self.cluster.servers[attempt.server].execute(attempt.data)
+        server = self.cluster.servers.get(attempt.server) or next(self.balancer)
+        reply = await server.execute(attempt.data)
         await sleep(2 * self.cluster.delay)
         self.client.receive(attempt, reply, now())
         self.pump()

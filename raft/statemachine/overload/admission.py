@@ -53,6 +53,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import OrderedDict, deque
+from collections.abc import Hashable
 from itertools import accumulate, groupby
 from math import inf
 from operator import attrgetter
@@ -109,6 +110,8 @@ _READ_DECAY: Final = 0.95
 # Backlogs, as fractions of the request timeout or of `_SCALE_MAX`, whichever is shorter.
 #: The application's backlog. It leaves a renewal most of a lock's default TTL.
 _BACKLOG: Final = 0.1
+#: A backlog that the windows do not explain, so another server probably has a shorter one.
+_BACKLOG_LONG: Final = 0.25
 #: The backlog of a saturated link, and of a first window. It is short, because it is uncertain.
 _BACKLOG_LINK: Final = 0.05
 #: The backlog between pauses. The application must finish it early, or a pause would free no time.
@@ -153,7 +156,7 @@ class Request:
         load: The bytes in flight just after the command was sent.
         before: The number of commands that had completed by then.
         size_before: The bytes that had been applied by then, from all servers.
-        position: For `execute`, the entry's term and index.
+        key: For `execute`, the entry's term and index, or its payload if it is forwarded.
         session: For `submit`, the client session in which the command is in flight.
         maybe_skipped: Whether this server has restored a snapshot since the command was sent. The
             snapshot may include the command's effect.
@@ -163,7 +166,7 @@ class Request:
     sent_at = 0.0
     load = before = size_before = serial = 0
     session: Any = None
-    position = (0, 0)
+    key: Hashable = None
     maybe_skipped = may_bypass = is_urgent = False
 
     def __init__(
@@ -499,6 +502,9 @@ class Admission:
     def apply_delay(self, now: float) -> float:
         """Return how long the oldest committed entry has waited for the application."""
         return now - self._commits[0][1] if self._commits else 0.0
+
+    def is_far_behind(self, now: float) -> bool:
+        return self.apply_delay(now) > _BACKLOG_LONG * self._scale
 
     def command_delay(self, oldest: float, now: float) -> float:
         """Return the delay of the last command, or of a stall. `oldest` began the longest wait."""

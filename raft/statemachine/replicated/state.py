@@ -2,7 +2,8 @@
 
     entry      kind (1 byte), followed by
                REQUEST     the proposer's time in milliseconds (8 bytes, big-endian) and a request
-                           of `raft.sessions`; for `Register`, the time field may hold a nonce
+                           of `raft.sessions`; a nonce replaces the time in a server's own
+                           `Register`, and in a client's request that a follower forwards
                INTERNAL    a command that the leader proposed without a session
                MEMBERSHIP  a request to the leader to add or remove a server
                CONTROL     a change to the record of versions and digests; see `control`
@@ -11,7 +12,7 @@
                table, the application's snapshot
 
 The proposer is the server that submits the request. A nonce lets that server recognize its own
-`Register` entry.
+entry.
 
 An entry has format 0, which it stores in the upper four bits of its first byte. The record of
 versions is a msgpack extension at the end of the session table, where Shoal 0.3 ignores it. The
@@ -87,7 +88,7 @@ def request_entry(request: bytes, milliseconds: int) -> bytes:
 def entry_time(entry: bytes) -> int:
     """Return the time field of a `REQUEST` log entry: the proposer's time in milliseconds.
 
-    In a session registration (`Register`), the field may contain a random nonce instead.
+    In a `Register` or a forwarded request, the field may contain a random nonce instead.
     """
     return int.from_bytes(entry[1:REQUEST_OFFSET], "big")
 

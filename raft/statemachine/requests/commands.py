@@ -166,16 +166,11 @@ class Commands:
         del self.pending[command.number]
         self._emit(failure.of(command.number, command.context))
 
-    def on_restored(self) -> None:
-        """Send the commands in flight again, because this server restored a snapshot.
-
-        The snapshot may already include the effects of those commands, although this server never
-        saw their results.
-        """
+    def on_restored(self) -> bool:
+        """Record that a snapshot may include the commands in flight; return whether any are."""
         for command in self._sent.values():
             command.maybe_skipped = True
-        if self._sent:
-            self._outbox.resend_all()
+        return bool(self._sent)
 
     def handle_timeout(self, raft: Raft, now: float) -> None:
         """Fail the commands whose deadline has passed."""

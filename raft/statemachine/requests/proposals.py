@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Hashable, Iterable
 from contextlib import suppress
 from math import inf
 from typing import Final
@@ -42,13 +42,13 @@ class Proposals:
         self._origin = origin
         self._emit = emit
         self.pending: OrderedDict[int, Request] = OrderedDict()
-        self._sent: dict[tuple[int, int], Request] = {}  # by the entry's term and index
+        self._sent: dict[Hashable, Request] = {}  # by `Request.key`
         self.due = inf
 
     def propose(self, request: Request, entry: bytes, now: float) -> None:
         """Append a new request's entry to the log, or raise `ProposalDropped`."""
         if not request.is_urgent and self._admission.urgent_prefixes:
-            self._classify(request, must_wait=False)
+            self._classify(request, must_wait=self._is_congested())
         try:
             self._append(request, entry, now)
         except ProposalDropped:
@@ -58,8 +58,18 @@ class Proposals:
 
     def _append(self, request: Request, entry: bytes, now: float) -> None:
         log_id = self._raft.propose(entry, now)
-        request.position = position = log_id.term, log_id.index
-        self._sent[position] = self.pending[request.number] = request
+        self._on_sent(request, (log_id.term, log_id.index), entry, now)
+
+    def _is_congested(self) -> bool:
+        """Return whether an admitted entry would wait on its way to the log."""
+        return False
+
+    def _is_waiting(self, request: Request) -> bool:
+        return not request.entry
+
+    def _on_sent(self, request: Request, key: Hashable, entry: bytes, now: float) -> None:
+        request.key = key
+        self._sent[key] = self.pending[request.number] = request
         self._admission.on_sent(request, entry, now)
         self.due = min(self.due, request.deadline)
 
@@ -95,7 +105,7 @@ class Proposals:
 
     def cancel(self, request: Request, now: float) -> None:
         self._admission.queue.on_loss(request, now)
-        if not request.entry:
+        if self._is_waiting(request):
             self._fail(request, CANCELLED)
 
     def handle_timeout(self, now: float) -> None:
@@ -112,15 +122,18 @@ class Proposals:
         only_term, last = entries.runs[0][1] if len(entries.runs) == 1 else 0, None
         for (index, _), result in zip(entries.commands(), results):  # noqa: B905  # fewer if halted
             if request := self._sent.pop((only_term or entries.term_at(index), index), None):
-                del self.pending[request.number]
+                self._complete(request, result)
                 last = last if request.is_urgent else request
-                self._admission.release_applied(request)
-                origin = None if type(result) is bytes else self._origin
-                outcome = result if origin is None else origin.to_client(result)
-                self._emit(RequestCompleted(request.number, outcome, request.context))
+        return last
+
+    def _complete(self, request: Request, result: object) -> None:
+        del self.pending[request.number]
+        self._admission.release_applied(request)
+        origin = None if type(result) is bytes else self._origin
+        outcome = result if origin is None else origin.to_client(result)
+        self._emit(RequestCompleted(request.number, outcome, request.context))
         if not self.pending:
             self.due = inf
-        return last
 
     def on_lost(self, ids: LogIds, *, indeterminate: bool) -> None:
         for index in range(ids.first, ids.last + 1):
@@ -136,6 +149,6 @@ class Proposals:
             self._fail(request, failure)
 
     def _fail(self, request: Request, failure: Failure, *, may_commit: bool = True) -> None:
-        was_sent = self._sent.pop(request.position, None) is not None
+        was_sent = self._sent.pop(request.key, None) is not None
         self._admission.release(request)
         self.refuse(request, failure, indeterminate=was_sent and may_commit)

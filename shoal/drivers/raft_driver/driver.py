@@ -510,23 +510,28 @@ class RaftDriver(Generic[ApplicationT]):
     async def execute(self, request: bytes) -> bytes:
         """Execute an attempt of a `raft.sessions.RemoteClient`, and return the reply for it.
 
-        The reply also reports a failure or a redirect, so no `RequestError` is raised.
+        A follower forwards the request to the leader. If it cannot, or is far behind, it redirects
+        the client. The reply also reports a failure, so no `RequestError` is raised.
         """
         outcome: RequestCompleted | RequestError | ProposalDropped
         try:
             runner = self._open()
             future = self._loop.create_future()
-            result = await runner.request(future, runner.machine.execute, request)
-            outcome = RequestCompleted(0, result)
+            execute = partial(runner.machine.execute, forward=True)
+            outcome = RequestCompleted(0, await runner.request(future, execute, request))
         except asyncio.CancelledError:
             runner.cancel(future)
             raise
         except RequestError as error:
-            # Only the leader serves remote clients, so its application must not hold them up.
+            # Redirects lead to the leader, so its application must not hold them up.
             if error.code is FailureCode.TIMEOUT and is_stalled(runner, runner.worker):
                 runner.step_down()
-            outcome = error.__cause__ if isinstance(error.__cause__, ProposalDropped) else error
-        return encode_reply(request, outcome, self.leader)
+            # The cause may also be the exception that stopped the server.
+            cause = None if error.code is FailureCode.STOPPED else error.__cause__
+            outcome = cause if isinstance(cause, ProposalDropped) else error
+        # A client slows down if the refusal names this server, and otherwise resends everything.
+        is_busy = isinstance(outcome, RequestError) and outcome.code is FailureCode.BUSY
+        return encode_reply(request, outcome, self.name if is_busy else self.leader)
 
     async def backup(self, *, local: bool = False) -> bytes:
         """Return a backup with every command that was acknowledged before the call.
