@@ -18,6 +18,7 @@ from typing import Any, TypeAlias
 
 from attrs import evolve
 
+from raft.callbacks import check_plain
 from raft.config import Config
 from raft.entries import LogId
 from raft.errors import RaftError
@@ -117,6 +118,7 @@ class Chaos:
         """
         self.seed = seed
         self._use = use
+        check_plain(on_output, "on_output")
         self._on_output = on_output
         self.steps = steps
         self._rng = rng = Random(seed)

@@ -15,6 +15,7 @@ from typing import Any
 
 from attrs import evolve
 
+from raft.callbacks import check_not_coroutine
 from raft.codec import decode, encode
 from raft.config import Config
 from raft.entries import LogId
@@ -99,8 +100,8 @@ class Cluster(Network):
         application: Callable[[], Application] = Journal,
         make_disk: Callable[[Random], Disk] | None = None,
         view: Callable[[Any], Any] = lambda machine: machine,
-        on_output: Callable[[str, Any], None] | None = None,
-        on_input: Callable[[str, str, tuple[Any, ...]], None] | None = None,
+        on_output: Callable[[str, Any], object] | None = None,
+        on_input: Callable[[str, str, tuple[Any, ...]], object] | None = None,
         streaming: bool = False,
     ) -> None:
         """Prepare an empty cluster.
@@ -737,7 +738,7 @@ class Cluster(Network):
         The result is None if the server is paused or is not running.
         """
         if self._on_input is not None and name in self.machines and name not in self._held:
-            self._on_input(name, method, args)
+            check_not_coroutine(self._on_input(name, method, args), "on_input")
         if method == "command" and args[0] == "read" and self.invariants is not None:
             return self._give_read(name, args, options)
         is_forced = method == "command" and args[0] == "unsafe_force_configuration"
@@ -810,7 +811,7 @@ class Cluster(Network):
             self.crash(name)
             return
         if self._on_output is not None:
-            self._on_output(name, output)
+            check_not_coroutine(self._on_output(name, output), "on_output")
         if kind is SendMessage:
             self.messages += 1
             if self.invariants is not None:

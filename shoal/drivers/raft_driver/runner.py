@@ -532,7 +532,7 @@ class Runner:
     def _write(self, batch: list[Persist]) -> int:
         """On the disk thread, as are the next two methods."""
         start = time.monotonic()
-        self._storage.write(batch)
+        check_not_coroutine(self._storage.write(batch), "storage.write")
         self.syncs.observe(time.monotonic() - start)
         return batch[-1].seq
 
