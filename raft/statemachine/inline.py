@@ -33,6 +33,9 @@ class InlineStateMachine(ReplicatedStateMachine, Generic[A_co]):
     other one propagates from `poll`, and the server then raises `ServerFailed`.
     The completion of a task can start a timer, so call `next_timeout` after `poll`.
 
+    This class cannot measure the cost of `apply`. To keep completing submitted commands under
+    overload, set a small `Settings.requests_max`, such as 16.
+
     The arguments that are not listed here are those of `ReplicatedStateMachine`.
 
     Args:

@@ -411,7 +411,7 @@ class RaftDriver(Generic[ApplicationT]):
 
         Raises:
             RequestError: The server has stopped, halted or diverged, or is a witness. The code is
-                also `DIVERGED` if the other voters that report a digest agree on a different one.
+                also `DIVERGED` if no digest has a majority, and another voter's differs.
         """
         await self._entered()
         while self.why_not_ready():
