@@ -187,8 +187,10 @@ class Healer:
         alive = len(self._table) - len(self._table.not_alive())
         share = min(1.0, TRIES / max(1, alive))
         self._ask_the_lost(share)
-        self._try_seeds(share)
-        self.wake()
+        try:
+            self._try_seeds(share)
+        finally:  # On a message transport, `user_state` runs here, and may raise.
+            self.wake()
 
     def _ask_the_lost(self, share: float) -> None:
         """Ping a random sample of the lost members; each response starts a push/pull.
