@@ -1,8 +1,7 @@
 """Run a Consul-compatible agent, or a command that uses the agent.
 
     python consul.py agent -dev &
-    sleep 5
-    python consul.py kv put greeting hello
+    until python consul.py kv put greeting hello; do sleep 1; done
 
 Most clients, scripts and configuration files written for Consul 1.10 work unchanged;
 `docs/servers/consul.md` lists the differences. Without arguments, the script lists its commands.

@@ -1,8 +1,7 @@
 """Run a Serf agent, which HashiCorp's `serf` command can control. `-join=HOST` joins a cluster.
 
     python serf_agent.py -node=web1 -bind=127.0.0.1:7946 -tag role=web &
-    sleep 5
-    serf members
+    until serf members; do sleep 1; done
 
 `-help` lists the flags, which are the same as Serf's. The installed equivalent is `shoal agent`.
 """
