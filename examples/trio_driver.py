@@ -12,6 +12,7 @@ import signal
 from argparse import ArgumentParser, RawTextHelpFormatter
 from collections.abc import Callable
 from contextlib import suppress
+from inspect import iscoroutinefunction
 from math import inf
 from random import Random
 from typing import Any, Generic, TypeVar
@@ -29,7 +30,16 @@ from memberlist import (
     SendStream,
     parse_address,
 )
-from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
+from shoal.drivers.shared import (
+    CHUNK,
+    LINGER,
+    Destination,
+    Machine,
+    bind,
+    local_address,
+    look_up,
+    seen_from,
+)
 
 #: The number of queued writes on a stream above which the driver throttles reading from the stream.
 WAITING_MAX = 16
@@ -76,14 +86,17 @@ class Driver(Generic[_M]):
     def __init__(
         self,
         make: Callable[[Address, float], _M],
-        on_event: Callable[[Any], None],
+        on_event: Callable[[Any], object],
         host: str = "127.0.0.1",
         port: int = 0,
     ) -> None:
+        if iscoroutinefunction(on_event):
+            raise TypeError("`on_event` must be a plain function: it is never awaited")
         self._udp, self._tcp = bind(host, port)
         self.address = local_address(self._tcp)
         self.machine = make(self.address, trio.current_time())
         self._on_event = on_event
+        self._is_notifying = False
         self._streams: dict[int, Stream] = {}
         self._alarm = trio.CancelScope()
 
@@ -106,6 +119,8 @@ class Driver(Generic[_M]):
 
     def _pump(self) -> None:
         """Handle all outputs and set the timer; `on_event` may use `call`."""
+        if self._is_notifying:  # The outer call continues, so the events stay in order.
+            return
         while (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
@@ -122,9 +137,16 @@ class Driver(Generic[_M]):
                     if number in self._streams:
                         self._streams[number].finish()
                 case event:
-                    self._on_event(event)
+                    self._notify(event)
         due = self.machine.next_timeout()
         self._alarm.deadline = inf if due is None else due
+
+    def _notify(self, event: object) -> None:
+        self._is_notifying = True
+        try:
+            self._on_event(event)
+        finally:
+            self._is_notifying = False
 
     async def _keep_time(self) -> None:
         while True:
@@ -154,14 +176,21 @@ class Driver(Generic[_M]):
             self._forget(number)
 
     async def _open(self, number: int, to: Address, limit: float) -> None:
-        # UnicodeError: not a valid host name
-        with self._streams[number].life, suppress(OSError, UnicodeError, trio.TooSlowError):
+        with self._streams[number].life, suppress(OSError, trio.TooSlowError):
             with trio.fail_after(limit):
-                connection = await trio.open_tcp_stream(*to)
+                connection = await self._connect(Destination(to, limit, self.machine, self.address))
             await self._talk(
                 number, connection, lambda: self.call(self.machine.stream_opened, number)
             )
         self._forget(number)
+
+    @staticmethod
+    async def _connect(to: Destination) -> trio.SocketStream:
+        addresses = await trio.to_thread.run_sync(look_up, to.address, abandon_on_cancel=True)
+        for address, timeout in to.attempts(addresses):
+            with suppress(OSError), trio.move_on_after(timeout):
+                return await trio.open_tcp_stream(*address)
+        raise OSError(f"cannot connect to any of {addresses}")
 
     async def _talk(
         self, number: int, connection: trio.SocketStream, begin: Callable[[], None]

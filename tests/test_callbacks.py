@@ -130,8 +130,9 @@ def test_servers_refuse_async_callbacks():
         InlineStateMachine(kv.Replica(), "a", rng=Random(1), now=0.0, snapshot_due=deny)
     with refused("send"):
         RaftDriver(kv.Replica(), "a", MemoryStorage(), send=Deny())
-    with refused("on_members"):
-        GossipDiscovery(ADDRESS, on_members=Deny())
+    for name in "on_members", "on_event", "accept":
+        with refused(name):
+            GossipDiscovery(ADDRESS, **{name: Deny()})
 
 
 @pytest.mark.parametrize("name", ["permit", "on_result"])

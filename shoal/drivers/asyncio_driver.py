@@ -12,8 +12,17 @@ from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
+from memberlist.callbacks import check_not_coroutine, check_plain
 from shoal.drivers.resolver import Resolver
-from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
+from shoal.drivers.shared import (
+    CHUNK,
+    LINGER,
+    Destination,
+    Machine,
+    bind,
+    local_address,
+    seen_from,
+)
 from shoal.net.listeners import close_listener
 
 #: The number of event-loop iterations needed to accept a connection and close it again. `close`
@@ -32,8 +41,9 @@ _T = TypeVar("_T")
 class Driver(asyncio.DatagramProtocol, Generic[_M]):
     """Owns the sockets of one state machine.
 
-    Create the driver with `Driver.start`, pass inputs with `call`, and finish with `close`. An
-    exception in `on_event` goes to the loop's exception handler, and the driver keeps running.
+    Create the driver with `Driver.start`, pass inputs with `call`, and finish with `close`, all on
+    the event loop's thread. An exception in a callback goes to the loop's exception handler, and
+    the driver keeps running.
 
     Attributes:
         machine: The state machine, for read-only access. Pass inputs through `call`, which also
@@ -41,7 +51,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         address: The address that UDP and TCP are bound to.
     """
 
-    def __init__(self, machine: _M, address: Address, on_event: Callable[[Any], None]) -> None:
+    def __init__(self, machine: _M, address: Address, on_event: Callable[[Any], object]) -> None:
         self.machine = machine
         self.address = address
         self._on_event = on_event
@@ -51,6 +61,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._armed_for: float | None = None
         self._packets: asyncio.DatagramTransport | None = None
         self._is_over = False
+        self._is_notifying = False
         self._congested = False
         self._freed = asyncio.Event()
         self._server: asyncio.Server | None = None
@@ -61,7 +72,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     async def start(
         cls,
         make: Callable[[Address, float], _M],
-        on_event: Callable[[Any], None],
+        on_event: Callable[[Any], object],
         host: str = "127.0.0.1",
         port: int = 0,
     ) -> Driver[_M]:
@@ -69,7 +80,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
 
         Raises:
             OSError: The address can't be bound.
+            TypeError: `make` or `on_event` is async.
         """
+        check_plain(make, "make")
+        check_plain(on_event, "on_event")
         udp, tcp = bind(host, port)
         address = local_address(tcp)
         driver: Driver[_M] | None = None
@@ -100,8 +114,9 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         `method` is an input method of the state machine, and `now` is the event loop's time.
 
         Raises:
-            RuntimeError: The driver is closed.
+            RuntimeError: The driver is closed, or its event loop runs on another thread.
         """
+        self._check_thread()
         if self._is_over:
             raise RuntimeError("the driver is closed")
         result = method(*args, self._loop.time(), **options)
@@ -113,6 +128,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
 
         Leave the cluster first, or the other members will report this member as failed.
         """
+        self._check_thread()
         if self._timer is not None:
             self._timer.cancel()
         assert self._packets is not None
@@ -129,6 +145,18 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         await self._freed.wait()
         for _ in range(ACCEPTING):
             await asyncio.sleep(0)
+
+    def _check_thread(self) -> None:
+        """Compare loops, not threads: a loop may move to another thread after `start`."""
+        try:
+            current = asyncio.get_running_loop()
+        except RuntimeError:
+            current = None
+        if current is not self._loop and self._loop.is_running():
+            raise RuntimeError(
+                "call the driver on its event loop's thread, for example through"
+                " `loop.call_soon_threadsafe`"
+            )
 
     def _stop_listening(self) -> None:
         if self._packets is not None:
@@ -160,9 +188,12 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         """Handle all pending outputs of the state machine, and set the timer for its next timeout.
 
         Call this method after calling the state machine directly instead of through `Driver.call`.
-        One `pump` is enough after several direct calls. `pump` invokes the `on_event` callback, and
-        that callback may use `Driver.call`.
+        One `pump` is enough after several direct calls. The outputs of a call within `on_event` are
+        handled after `on_event` returns.
         """
+        self._check_thread()
+        if self._is_notifying:
+            return
         while not self._is_over and (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
@@ -179,11 +210,14 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._arm()
 
     def _notify(self, event: object) -> None:
+        self._is_notifying = True
         try:
-            self._on_event(event)
+            check_not_coroutine(self._on_event(event), "on_event")
         except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - reported
             message = f"on_event failed for {type(event).__name__}"
             self._loop.call_exception_handler({"message": message, "exception": error})
+        finally:
+            self._is_notifying = False
 
     def _input(self, method: Callable[..., None], *args: Any) -> None:
         """Pass an input from the network, which may still arrive after `close`."""
@@ -199,6 +233,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         alternative to `pump`.
         """
         if at is not None and (self._armed_for is None or at < self._armed_for):
+            self._check_thread()
             self._arm()
 
     def _arm(self) -> None:
@@ -238,7 +273,11 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         if peer is None or self._is_over:  # the peer has reset, or the driver has closed
             writer.transport.abort()
             return
-        stream = self.machine.stream_accepted(peer[:2], self._loop.time())
+        try:
+            stream = self.machine.stream_accepted(peer[:2], self._loop.time())
+        except BaseException:  # from `hears`
+            writer.transport.abort()
+            raise
         if stream < 0:  # the state machine has stopped
             writer.close()
             return
@@ -251,7 +290,9 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
     async def _open(self, stream: int, to: Address, limit: float) -> None:
         try:
             async with asyncio.timeout(limit):
-                reader, writer = await self._connect(await self._resolver.resolve(to))
+                reader, writer = await self._connect(
+                    Destination(to, limit, self.machine, self.address)
+                )
         except OSError:
             self._input(self.machine.stream_closed, stream)
             return
@@ -263,12 +304,12 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             raise
         await self._serve(stream, reader, writer)
 
-    async def _connect(
-        self, addresses: list[Address]
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        for address in addresses:
+    async def _connect(self, to: Destination) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        addresses = await self._resolver.resolve(to.address)
+        for address, timeout in to.attempts(addresses):
             with suppress(OSError, UnicodeError):  # UnicodeError: not a valid IPv6 scope
-                return await asyncio.open_connection(*address)
+                async with asyncio.timeout(timeout):
+                    return await asyncio.open_connection(*address)
         raise OSError(f"cannot connect to any of {addresses}")
 
     async def _serve(

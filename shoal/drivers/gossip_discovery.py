@@ -13,6 +13,7 @@ from typing import Any, ClassVar, Final, Self, TypeVar
 import memberlist
 from memberlist import Address
 from memberlist.arguments import check_address, check_seed, check_seeds, check_type
+from raft.callbacks import check_not_coroutine, check_plain
 from raft.discovery.identity import restore_announcement
 from serfevents import (
     Left,
@@ -25,7 +26,7 @@ from serfevents import (
     encode_tags,
 )
 from shoal.drivers.asyncio_driver import Driver
-from shoal.drivers.raft_driver.checks import check_functions, check_not_coroutine
+from shoal.drivers.raft_driver.checks import check_functions
 from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.raft_driver.log_messages import ServerLog
 from shoal.drivers.retirement import ensure_removal, is_member
@@ -118,6 +119,8 @@ class GossipDiscovery:
             raise ValueError(f"the others cannot reach the host {host!r}: pass `advertise`")
         # The agent is created in `run`; reject an unknown option now.
         signature(SerfAgent).bind("", None, config, rng=None, now=None, **options)
+        for name, option in options.items():
+            check_plain(option, name)
         listed: Any = seeds if isinstance(seeds, str) else list(seeds)
         self._seeds = check_seeds(listed, check_seed) if listed else []
         self._advertise = None if advertise is None else check_address(advertise)
@@ -149,18 +152,20 @@ class GossipDiscovery:
         server.discover(())
         self._server, self._log, self._has_run = server, ServerLog(server.name), True
         early: list[object] = []  # The callbacks may use `call`, which needs the driver.
+        has_started = False
 
         def on_event(event: object) -> None:
-            (self._on_event if self._driver else early.append)(event)
+            (self._on_event if has_started else early.append)(event)
 
-        driver = await _Driver.start(self._make_agent, on_event, *self._address)
+        driver = await Driver.start(self._make_agent, on_event, *self._address)
         try:
             async with asyncio.timeout(None) as self._block:
                 self._driver = driver
                 self._check_room()
                 self._publish()
-                for event in early:
+                for event in early:  # Their calls append to the list.
                     self._on_event(event)
+                has_started = True
                 own = self.agent.membership.node.address
                 if seeds := [seed for seed in self._seeds if seed != own]:
                     self.call(self.agent.join, seeds)
@@ -297,21 +302,3 @@ class GossipDiscovery:
                 self._block.reschedule(0)
         if warning:
             self._log.recurring(key, warning, asyncio.get_running_loop().time())
-
-
-class _Driver(Driver[SerfAgent]):
-    """Connects to a random address of a host name, preferring one that is not yet a member.
-
-    The first address may be this member's own.
-    """
-
-    async def _connect(
-        self, addresses: list[Address]
-    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        known = {each.address for each in self.machine.members}
-        is_ipv6 = ":" in self.machine.membership.node.address[0]
-        random = Random().random
-        ranked = sorted(
-            addresses, key=lambda it: ((":" in it[0]) != is_ipv6, it in known, random())
-        )
-        return await super()._connect(ranked[:1])

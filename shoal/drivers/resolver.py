@@ -7,12 +7,12 @@ the default executor, and delay the program's own jobs and its exit.
 from __future__ import annotations
 
 import asyncio
-import socket
 import threading
 from contextlib import suppress
 
 from memberlist import Address
 from memberlist.node import is_ip
+from shoal.drivers.shared import look_up
 
 
 class Resolver:
@@ -35,10 +35,7 @@ class Resolver:
     def _look_up(self, address: Address) -> None:
         found = []
         try:
-            with suppress(OSError, UnicodeError):  # UnicodeError: not a valid host name
-                for *_, (host, _, *ipv6) in socket.getaddrinfo(*address, type=socket.SOCK_STREAM):
-                    scope = f"%{ipv6[1]}" if ipv6 and ipv6[1] else ""
-                    found.append((f"{host}{scope}", address[1]))
+            found = look_up(address)
         finally:
             with suppress(RuntimeError):  # the loop has closed
                 self._loop.call_soon_threadsafe(self._finish, address, found)

@@ -8,13 +8,26 @@ from __future__ import annotations
 
 import selectors
 import socket
+import threading
 import time
+from collections import deque
 from collections.abc import Callable
 from contextlib import suppress
+from math import inf
 from typing import Any, Generic, TypeVar
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
-from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
+from memberlist.callbacks import check_not_coroutine, check_plain, is_true
+from shoal.drivers.shared import (
+    CHUNK,
+    LINGER,
+    Destination,
+    Machine,
+    bind,
+    local_address,
+    look_up,
+    seen_from,
+)
 from shoal.net.sockets import tcp_socket
 
 #: The maximum number of packets to read before serving the other sockets.
@@ -31,10 +44,19 @@ class Stream:
         self.number = number
         self.connection = connection
         self.opening = opening
+        self.attempts: deque[tuple[Address, float]] = deque()  # the addresses still to try
+        self.connect_by = inf
         self.unsent = bytearray()
         self.eof = False  # half-close when `unsent` is empty
         self.deadline: float | None = None  # set when the stream starts closing
         self.ended = False  # whether the close was reported to the state machine
+
+    @property
+    def expires_at(self) -> float:
+        """The time by which the connection must have opened, or closed."""
+        if self.deadline is not None:
+            return self.deadline
+        return self.connect_by if self.opening else inf
 
     def interest(self) -> int:
         """Return the selector event to wait for: `EVENT_WRITE` or `EVENT_READ`.
@@ -47,11 +69,25 @@ class Stream:
         return selectors.EVENT_READ
 
 
+def _start_connecting(address: Address) -> socket.socket:
+    family, _, _, _, target = socket.getaddrinfo(*address, type=socket.SOCK_STREAM)[0]
+    connection = tcp_socket(family)
+    try:
+        connection.setblocking(False)
+        with suppress(BlockingIOError):
+            connection.connect(target)
+    except OSError:
+        connection.close()
+        raise
+    return connection
+
+
 class Driver(Generic[_M]):
     """Owns the sockets of one state machine.
 
     Run the driver with `step` or `run`, pass inputs with `call`, and finish with `close`. An
-    exception in `on_event` propagates from these methods, and the next `step` resumes the work.
+    exception in a callback propagates from these methods, and the next `step` resumes the work.
+    Use the driver on one thread at a time.
 
     Attributes:
         machine: The state machine, for read-only access. Pass inputs through `call`, which also
@@ -60,15 +96,18 @@ class Driver(Generic[_M]):
 
     Raises:
         OSError: The address can't be bound.
+        TypeError: `make` or `on_event` is async.
     """
 
     def __init__(
         self,
         make: Callable[[Address, float], _M],
-        on_event: Callable[[Any], None],
+        on_event: Callable[[Any], object],
         host: str = "127.0.0.1",
         port: int = 0,
     ) -> None:
+        check_plain(make, "make")
+        check_plain(on_event, "on_event")
         self._udp, self._tcp = bind(host, port)
         self.address = local_address(self._tcp)
         try:
@@ -78,7 +117,8 @@ class Driver(Generic[_M]):
             self._tcp.close()
             raise
         self._on_event = on_event
-        self._is_closed = False
+        self._is_closed = self._is_notifying = False
+        self._in_use = threading.RLock()
         self._streams: dict[int, Stream] = {}
         self._selector = selectors.DefaultSelector()
         for listener in (self._udp, self._tcp):
@@ -93,14 +133,21 @@ class Driver(Generic[_M]):
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
         """Call `method(*args, now, **options)`, handle all outputs, and return the result.
 
-        `method` is an input method of the state machine, and `now` is `time.monotonic()`.
+        `method` is an input method of the state machine, and `now` is `time.monotonic()`. The
+        outputs of a call within `on_event` are handled after `on_event` returns.
 
         Raises:
-            RuntimeError: The driver is closed.
+            RuntimeError: The driver is closed, or another thread is using it.
         """
         self._require_open()
-        result = method(*args, time.monotonic(), **options)
-        self._pump()
+        if not self._in_use.acquire(blocking=False):
+            raise RuntimeError("another thread is running the driver: use `threads_driver`")
+        try:
+            result = method(*args, time.monotonic(), **options)
+            if not self._is_notifying:
+                self._pump()
+        finally:
+            self._in_use.release()
         return result
 
     def run(self, until: Callable[[], bool], timeout: float) -> bool:
@@ -109,28 +156,37 @@ class Driver(Generic[_M]):
         Return the last result of `until()`.
         """
         deadline = time.monotonic() + timeout
-        while not (held := until()) and (left := deadline - time.monotonic()) > 0:
+        while not (held := is_true(until(), "until")) and (left := deadline - time.monotonic()) > 0:
             self.step(left)
         return held
 
     def step(self, timeout: float) -> None:
         """Wait for sockets or timers, at most `timeout` seconds, and handle their events."""
         self._require_open()
+        with self._in_use:
+            # `on_event` may run the driver, for example until a leave has finished.
+            was_notifying, self._is_notifying = self._is_notifying, False
+            try:
+                self._step(timeout)
+            finally:
+                self._is_notifying = was_notifying
+
+    def _step(self, timeout: float) -> None:
         if self._pump():  # outputs that an exception in `on_event` left behind
             timeout = 0.0
         at = self.machine.next_timeout()
-        lingering = [s.deadline for s in self._streams.values() if s.deadline is not None]
+        deadlines = [stream.expires_at for stream in self._streams.values()]
         now = time.monotonic()
-        wake = min(now + timeout, *lingering, *([] if at is None else [at]), now + 3600.0)
+        wake = min(now + timeout, *deadlines, *([] if at is None else [at]), now + 3600.0)
         for key, _ in () if self._is_closed else self._selector.select(max(0.0, wake - now)):
             if key.fileobj is self._udp:
                 self._receive()
             elif key.fileobj is self._tcp:
                 self._accept()
-            elif key.data.number in self._streams:  # an earlier input may have closed the stream
+            elif self._is_current(key.data):  # an earlier input may have closed the stream
                 self._ready(key.data)
         now = time.monotonic()
-        for stream in [s for s in self._streams.values() if (s.deadline or now) < now]:
+        for stream in [s for s in self._streams.values() if s.expires_at < now]:
             self._drop(stream)
         if at is not None and now >= at and not self._is_closed:
             self.call(self.machine.handle_timeout)
@@ -141,6 +197,9 @@ class Driver(Generic[_M]):
         This method does not leave the cluster. If the member has not left beforehand, the other
         members will report it as failed.
         """
+        while self._is_notifying and (output := self.machine.poll()) is not None:
+            if isinstance(output, SendDatagram):  # such as the response to a last query
+                self._send(output.to, output.data)
         self._is_closed = True
         for stream in list(self._streams.values()):
             stream.ended = True
@@ -156,29 +215,37 @@ class Driver(Generic[_M]):
     # --- outputs ------------------------------------------------------------------------------
 
     def _pump(self) -> bool:
-        """Handle all pending outputs of the state machine; return whether there were any.
-
-        This method is reentrant, so the `on_event` callback may invoke `Driver.call`.
-        """
+        """Handle all pending outputs of the state machine; return whether there were any."""
         found = False
         while not self._is_closed and (output := self.machine.poll()) is not None:
             found = True
             match output:
                 case SendDatagram(to, data):
-                    # Treat a send error as packet loss, which the protocol tolerates.
-                    with suppress(OSError):
-                        self._udp.sendto(data, seen_from(self.address, to))
-                case OpenStream(stream, to):
-                    self._open(stream, to)
+                    self._send(to, data)
+                case OpenStream(stream, to, timeout):
+                    destination = Destination(to, timeout, self.machine, self.address)
+                    if not self._open(stream, deque(destination.attempts(look_up(to)))):
+                        self.machine.stream_closed(stream, time.monotonic())
                 case SendStream(stream, data, eof):
                     self._write(stream, data, eof=eof)
                 case CloseStream(stream):
                     self._finish(stream)
                 case event:
-                    self._on_event(event)
+                    self._notify(event)
         return found
 
+    def _notify(self, event: object) -> None:
+        self._is_notifying = True
+        try:
+            check_not_coroutine(self._on_event(event), "on_event")
+        finally:
+            self._is_notifying = False
+
     # --- sockets ------------------------------------------------------------------------------
+
+    def _send(self, to: Address, data: bytes) -> None:
+        with suppress(OSError):  # The protocol tolerates packet loss.
+            self._udp.sendto(data, seen_from(self.address, to))
 
     def _receive(self) -> None:
         for _ in range(BURST):
@@ -193,22 +260,30 @@ class Driver(Generic[_M]):
             connection, source = self._tcp.accept()
         except OSError:  # reset before it was accepted
             return
-        number = self.machine.stream_accepted(source[:2], time.monotonic())
+        try:
+            number = self.machine.stream_accepted(source[:2], time.monotonic())
+        except BaseException:  # from `hears`
+            connection.close()
+            raise
         if number < 0:  # the state machine has stopped
             connection.close()
             return
         self._add(Stream(number, connection, opening=False))
         self._pump()
 
-    def _open(self, number: int, to: Address) -> None:
-        try:
-            family, _, _, _, target = socket.getaddrinfo(*to, type=socket.SOCK_STREAM)[0]
-            stream = Stream(number, tcp_socket(family), opening=True)
-        except (OSError, UnicodeError):  # UnicodeError: not a valid host name
-            self.machine.stream_closed(number, time.monotonic())
-            return
-        self._add(stream)
-        stream.connection.connect_ex(target)  # errors are reported when the socket is ready
+    def _open(self, number: int, attempts: deque[tuple[Address, float]]) -> bool:
+        """Start connecting to the next address; return False if none is left."""
+        while attempts:
+            address, timeout = attempts.popleft()
+            with suppress(OSError):
+                stream = Stream(number, _start_connecting(address), opening=True)
+                stream.attempts, stream.connect_by = attempts, time.monotonic() + timeout
+                self._add(stream)
+                return True
+        return False
+
+    def _is_current(self, stream: Stream) -> bool:
+        return self._streams.get(stream.number) is stream
 
     def _add(self, stream: Stream) -> None:
         stream.connection.setblocking(False)
@@ -271,7 +346,7 @@ class Driver(Generic[_M]):
 
         If the stream is still open, update the events for which the selector waits.
         """
-        if stream.number not in self._streams:
+        if not self._is_current(stream):
             return
         if stream.deadline is not None and not stream.unsent:
             self._drop(stream)
@@ -283,10 +358,14 @@ class Driver(Generic[_M]):
         self._selector.modify(stream.connection, stream.interest(), stream)
 
     def _drop(self, stream: Stream) -> None:
-        if self._streams.pop(stream.number, None) is not None:
+        """Close the connection. If it has failed to open, try the next address."""
+        if self._is_current(stream):
+            del self._streams[stream.number]
             self._selector.unregister(stream.connection)
             stream.connection.close()
-            self._end(stream)
+            has_failed = stream.opening and stream.deadline is None and not stream.ended
+            if not (has_failed and self._open(stream.number, stream.attempts)):
+                self._end(stream)
 
     def _end(self, stream: Stream) -> None:
         """Call the state machine's `stream_closed` for `stream`, at most once per stream."""

@@ -1,4 +1,4 @@
-"""Code that the socket drivers share: the `Machine` protocol, and binding UDP and TCP to one port.
+"""Code that the socket drivers share: the `Machine` protocol, binding, and choosing addresses.
 
 A driver connects a sans-I/O state machine to sockets and timers. This module is independent of any
 event loop. If you copy a driver into your own project, copy this module too. This module and some
@@ -9,9 +9,12 @@ from __future__ import annotations
 
 import errno
 import socket
+from contextlib import suppress
+from random import Random
 from typing import Any, Protocol
 
-from memberlist import Address
+from memberlist import Address, Memberlist
+from memberlist.node import is_ip
 from shoal.net.sockets import tcp_socket
 from shoal.platforms import accept_ipv4, enlarge_receive_buffer, reuse_address, udp_socket
 
@@ -27,6 +30,9 @@ PORT_TRIES = 64
 #: The size of the UDP receive buffer in bytes. The buffer is large because gossip arrives in
 #: bursts.
 RECEIVE_BUFFER = 1 << 21
+
+#: The share of a connection's timeout after which the host name's next address is tried.
+ATTEMPT_SHARE = 0.25
 
 
 class Machine(Protocol):
@@ -109,6 +115,51 @@ def find_own(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...
     except UnicodeError:
         raise OSError(errno.EINVAL, "not a host name") from None
     return family, target
+
+
+def look_up(address: Address) -> list[Address]:
+    """Return the host's IP addresses with the port; an empty list if the blocking look-up fails."""
+    found = []
+    with suppress(OSError, UnicodeError):  # UnicodeError: not a valid host name
+        for *_, (host, _, *ipv6) in socket.getaddrinfo(*address, type=socket.SOCK_STREAM):
+            scope = f"%{ipv6[1]}" if ipv6 and ipv6[1] else ""
+            found.append((f"{host}{scope}", address[1]))
+    return found
+
+
+class Destination:
+    """Chooses among the IP addresses of an `OpenStream`. Create it on the state machine's thread.
+
+    One name may stand for all members, and glibc lists the caller's own address first.
+    """
+
+    def __init__(self, to: Address, timeout: float, machine: object, bound: Address) -> None:
+        self.address, self.timeout = to, timeout
+        self._bound = self._advertised = bound
+        self._members: set[Address] = set()
+        membership = getattr(machine, "membership", machine)
+        if isinstance(membership, Memberlist) and not is_ip(to[0]):
+            self._advertised = membership.node.address
+            self._members = {each.address for each in membership.members}
+
+    def attempts(self, addresses: list[Address]) -> list[tuple[Address, float]]:
+        """Return the addresses to try in turn, each with a timeout.
+
+        The order is random, but prefers this member's IP version, and then addresses that are not
+        yet members. This member's own address is used only if it is the only one of that version.
+        """
+        others = [it for it in addresses if it not in (self._bound, self._advertised)]
+        if not all(map(self._has_other_version, others)):
+            addresses = others
+        if len(addresses) > 1:
+            addresses = Random().sample(addresses, len(addresses))
+            addresses.sort(key=lambda it: (self._has_other_version(it), it in self._members))
+        return [
+            (it, self.timeout * (1 if it == addresses[-1] else ATTEMPT_SHARE)) for it in addresses
+        ]
+
+    def _has_other_version(self, address: Address) -> bool:
+        return (":" in address[0]) != (":" in self._advertised[0])
 
 
 def seen_from(bound: Address, to: Address) -> Address:

@@ -20,7 +20,17 @@ from functools import partial
 from typing import Any, Generic, TypeVar
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
-from shoal.drivers.shared import CHUNK, LINGER, Machine, bind, local_address, seen_from
+from memberlist.callbacks import check_not_coroutine, check_plain
+from shoal.drivers.shared import (
+    CHUNK,
+    LINGER,
+    Destination,
+    Machine,
+    bind,
+    local_address,
+    look_up,
+    seen_from,
+)
 from shoal.net.sockets import tcp_connection
 
 #: The maximum number of inputs queued for the owner thread.
@@ -89,7 +99,7 @@ class Driver(Generic[_M]):
     """Owns the sockets and threads of one state machine.
 
     Use `call` to invoke a method of the state machine that takes the current time. Use `ask` to
-    read the state machine's state, and `close` to stop the driver. An exception in `on_event` is
+    read the state machine's state, and `close` to stop the driver. An exception in a callback is
     logged to `shoal.drivers`, and the driver keeps running.
 
     Attributes:
@@ -99,15 +109,18 @@ class Driver(Generic[_M]):
 
     Raises:
         OSError: The address can't be bound.
+        TypeError: `make` or `on_event` is async.
     """
 
     def __init__(
         self,
         make: Callable[[Address, float], _M],
-        on_event: Callable[[Any], None],
+        on_event: Callable[[Any], object],
         host: str = "127.0.0.1",
         port: int = 0,
     ) -> None:
+        check_plain(make, "make")
+        check_plain(on_event, "on_event")
         self._udp, self._tcp = bind(host, port)
         self._udp.settimeout(TICK)
         self._tcp.settimeout(TICK)
@@ -137,6 +150,7 @@ class Driver(Generic[_M]):
         Raises:
             RuntimeError: The driver is closed.
         """
+        check_plain(question, "question")
         if self._stopped.is_set():
             raise RuntimeError(self._closed_message)
         if threading.current_thread() is self._owner:  # called from `on_event`
@@ -194,10 +208,10 @@ class Driver(Generic[_M]):
                 pause = TICK if at is None else min(TICK, at - time.monotonic())
                 with suppress(queue.Empty):
                     self._inbox.get(timeout=max(0.0, pause))()
-                if at is not None and (now := time.monotonic()) >= at:
-                    self.machine.handle_timeout(now)
+                if at is not None and time.monotonic() >= at:
+                    self._run_input(self.machine.handle_timeout)
                 self._pump()
-        except BaseException as error:  # from a callback such as `accept`
+        except BaseException as error:
             self._closed_message += f" after {error!r}"
             raise
         finally:
@@ -216,7 +230,8 @@ class Driver(Generic[_M]):
                         self._udp.sendto(data, seen_from(self.address, to))
                 case OpenStream(stream, to, timeout):
                     self._streams[stream] = Stream()
-                    self._begin(self._open, stream, self._streams[stream], to, timeout)
+                    destination = Destination(to, timeout, self.machine, self.address)
+                    self._begin(self._open, stream, self._streams[stream], destination)
                 case SendStream(stream, data, eof) if stream in self._streams:
                     self._streams[stream].write(data, eof=eof)
                 case CloseStream(stream) if stream in self._streams:
@@ -228,9 +243,17 @@ class Driver(Generic[_M]):
 
     def _notify(self, event: object) -> None:
         try:
-            self._on_event(event)
+            check_not_coroutine(self._on_event(event), "on_event")
         except Exception:
             _LOGGER.exception("on_event failed for %s", type(event).__name__)
+
+    @staticmethod
+    def _run_input(method: Callable[..., _T], *args: Any) -> _T | None:
+        try:
+            return method(*args, time.monotonic())
+        except Exception:  # from a callback such as `user_state`
+            _LOGGER.exception("the state machine failed to process an input")
+            return None
 
     def _put(self, work: Callable[[], object]) -> bool:
         """Queue a function for the thread that runs the state machine.
@@ -255,7 +278,7 @@ class Driver(Generic[_M]):
         thread.start()
 
     def _input(self, method: Callable[..., None], *args: Any) -> None:
-        self._put(lambda: method(*args, time.monotonic()))
+        self._put(partial(self._run_input, method, *args))
 
     def _receive(self) -> None:
         while not self._stopped.is_set():
@@ -271,21 +294,26 @@ class Driver(Generic[_M]):
                     connection.close()
 
     def _accepted(self, connection: socket.socket, source: Address) -> None:
-        number = self.machine.stream_accepted(source, time.monotonic())
-        if number < 0:  # the state machine has stopped
+        number = self._run_input(self.machine.stream_accepted, source)
+        if number is None or number < 0:
             connection.close()
             return
         self._streams[number] = Stream()
         self._begin(self._serve, number, self._streams[number], connection)
 
-    def _open(self, number: int, stream: Stream, to: Address, timeout: float) -> None:
-        try:
-            connection = tcp_connection(to, timeout)
-        except (OSError, UnicodeError):  # UnicodeError: not a valid host name
-            self._put(partial(self._ended, number))
+    def _open(self, number: int, stream: Stream, to: Destination) -> None:
+        deadline = time.monotonic() + to.timeout
+        for address, timeout in to.attempts(look_up(to.address)):
+            if stream.finished or (left := deadline - time.monotonic()) <= 0:
+                break
+            try:
+                connection = tcp_connection(address, min(timeout, left))
+            except OSError:
+                continue
+            self._input(self.machine.stream_opened, number)
+            self._serve(number, stream, connection)
             return
-        self._input(self.machine.stream_opened, number)
-        self._serve(number, stream, connection)
+        self._put(partial(self._ended, number))
 
     def _serve(self, number: int, stream: Stream, connection: socket.socket) -> None:
         connection.settimeout(LINGER)
@@ -303,5 +331,5 @@ class Driver(Generic[_M]):
 
         The connection is closed after its queued bytes have been sent.
         """
-        self.machine.stream_closed(number, time.monotonic())
+        self._run_input(self.machine.stream_closed, number)
         self._streams.pop(number).finish()

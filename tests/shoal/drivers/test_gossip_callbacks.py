@@ -1,0 +1,190 @@
+"""The gossip drivers with callbacks that call back, raise or are async, and with other threads."""
+
+import asyncio
+import socket
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, suppress
+from functools import partial
+from itertools import chain, repeat
+from random import Random
+from unittest.mock import Mock
+
+import pytest
+
+import kvstore as kv
+from examples import trio_driver
+from memberlist import Config, Memberlist, SendDatagram
+from raft.statemachine import MemoryStorage
+from serfevents import UserEventReceived
+from shoal.drivers import (
+    GossipDiscovery,
+    RaftDriver,
+    asyncio_driver,
+    selectors_driver,
+    threads_driver,
+)
+from tests.support.hosts import HOSTS, TIMEOUT, Running, Toy
+from tests.support.waiting import wait_until
+
+pytestmark = [pytest.mark.real_time, pytest.mark.slow]
+
+
+async def never(*_):
+    pass
+
+
+@pytest.fixture(params=["asyncio", "selectors", "threads"])
+def start(request, monkeypatch, caplog):
+    """Start shipped drivers. The exceptions of their callbacks end up in `start.errors()`."""
+
+    def step(driver, timeout):
+        try:
+            real(driver, timeout)
+        except (LookupError, TypeError) as error:
+            raised.append(error)
+
+    def begin(make, on_event=id):
+        return stack.enter_context(closing(HOSTS[request.param](make, on_event, "127.0.0.1", 0)))
+
+    real, raised = selectors_driver.Driver.step, []
+    monkeypatch.setattr(selectors_driver.Driver, "step", step)
+    begin.errors = lambda: raised + [it.exc_info[1] for it in caplog.records if it.exc_info]
+    with ExitStack() as stack:
+        yield begin
+
+
+@pytest.mark.parametrize("kind", HOSTS)
+def test_calls_within_on_event_keep_the_events_in_order(kind):
+    def on_event(number):
+        if number < 1000:
+            host._driver.call(host._driver.machine.tell, [number + 1000])
+        handled.append(number)
+
+    handled = []
+    with closing(HOSTS[kind](Toy, on_event, "127.0.0.1", 0)) as host:
+        host.call(lambda toy, now: toy.tell(range(1000), now))
+        assert host.ask(lambda _: handled) == list(range(2000))
+
+
+def test_discovery_keeps_its_first_events_in_order():
+    def on_event(event):
+        entered.append(event)
+        if len(entered) == 1:
+            gossip.call(gossip.agent.fire, "started", b"")
+        handled.append(event)
+
+    async def main():
+        server = RaftDriver(kv.Replica(), "a", MemoryStorage(), send=print, expect=1, announce=id)
+        async with gossip.run(server):
+            assert handled == entered
+            assert isinstance(handled[-1], UserEventReceived)
+
+    entered, handled = [], []
+    gossip = GossipDiscovery(("127.0.0.1", 0), on_event=on_event)
+    asyncio.run(main())
+
+
+def test_selectors_can_run_send_and_close_within_on_event():
+    def on_event(event):
+        events.append(event)
+        if event == "stop":
+            driver.call(driver.machine.wake, 0.0)
+            assert driver.run(lambda: len(events) == 2, TIMEOUT)
+            driver.call(driver.machine.tell, ["late", SendDatagram(peer.address, b"bye")])
+            driver.close()
+
+    events = []
+    with closing(Running("asyncio", Toy)) as peer:
+        driver = selectors_driver.Driver(Toy, on_event)
+        driver.call(driver.machine.tell, ["stop"])
+        peer.wait_for("datagram", b"bye")
+
+
+def test_an_async_callback_is_refused():
+    for module in selectors_driver, threads_driver, trio_driver:
+        with pytest.raises(TypeError, match="`on_event` must be a plain function"):
+            module.Driver(Toy, partial(never))
+    for arguments in (Toy, never), (never, id):
+        with pytest.raises(TypeError, match="plain function"):
+            asyncio.run(asyncio_driver.Driver.start(*arguments))
+    with (
+        closing(selectors_driver.Driver(Toy, id)) as driver,
+        pytest.raises(TypeError, match="until"),
+    ):
+        driver.run(never, 0)
+    with (
+        closing(threads_driver.Driver(Toy, id)) as driver,
+        pytest.raises(TypeError, match="question"),
+    ):
+        driver.ask(never)
+
+
+def test_a_coroutine_from_on_event_is_reported(start):
+    start(Toy, lambda _: never()).call(lambda toy, now: toy.wake(0.0, now))
+    assert "never awaited" in str(*wait_until(start.errors))
+
+
+def test_on_event_may_return_a_task(caplog):
+    async def main():
+        events = asyncio.Queue()
+        driver = await asyncio_driver.Driver.start(
+            Toy, lambda it: asyncio.create_task(events.put(it))
+        )
+        driver.call(driver.machine.tell, ["event"])
+        await driver.close()
+        return events.get_nowait()
+
+    assert (asyncio.run(main()), caplog.text) == ("event", "")
+
+
+def test_a_seed_is_retried_after_user_state_raises(start):
+    def make(name, address, now, **options):
+        config = Config.lan(heal_interval=0.05)
+        return Memberlist(name, address, config, rng=Random(1), now=now, **options)
+
+    seed = start(partial(make, "a"))
+    member = start(partial(make, "b", user_state=Mock(side_effect=chain([KeyError], repeat(b"")))))
+    member.call(lambda machine, now: machine.join([seed.address], now))
+    wait_until(lambda: member.ask(lambda machine: len(machine.members)) == 2)
+    assert isinstance(*wait_until(start.errors), KeyError)
+
+
+def test_a_connection_is_closed_if_hears_raises(start):
+    host = start(Toy)
+    host.ask(lambda toy: setattr(toy, "stream_accepted", Mock(side_effect=KeyError)))
+    with socket.create_connection(host.address, TIMEOUT) as peer, suppress(ConnectionResetError):
+        assert peer.recv(1) == b""
+    assert isinstance(*wait_until(start.errors), KeyError)
+
+
+def test_asyncio_refuses_other_threads_although_its_loop_has_moved():
+    async def main():
+        for call in (
+            tell,
+            driver.pump,
+            partial(driver.wake_by, 0.0),
+            lambda: asyncio.run(driver.close()),
+        ):
+            with pytest.raises(RuntimeError, match="event loop's thread"):
+                await asyncio.to_thread(call)
+        tell()
+        await driver.close()
+
+    events = []
+    with asyncio.Runner() as runner, ThreadPoolExecutor() as pool:
+        driver = runner.run(asyncio_driver.Driver.start(Toy, events.append))
+        tell = partial(driver.call, driver.machine.tell, ["event"])
+        tell()  # The loop is not running.
+        pool.submit(runner.run, main()).result()
+    assert events == ["event"] * 2
+
+
+def test_selectors_refuses_a_call_during_another_threads_step():
+    def on_event(_):
+        pool.submit(driver.call, driver.machine.tell, ["event"]).result()
+
+    with closing(selectors_driver.Driver(Toy, on_event)) as driver, ThreadPoolExecutor() as pool:
+        driver.machine.outputs.append("first")
+        with pytest.raises(RuntimeError, match="another thread"):
+            driver.step(0)
+        assert not driver.machine.outputs

@@ -1,0 +1,115 @@
+"""Every gossip driver joins through a host name that has several addresses. DNS is a mock."""
+
+import socket
+import sys
+from contextlib import ExitStack, closing
+from functools import partial
+from random import Random
+from unittest.mock import Mock
+
+import pytest
+
+from memberlist import CloseStream, JoinFinished, Memberlist, Node, OpenStream
+from shoal import SerfAgent
+from shoal.drivers import selectors_driver, shared, threads_driver
+from shoal.drivers.shared import Destination
+from tests.support.hosts import HOSTS, TIMEOUT, Running, Told, Toy
+
+pytestmark = [pytest.mark.real_time, pytest.mark.slow]
+on_linux = pytest.mark.skipif(sys.platform != "linux", reason="needs several loopback addresses")
+IPS = ["127.0.0.1", "127.0.0.2", "127.0.0.3"]
+NAME = "fleet.test"
+
+
+@pytest.fixture
+def records(monkeypatch):
+    """Return the addresses of `NAME`, which the drivers do not shuffle."""
+
+    def getaddrinfo(host, *args, **options):
+        hosts = found if host == NAME else [host]
+        return [record for each in hosts for record in real(each, *args, **options)]
+
+    real, found = socket.getaddrinfo, list(IPS)
+    monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
+    monkeypatch.setattr(shared, "Random", lambda: Mock(sample=lambda items, _: list(items)))
+    return found
+
+
+@pytest.fixture(params=list(HOSTS))
+def start(request):
+    with ExitStack() as stack:
+        yield lambda *args: stack.enter_context(closing(Running(request.param, *args)))
+
+
+def agent(address, now):
+    return SerfAgent(address[0], address, rng=Random(1), now=now)
+
+
+def join(member):
+    """Return the number of seeds that were contacted, and of members."""
+    member.events.clear()
+    member.call(lambda machine, now: machine.join([(NAME, member.address[1])], now))
+    [end] = member.wait(lambda events: [it for it in events if isinstance(it, JoinFinished)])
+    return end.contacted, member.ask(lambda machine: len(machine.members))
+
+
+@on_linux
+def test_a_join_skips_this_member_and_closed_ports_and_prefers_new_members(start, records):
+    first = start(agent)
+    assert join(first) == (0, 1)
+    start(agent, IPS[2], first.address[1])
+    assert join(first) == (1, 2)
+    start(agent, IPS[1], first.address[1])
+    records.reverse()
+    assert join(first) == (1, 3)
+
+
+@on_linux
+def test_an_address_that_does_not_respond_leaves_time_for_the_next(start, records, monkeypatch):
+    monkeypatch.setattr(shared, "ATTEMPT_SHARE", 0.005)
+    first = start(agent)
+    start(agent, IPS[2], port := first.address[1])
+    # Linux drops the SYN if the backlog is full.
+    with socket.create_server((IPS[1], port), backlog=0), socket.create_connection((IPS[1], port)):
+        assert join(first) == (1, 2)
+
+
+@pytest.mark.parametrize("kind", [Memberlist, SerfAgent])
+def test_the_order_is_random_within_each_preference(kind, monkeypatch):
+    monkeypatch.setattr(shared, "Random", partial(next, map(Random, range(100))))
+    own, member, a, b, ipv6 = found = [(ip, 1) for ip in (*IPS, "127.0.0.4", "::1")]
+    machine = kind(
+        "a",
+        own,
+        rng=Random(1),
+        now=0.0,
+        known=[Node("b", member, b"", bytes([1, 5, 2, 2, 5, 5]), 1)],
+    )
+    to = Destination((NAME, 1), 8.0, machine, ("::", 1))
+
+    assert {tuple(to.attempts(found)) for _ in range(20)} == {
+        ((first, 2), (second, 2), (member, 2), (ipv6, 8)) for first, second in [(a, b), (b, a)]
+    }
+    assert to.attempts([ipv6, own]) == [(own, 2), (ipv6, 8)]
+    assert to.attempts([]) == []
+
+
+def test_selectors_tries_the_next_address_after_an_immediate_error(records, monkeypatch):
+    events, unroutable = [], Mock(**{"connect.side_effect": OSError})
+    monkeypatch.setattr(selectors_driver, "tcp_socket", lambda _: unroutable)
+    with closing(selectors_driver.Driver(Toy, events.append)) as driver:
+        driver.call(driver.machine.tell, [OpenStream(2, (NAME, driver.address[1]), TIMEOUT)])
+    assert (events, unroutable.close.call_count) == ([Told("closed", (2,))], 2)
+
+
+def test_threads_tries_no_address_after_the_stream_is_closed(records, monkeypatch):
+    def refuse(*_):
+        host.call(lambda toy, now: toy.tell([CloseStream(2), Told("closing")], now))
+        host.wait_for("closing")
+        raise OSError
+
+    monkeypatch.setattr(threads_driver, "tcp_connection", connect := Mock(side_effect=refuse))
+    with closing(Running("threads", Toy)) as host:
+        host.call(lambda toy, now: toy.tell([OpenStream(2, (NAME, host.address[1]), TIMEOUT)], now))
+        host.wait_for("closed")
+    assert connect.call_count == 1
