@@ -1,0 +1,121 @@
+"""The examples of docs/how-to/gossip.md, on virtual time, with aiohttp as the HTTP client."""
+
+import asyncio
+import re
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+
+import aiohttp
+import pytest
+from aiohttp import web
+
+import kvstore as kv
+from raft.statemachine import MemoryStorage
+from serfevents import MembersChanged, UserEventReceived
+from shoal.drivers import CallTransport, RaftDriver
+from tests.manual import blocks
+from tests.support.ports import free_port
+from tests.support.raft_drivers import put, virtual
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow
+GUIDE = "how-to/gossip.md"
+SOCKETS, DRIVER, HTTP, DISCOVER = blocks(GUIDE, "python")
+PORTS = {"a": 8001, "b": 8002, "c": 8003}
+URLS = {name: f"http://127.0.0.1:{port}" for name, port in PORTS.items()}
+
+
+def load(source, **names):
+    exec(source, names)  # noqa: S102
+    return names
+
+
+@asynccontextmanager
+async def serving(name, work, *routes):
+    app = web.Application()
+    app.add_routes(routes)
+    await (runner := web.AppRunner(app, shutdown_timeout=0.1)).setup()
+    await web.TCPSite(runner, "127.0.0.1", PORTS[name]).start()
+    async with asyncio.TaskGroup() as tasks:
+        task = tasks.create_task(work())
+        yield
+        task.cancel()
+    await runner.cleanup()
+
+
+def drain(queue, kind):
+    return [it for _ in range(queue.qsize()) if isinstance(it := queue.get_nowait(), kind)]
+
+
+@pytest.mark.real_time
+def test_the_first_program_prints_its_output(capsys):
+    ports = {port: str(free_port()) for port in ("7946", "7947")}
+    load(re.sub("794[67]", lambda found: ports[found[0]], SOCKETS))
+    assert [capsys.readouterr().out] == blocks(GUIDE, "text")
+
+
+@virtual
+async def test_gossip_over_http_fails_only_the_member_that_hangs(cluster):
+    async def handle(name, request):
+        await asyncio.sleep(6 if name in hanging else 0)
+        return await programs[name]["handle"](request)
+
+    programs, hanging = {}, set()
+    async with aiohttp.ClientSession() as session, AsyncExitStack() as stack:
+        for name in URLS:
+            programs[name] = load(DRIVER + HTTP, name=name, session=session, urls=URLS)
+            route = web.post("/gossip", partial(handle, name))
+            await stack.enter_async_context(serving(name, programs[name]["gossip"].run, route))
+        a, b, c = (program["gossip"] for program in programs.values())
+        await until(lambda: all(len(it.agent.members) == 3 for it in (a, b, c)), timeout=10)
+        await asyncio.sleep(5)
+        b.call(b.agent.fire, "invalidate", b"k")
+        [event] = await until(lambda: drain(a.events, UserEventReceived), timeout=5)
+        assert event.payload == b"k"
+
+        hanging.add("c")
+        c.post = lambda *_: asyncio.sleep(6)
+        await asyncio.sleep(20)
+        assert [it.name for event in drain(a.events, MembersChanged) for it in event.members] == [
+            "c"
+        ]
+        b.call(b.agent.leave)
+        await until(lambda: b.agent.is_over and len(a.agent.members) == 1, timeout=20)
+
+
+@asynccontextmanager
+async def raft_server(name, session):
+    async def request(method, peer, body=None):
+        async with session.request(method, URLS[peer], data=body) as response:
+            return await response.text()
+
+    async def handle(request):
+        if request.method == "POST":
+            transport.receive(await request.read())
+        return web.Response(text=texts[-1])
+
+    texts, transport = [""], CallTransport(partial(request, "POST"))
+    server = RaftDriver(
+        kv.Replica(), name, MemoryStorage(), send=transport.send, expect=3, announce=texts.append
+    )
+    discover = partial(load(DRIVER + DISCOVER)["discover"], server, URLS, partial(request, "GET"))
+    async with serving(name, discover, web.route("*", "/", handle)), transport.run(server), server:
+        yield server
+
+
+@virtual
+async def test_polled_announcements_form_a_cluster_and_replace_a_lost_disk(cluster):
+    async with (
+        asyncio.timeout(120),
+        aiohttp.ClientSession() as session,
+        raft_server("a", session),
+        raft_server("b", session),
+    ):
+        for key in "xy":
+            async with raft_server("c", session) as c:
+                await c.ready()
+                await c.submit(put(key))
+                await until(
+                    lambda: sorted(c.status().voters) == [*URLS] and not c.status().learners, 0.5
+                )
+                assert await c.read(lambda replica: replica.store.get("x"))
