@@ -150,14 +150,18 @@ async def test_asyncio_ignores_outputs_for_a_lost_connection(driver, events):
     assert await driver._read(Mock(), Mock(**{"drain.side_effect": OSError})) == b""
 
 
-@pytest.mark.parametrize("step", ["make", "create_datagram_endpoint", "create_server"])
+@pytest.mark.parametrize(
+    "step", ["make", "create_datagram_endpoint", "create_server", "start_serving"]
+)
 def test_asyncio_frees_the_port_if_its_start_is_interrupted(step, monkeypatch):
     sockets = shared.bind("127.0.0.1")
     monkeypatch.setattr(asyncio_driver, "bind", lambda *_: sockets)
     interrupt = Mock(side_effect=asyncio.CancelledError)
 
     async def main():
-        if step != "make":
+        if step == "start_serving":
+            monkeypatch.setattr(asyncio.Server, step, interrupt)
+        elif step != "make":
             setattr(asyncio.get_running_loop(), step, interrupt)
         with pytest.raises(asyncio.CancelledError):
             await asyncio_driver.Driver.start(interrupt if step == "make" else Toy, fail)
