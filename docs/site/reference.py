@@ -65,7 +65,7 @@ MODULES = {
     "shoal.serf.agent": "SerfAgent",
     "shoal.metrics": "serve",
     "shoal": "",
-    "shoal.sync": "Node Member connect Client timeout",
+    "shoal.sync": "Node Member connect Client DriverCoordinator timeout",
     "shoal.coordination.txn": "",
     "shoal.coordination.watch": "Watch",
     "shoal.testing": "faults Cluster sometimes check_determinism",
