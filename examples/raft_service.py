@@ -3,7 +3,7 @@ r"""A replicated key-value service that wires `raft` to asyncio sockets by hand.
     python raft_service.py data1 127.0.0.1 127.0.0.2 127.0.0.3 &
     python raft_service.py data2 127.0.0.2 127.0.0.1 127.0.0.3 &
     python raft_service.py data3 127.0.0.3 127.0.0.1 127.0.0.2 &
-    sleep 5
+    until printf 'set a 1\nget a\n' | nc -w 3 127.0.0.2 7001 | grep -q ok; do sleep 1; done
     printf 'set colour blue\nget colour\n' | nc -w 3 127.0.0.2 7001
 
 `test_raft_service.py` runs it unchanged under faults.

@@ -1,4 +1,4 @@
-"""The HTTP front: keys for `curl`, a lock, and the operator's pages."""
+"""The HTTP front: remote clients, keys for `curl`, a lock, and the operator's pages."""
 
 import asyncio
 import json
@@ -48,6 +48,10 @@ async def report_failures(request: web.Request, handler: Handler) -> web.StreamR
 def store_routes(server: RaftDriver[kv.Replica]) -> web.RouteTableDef:
     """Return the routes for clients."""
     routes = web.RouteTableDef()
+
+    @routes.post("/execute")  # for `client.py`
+    async def execute(request: web.Request) -> web.Response:
+        return web.Response(body=await server.execute(await request.read()))
 
     @routes.get("/keys/{key:.+}")
     async def get(request: web.Request) -> web.Response:

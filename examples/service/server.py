@@ -16,9 +16,7 @@ from shoal import DriverCoordinator, StoreLimits
 from shoal.disk import LogDirectory
 from shoal.drivers import GossipDiscovery, RaftDriver
 
-from .client import connect
 from .front import lock_routes, operator_routes, report_failures, store_routes
-from .relay import relay_routes
 from .tls import context
 from .transport import Address, Transport
 
@@ -28,11 +26,9 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
     (host, port), secrets = options.address, options.secrets
     peers = [context(secrets, "server", "server", listens=listens) for listens in (True, False)]
     transport = Transport((host, port + 1), *peers)
-    urls: dict[str, str] = {}
 
     def on_members(members: tuple[Member, ...]) -> None:
         transport.addresses |= {m.name: (m.address[0], m.address[1] + 1) for m in members}
-        urls.update({m.name: https_url(*m.address) for m in members})
 
     keyring = Keyring([(secrets / "gossip").read_bytes()])
     gossip = GossipDiscovery((host, port), options.seeds, keyring=keyring, on_members=on_members)
@@ -46,7 +42,7 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
         backup=options.restore and options.restore.read_bytes,
     )
     transport.on_message = server.receive
-    store = DriverCoordinator(server, limits=StoreLimits())
+    store = DriverCoordinator(server, limits=StoreLimits(), grace=25)
     front = web.Application(middlewares=[report_failures])
     front.add_routes([*store_routes(server), *lock_routes(store)])
     front.add_routes(operator_routes(server, gossip.retire))
@@ -55,8 +51,6 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
     async with AsyncExitStack() as stack:  # The server stops first, while its peers can hear it.
         await stack.enter_async_context(transport)
         await stack.enter_async_context(gossip.run(server))
-        http = await stack.enter_async_context(connect(secrets))
-        front.add_routes(relay_routes(server, http, urls))
         await site.setup()
         stack.push_async_callback(site.cleanup)
         await stack.enter_async_context(server)
@@ -64,12 +58,6 @@ async def serve(options: argparse.Namespace, stop: asyncio.Event) -> None:
         tls = context(secrets, "server", "client", listens=True)
         await web.TCPSite(site, host, port + 2, ssl_context=tls).start()
         await stop.wait()
-
-
-def https_url(ip: str, gossip_port: int) -> str:
-    """Return the URL of a server's HTTP front."""
-    host = f"[{ip}]" if ":" in ip else ip
-    return f"https://{host}:{gossip_port + 2}"
 
 
 def address(text: str) -> Address:

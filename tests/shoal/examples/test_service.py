@@ -1,23 +1,19 @@
 """The guide to `RaftDriver`, and the operations of its example, on real sockets."""
 
 import asyncio
-import json
 import os
 import re
 import signal
 import socket
 import subprocess
 import sys
-from contextlib import ExitStack, aclosing, suppress
+from contextlib import aclosing, suppress
 from functools import partial
-from pathlib import Path
-from urllib.request import HTTPSHandler, ProxyHandler, build_opener
 
 import pytest
 
 import kvstore as kv
 from examples.service.client import Client
-from examples.service.tls import context
 from raft import LeaderChanged
 from raft.sessions import CommandFailed
 from raft.statemachine.replicated.backups import read_backup
@@ -27,22 +23,11 @@ from tests.support import raft_drivers
 from tests.support.driver_recipes import run_virtually
 from tests.support.ports import free_port
 from tests.support.releases import unpack
+from tests.support.service import CLIENT, ENVIRONMENT, Servers, three_ports
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 GUIDE = "how-to/asyncio-service.md"
-CLIENT = [sys.executable, "-m", "examples.service.client"]
-ENVIRONMENT = os.environ | {
-    "PYTHONPATH": str(ROOT),
-    "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
-    "no_proxy": "*",
-}
-
-
-def three_ports():
-    """Return the first of three free ports in a row."""
-    ports = [free_port() for _ in range(3)]
-    return ports[0] if ports[2] == ports[0] + 2 else three_ports()
 
 
 @pytest.mark.parametrize("number", [pytest.param(0, marks=pytest.mark.smoke), 1, 2])
@@ -129,46 +114,6 @@ def test_the_commands_of_the_guide_run(tmp_path):
         assert shell.stdout.read() == b"blue,green1\n"
 
 
-class Servers(ExitStack):
-    def __init__(self, folder):
-        super().__init__()
-        subprocess.run(ROOT / "examples/service/secrets.sh", cwd=folder, check=True)
-        self.folder, self.ports, self.processes = folder, {}, {}
-
-    def start(self, name, *options, code=ROOT, port=None):
-        seeds = [f"127.0.0.1:{seed}" for seed in self.ports.values()]
-        self.ports[name] = port or three_ports()
-        words = [name, name, f"127.0.0.1:{self.ports[name]}", *seeds, *options]
-        command = [sys.executable, "-m", "examples.service.server", *words]
-        environment = ENVIRONMENT | {"PYTHONPATH": str(code)}
-        self.processes[name] = process = subprocess.Popen(command, cwd=self.folder, env=environment)
-        self.enter_context(process)
-        self.callback(process.kill)
-
-    def stop(self, name):
-        process = self.processes.pop(name)
-        process.terminate()
-        assert process.wait(30) == 0
-        return self.ports.pop(name)
-
-    def call(self, name, path, data=None, role="client"):
-        tls = context(self.folder / "secrets", role, "server", listens=False)
-        opener = build_opener(ProxyHandler({}), HTTPSHandler(context=tls))
-        with opener.open(f"https://127.0.0.1:{self.ports[name] + 2}/{path}", data, 30) as response:
-            return response.read()
-
-    def status(self, name):
-        return json.loads(self.call(name, "status"))
-
-    def wait_for_voters(self, *names):
-        def is_done():
-            with suppress(OSError):
-                found = [self.status(name) for name in names]
-                return all(it["is_ready"] and sorted(it["voters"]) == [*names] for it in found)
-
-        wait_until(is_done, timeout=60)
-
-
 def test_a_cluster_moves_retires_its_leader_and_is_restored(tmp_path):
     with Servers(tmp_path) as servers:
         for name in "abc":
@@ -246,8 +191,7 @@ def test_a_rolling_upgrade_and_its_rollback_lose_no_command(tmp_path):
         servers.wait_for_voters(*"abc")
         wanted = len(values) + 300
         wait_until(lambda: len(values) >= wanted)
-        listed = urls if code == old else {"balancer": urls[name]}  # A new server relays.
-        words = ["examples.service.client", "counter", *map("=".join, listed.items())]
+        words = ["examples.service.client", "counter", urls[name]]
         environment = ENVIRONMENT | {"PYTHONPATH": str(old)}
         command = [sys.executable, "-m", *words]
         values.append(int(subprocess.check_output(command, cwd=tmp_path, env=environment)))

@@ -1,22 +1,19 @@
-"""The relay and the lock route of `examples/service`, on aiohttp in virtual time."""
+"""The routes for remote clients and locks of `examples/service`, on aiohttp in virtual time."""
 
 import asyncio
 from contextlib import AsyncExitStack
 from itertools import cycle
-from unittest.mock import AsyncMock, Mock
 
 import aiohttp
 import pytest
 from aiohttp import web
 
 import kvstore as kv
-from examples.service.front import lock_routes
-from examples.service.relay import relay_routes
-from raft.sessions import CommandFailed
+from examples.service.front import lock_routes, store_routes
 from raft.statemachine import Settings
 from shoal import DriverCoordinator
 from shoal.drivers import RaftClient
-from tests.support.raft_drivers import NAMES, Servers, Total, alone, idle, value, virtual
+from tests.support.raft_drivers import NAMES, Servers, Total, alone, value, virtual
 
 pytestmark = pytest.mark.slow
 PORTS = {"a": 8001, "b": 8002, "c": 8003}
@@ -40,9 +37,9 @@ class Fronts(AsyncExitStack):
         self.sites[name] = site
         self.push_async_callback(self.kill, name)
 
-    async def relay(self, servers):
+    async def serve_all(self, servers):
         for name, server in servers.items():
-            await self.serve(name, relay_routes(server, self.http, URLS))
+            await self.serve(name, store_routes(server))
 
     async def kill(self, name):
         if name in self.sites:
@@ -71,7 +68,7 @@ async def test_each_command_is_applied_once_although_the_leader_is_killed(cluste
 
     async with Servers() as servers, Fronts() as fronts:
         leader, follower, _ = await servers.form()
-        await fronts.relay(servers.drivers)
+        await fronts.serve_all(servers.drivers)
         async with fronts.client([follower] if is_sticky else NAMES) as client:
             work = asyncio.gather(*(increment() for _ in range(5)))
             while await servers[leader].read(value, stale=True) < 15:  # noqa: ASYNC110
@@ -86,13 +83,13 @@ async def test_each_command_is_applied_once_although_the_leader_is_killed(cluste
 
 @pytest.mark.parametrize("is_sticky", [True, False])
 @virtual
-async def test_a_busy_leader_slows_the_client(cluster, is_sticky):
+async def test_a_busy_server_slows_the_client(cluster, is_sticky):
     class Slow(Total):
         delay = 0.1
 
     async with Servers(Slow, settings=Settings(request_timeout=2)) as servers, Fronts() as fronts:
-        leader, follower, _ = await servers.form()
-        await fronts.relay(servers.drivers)
+        _, follower, _ = await servers.form()
+        await fronts.serve_all(servers.drivers)
         async with fronts.client([follower] if is_sticky else NAMES, request_timeout=60) as client:
             tasks = []
             for _ in range(100):
@@ -100,38 +97,8 @@ async def test_a_busy_leader_slows_the_client(cluster, is_sticky):
                 await asyncio.sleep(0.025)
 
             assert sorted(map(int, await asyncio.gather(*tasks))) == [*range(1, 101)]
-        assert servers[leader].status().refusals
-        assert fronts.calls < 210  # about 170, or 250 with a window that does not shrink
-
-
-@pytest.mark.parametrize("fault", ["reset", "error", "silence"])
-@virtual
-async def test_a_command_whose_relay_fails_may_have_taken_effect(cluster, fault):
-    async def lose_reply(request):
-        reply = await servers[leader].execute(await request.read())
-        if not await servers[leader].read(value):  # the registration
-            return web.Response(body=reply)
-        if fault == "reset":
-            request.transport.abort()
-        return web.Response(status=503) if fault == "error" else await idle()
-
-    async with Servers() as servers, Fronts() as fronts:
-        leader, follower, _ = await servers.form()
-        await fronts.serve(leader, [web.post("/execute", lose_reply)])
-        await fronts.relay({follower: servers[follower]})
-        async with fronts.client([follower], request_timeout=1.5) as client:
-            with pytest.raises(CommandFailed, match="may have taken effect"):
-                await client.submit(b"1")
-        assert await servers[leader].read(value) == 1
-
-
-@virtual
-async def test_servers_that_take_each_other_for_the_leader_relay_once(cluster):
-    a = Mock(leader="b", execute=AsyncMock(return_value=b"from a"))
-    b = Mock(leader="a", execute=AsyncMock(return_value=b"from b"))
-    async with Fronts() as fronts:
-        await fronts.relay({"a": a, "b": b})
-        assert await fronts.post("a", "execute", b"") == (200, b"from b")
+        assert servers[follower].status().refusals or not is_sticky
+        assert 110 < fronts.calls < 210  # about 170, or 250 with a window that does not shrink
 
 
 @virtual
