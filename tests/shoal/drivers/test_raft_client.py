@@ -1,11 +1,16 @@
 """`RaftClient` against drivers in memory, in virtual time."""
 
 import asyncio
+from contextlib import AsyncExitStack
+from functools import partial
 from random import Random
 
 import pytest
 
-from raft.sessions import CommandFailed
+from raft import NotLeader
+from raft.sessions import ClientSession, CommandFailed, Register, encode_request
+from raft.sessions.replies import Status, decode_reply
+from raft.statemachine import Settings
 from shoal.drivers import RaftClient
 from tests.support.raft_drivers import NAMES, Servers, alone, idle, value, virtual
 
@@ -110,3 +115,55 @@ def test_misuse_raises():
         asyncio.run(client.submit(b"1"))
     with pytest.raises(RuntimeError, match="another event loop"):
         asyncio.run(client.submit(b"1"))
+
+
+@virtual
+async def test_a_follower_serves_many_clients(cluster):
+    async with Servers() as servers, AsyncExitStack() as stack:
+        _, follower, _ = await servers.form()
+        create = partial(RaftClient, ["balancer"], lambda _, data: servers[follower].execute(data))
+        clients = [await stack.enter_async_context(create()) for _ in range(8)]
+
+        results = await asyncio.gather(*(client.submit(b"1") for client in 50 * clients))
+
+    assert sorted(map(int, results)) == list(range(1, 401))
+
+
+@virtual
+async def test_a_session_does_not_survive_a_restore_at_a_follower(cluster):
+    async with RaftClient(["x"], lambda _, data: servers[follower].execute(data)) as client:
+        async with Servers() as servers:
+            _, follower, _ = await servers.form()
+            assert await client.submit(b"1") == b"1"
+            backup = await servers[follower].backup()
+        async with Servers(backup=lambda: backup) as servers:
+            _, follower, _ = await servers.form()
+            assert await client.submit(b"1") == b"2"
+
+
+@virtual
+async def test_a_busy_follower_names_itself_so_that_the_client_slows_down(cluster):
+    async with Servers(settings=Settings(request_timeout=2)) as servers:
+        _, follower, _ = await servers.form()
+        execute, register = servers[follower].execute, encode_request(Register())
+        session = ClientSession(decode_reply(register, await execute(register)).session)
+        servers.applications[follower].delay, tasks = 0.1, {}
+        for _ in range(100):
+            _, data = session.command(b"1")
+            tasks[data] = asyncio.create_task(execute(data))
+            await asyncio.sleep(0.025)
+        replies = [decode_reply(data, await task) for data, task in tasks.items()]
+
+    assert {each.leader for each in replies if "overloaded" in each.reason} == {follower}
+
+
+@virtual
+async def test_the_exception_that_stops_a_server_is_not_taken_for_a_refusal(cluster):
+    async with Servers() as servers:
+        _, follower, _ = await servers.form()
+        servers.disks[follower].error, request = NotLeader(), encode_request(Register())
+        reply = decode_reply(request, await servers[follower].execute(request))
+        with pytest.raises(NotLeader):
+            await servers.stop(follower)
+
+    assert reply.status is Status.UNKNOWN
