@@ -13,6 +13,7 @@ nav:
       - how-to/asyncio-service.md
       - how-to/web-server.md
       - how-to/threaded-service.md
+      - how-to/gossip.md
       - how-to/recipes.md
       - reference/locks.md
       - how-to/simulators.md
