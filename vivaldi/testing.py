@@ -19,6 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from math import cos, dist, isnan, log, nan, pi, sin
 from random import Random
+from types import CoroutineType
 from typing import Protocol
 
 import attrs
@@ -393,7 +394,7 @@ class Simulation:
         return [client.coordinate for client in self.clients]
 
     def run(
-        self, rounds: int, *, on_update: Callable[[int, Coordinate], None] | None = None
+        self, rounds: int, *, on_update: Callable[[int, Coordinate], object] | None = None
     ) -> None:
         """Reset the statistics `moved`, `updates` and `rejected` to 0, and run `rounds` rounds.
 
@@ -411,7 +412,7 @@ class Simulation:
             self.turn += 1
 
     def exchange(
-        self, i: int, j: int, on_update: Callable[[int, Coordinate], None] | None = None
+        self, i: int, j: int, on_update: Callable[[int, Coordinate], object] | None = None
     ) -> None:
         """Sample the RTT from node `i` to node `j`, and update the coordinate of node `i`.
 
@@ -430,8 +431,9 @@ class Simulation:
             return
         self.updates += 1
         self.moved += before.displacement_to(after)
-        if on_update is not None:
-            on_update(i, after)
+        if on_update is not None and isinstance(result := on_update(i, after), CoroutineType):
+            result.close()
+            raise TypeError("`on_update` must be a plain function, not async: it is never awaited")
 
 
 def quantile(values: Iterable[float], q: float) -> float:

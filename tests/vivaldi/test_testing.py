@@ -134,6 +134,14 @@ def test_the_same_seed_gives_the_same_simulation() -> None:
     assert run() == run()
 
 
+def test_an_async_on_update_is_refused() -> None:
+    async def on_update(*_: object) -> None:
+        pass
+
+    with pytest.raises(TypeError, match="never awaited"):
+        simulation(line(10, 0.01)).run(1, on_update=on_update)
+
+
 def test_each_node_samples_one_peer_per_round_but_never_itself() -> None:
     world = simulation(line(10, 0.01))
     seen: list[int] = []
