@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from contextlib import suppress
 from math import inf
 from typing import Any, Final, Protocol, Self
+from warnings import warn
 
 from raft.codec import encode
 from raft.outputs import EntriesCommitted, Persist, SendMessage, SnapshotInstalled
 from raft.statemachine.errors import ServerFailed
-from raft.statemachine.outputs import RequestCompleted, RequestFailed, Task
+from raft.statemachine.outputs import Query, RequestCompleted, RequestFailed, Task
 from raft.stored import NOTHING_STORED, Stored
 
 OUTCOMES: Final = (RequestCompleted, RequestFailed)
@@ -79,6 +79,7 @@ class Pump:
         self.not_before = -inf
         self._is_running = False
         self._has_requeued = False
+        self._requeued_queries: list[Query] = []  # at most one per group
         self._outcomes: list[RequestCompleted | RequestFailed] = []
         # One of each type, so that a frequent exception neither accumulates nor hides a rare one.
         self._errors: dict[type, Exception] = {}
@@ -89,8 +90,15 @@ class Pump:
         pump: Self | None = getattr(server, "pump_state", None)
         if pump is None:
             pump = cls()
-            with suppress(AttributeError):  # a wrapper with `__slots__`
+            try:
                 server.pump_state = pump
+            except AttributeError:
+                warn(
+                    f"cannot set {type(server).__name__}.pump_state, so calling `pump` after an"
+                    " exception can lose acknowledged entries: add 'pump_state' to `__slots__`",
+                    RuntimeWarning,
+                    stacklevel=3,
+                )
         return pump
 
     def fail(self, error: BaseException) -> None:
@@ -184,6 +192,7 @@ class Pump:
         self, handle: Callable[[Any], object] | None, output: object, machine: Any, inner: object
     ) -> bool:
         """Pass on `output`, which is or wraps `inner`; return whether polling may continue."""
+        is_last_attempt = bool(self._requeued_queries) and self._take_requeued(inner)
         try:
             if handle is not None:
                 handle(output)
@@ -200,6 +209,20 @@ class Pump:
             elif isinstance(inner, Task):
                 if isinstance(error, ServerFailed):
                     raise
-                self._has_requeued = machine.requeue_task(inner, machine.now)
+                if is_last_attempt:  # Unlike the other tasks, a query can fail alone.
+                    machine.finished(inner, error, machine.now)
+                else:
+                    self._requeue(machine, inner)
             self._errors.setdefault(type(error), error)
         return not self._has_requeued
+
+    def _requeue(self, machine: Any, task: Task) -> None:
+        self._has_requeued = machine.requeue_task(task, machine.now)
+        if self._has_requeued and isinstance(task, Query):
+            self._requeued_queries.append(task)
+
+    def _take_requeued(self, output: object) -> bool:
+        """Return whether `output` is a requeued query. Those of two groups can be equal."""
+        before = self._requeued_queries
+        self._requeued_queries = [each for each in before if each is not output]
+        return len(self._requeued_queries) < len(before)

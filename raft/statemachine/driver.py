@@ -28,7 +28,7 @@ def pump(
 
     Exceptions from your code propagate. Call `pump` again: it either continues, and returns the
     outcomes that it has kept, or raises `ServerFailed`. If `handle` raised for a task that is not
-    finished, it receives the task again.
+    finished, it receives the task again. A `Query` fails at the second exception.
 
     Args:
         server: The server.

@@ -10,9 +10,11 @@ from unittest.mock import Mock
 import pytest
 
 from raft import Configuration, EntriesCommitted, LeaderChanged, Raft
+from raft.groups import Groups
 from raft.statemachine import (
     Applier,
     Apply,
+    FailureCode,
     InlineStateMachine,
     MemoryStorage,
     Query,
@@ -24,6 +26,8 @@ from raft.statemachine import (
     Task,
     pump,
 )
+from raft.testing import SimulatedDisk
+from raft.wal import GroupStorage, WalStorage
 from tests.raft.statemachine.support import Ledger
 
 
@@ -222,6 +226,86 @@ def test_a_task_takes_effect_once_wherever_handle_raises(kind, point):
 
     assert raised
     assert results(outcomes) == [b"2", 2, server.applied_index]
+
+
+def pump_until_quiet(server, now, handle):
+    outcomes = []
+    for _ in range(10):
+        with suppress(UnicodeDecodeError):
+            outcomes += server.pump(now, print, handle=handle)
+    assert server.next_timeout() > now
+    return outcomes
+
+
+def test_a_query_for_which_handle_always_raises_fails_alone():
+    applier, queries = Applier(Ledger()), []
+    server = ReplicatedStateMachine("a", rng=Random(1), now=0.0, storage=leader().storage)
+
+    def handle(task):
+        if isinstance(task, Query):
+            queries.append(task)
+            task.query.decode()
+        if isinstance(task, Task):
+            server.finished(task, applier.run(task), server.now)
+
+    server.pump(3.0, print, handle=handle)
+    server.query(b"\xff", 3.0)
+    server.submit(b"x", 3.0)
+    failed, completed = pump_until_quiet(server, 3.0, handle)
+
+    assert (failed.code, completed.result, len(queries)) == (FailureCode.QUERY_RAISED, b"2", 2)
+    assert "UnicodeDecodeError" in failed.reason
+    server.finished(queries[0], 1, 3.0)  # from a worker that had received it
+    assert server.pump(3.0, print, handle=handle) == []
+
+
+def test_such_queries_in_several_groups_do_not_block_their_host():
+    appliers = {group: Applier(Ledger()) for group in ("g", "h")}
+
+    def make(group, server, stored, now):
+        return ReplicatedStateMachine(server, rng=Random(1), now=now, stored=stored)
+
+    def handle(output):
+        task = getattr(output, "output", None)
+        if isinstance(task, Query):
+            task.query.decode()
+        if isinstance(task, Task):
+            output.machine.finished(task, appliers[output.group].run(task), output.machine.now)
+
+    storage = GroupStorage(WalStorage(SimulatedDisk(Random(1)), log_id=bytes(16)))
+    host = Groups(host="a", storage=storage, make=make, now=0.0, idle_timeout=None)
+    for group in appliers:
+        host.create(group, ["a"], 0.0)
+    for now in range(4):
+        host.pump(now, print, handle=handle)
+    for group in appliers:
+        host[group].query(b"\xff", 3.0)
+
+    outcomes = pump_until_quiet(host, 3.0, handle)
+    assert [each.code for each in outcomes] == [FailureCode.QUERY_RAISED] * 2
+
+
+def wrap(server, *slots):
+    methods = {name: getattr(server, name) for name in ("poll", "handle_timeout", "persisted")}
+    return type("Wrapper", (), {"__slots__": slots, **methods})()
+
+
+def test_a_wrapper_that_cannot_keep_the_state_works_with_a_warning():
+    server = leader()
+    server.submit(b"x", 3.0)
+    with pytest.warns(RuntimeWarning, match=r"Wrapper\.pump_state") as warned:
+        assert results(pump(wrap(server), 3.0, print, server.storage)) == [b"2"]
+
+    assert warned[0].filename == __file__
+
+
+def test_a_wrapper_with_the_slot_remembers_a_failed_write():
+    server = leader()
+    server.submit(b"x", 3.0)
+    wrapper, storage = wrap(server, "pump_state"), Mock(write=Mock(side_effect=[OSError, None]))
+    for error in OSError, ServerFailed:
+        with pytest.raises(error):
+            pump(wrapper, 3.0, print, storage)
 
 
 @pytest.mark.parametrize("kind", [LeaderChanged, EntriesCommitted])
