@@ -371,6 +371,13 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
         return found
 
     def _compare_preloaded(self, fields: tuple[Any, ...]) -> None:
+        """Replace initial data that differs from the first leader's, or halt.
+
+        The server halts if the log lacks the leader's snapshot, because it exceeded 1 MiB or
+        `append_size_max`, or was not finished before the first election. With checkpoints, it
+        halts if its own snapshot is larger. Without them, a snapshot that is larger by over 64
+        bytes or a quarter of its size halts a bootstrapping server, and makes any other warn.
+        """
         match fields:
             case (kind, tuple(digests), state, *rest) if kind == INITIAL_STATE:
                 own = self._preloaded
@@ -383,14 +390,15 @@ class Applier(NoShallowCopy, SessionState, Generic[A_co]):
                 # At a restart or a join, a larger snapshot may be that of a later release.
                 may_lose_data = self._bootstraps or self._checkpoints is not None
                 is_logged = type(state) is bytes
-                if not is_logged or (may_lose_data and own.size > len(state) + slack):
+                is_larger = is_logged and own.size > len(state) + slack
+                if not is_logged or (may_lose_data and is_larger):
                     raise CannotApply(
                         "the application started with other data than the first leader's: pass the"
                         " data as `initial_state`, or start the cluster with one server. If the"
                         " servers run different releases, `snapshot` must keep the old format"
                         " until the new version is active"
                     )
-                if own.size - len(state) > min(_SIZE_SLACK, 2 * len(state)):
+                if is_larger:
                     _warn_of_loss(own.size, len(state))
                 self._adopt_preloaded(state, version, is_version_known=bool(rest))
 

@@ -453,13 +453,22 @@ def test_a_server_that_replays_its_log_adopts_the_logged_state_unless_it_is_dura
     assert servers.commands("b") == ([b"old", b"x"] if kind is Ledger else [b"a later release's"])
 
 
-@pytest.mark.parametrize(("logged", "own"), [(0, 3), (10, 31), (100, 165)])
+@pytest.mark.parametrize(("logged", "own"), [(0, 3), (10, 14), (100, 150), (1000, 1065)])
 def test_a_halted_first_server_warns_when_a_restart_replaces_its_data(logged, own):
     servers = Servers({"a": ledger(b"a" * logged), "b": ledger(b"b" * own)})
     assert "started with other data" in servers.ask("b", "query", b"").reason
 
     with pytest.warns(RuntimeWarning, match=f"of {own} bytes is replaced .* of {logged} bytes"):
         restart(servers, "b", ledger(b"b" * own))
+    assert servers.all["b"].application.snapshot() == b"a" * logged
+
+
+@pytest.mark.parametrize(("logged", "own"), [(10, 13), (1000, 1064)])
+def test_slightly_larger_data_is_replaced_without_a_halt_or_a_warning(logged, own):
+    servers = Servers({"a": ledger(b"a" * logged), "b": ledger(b"b" * own)})
+    assert servers.ask("b", "query", b"").result == 1
+
+    restart(servers, "b", ledger(b"b" * own))
     assert servers.all["b"].application.snapshot() == b"a" * logged
 
 
