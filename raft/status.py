@@ -38,6 +38,7 @@ class PeerStatus:
         priority: The election priority (`Config.priority`) that the member reported.
         stalled_for: Seconds since the member last acknowledged new entries or a snapshot chunk.
         losses: How often the entries after `match` were lost on their way to the member.
+        snapshot_rejected: Whether replication is paused because the member rejected a snapshot.
     """
 
     id: str
@@ -53,6 +54,7 @@ class PeerStatus:
     priority: int = 0
     stalled_for: float = 0.0
     losses: int = 0
+    snapshot_rejected: bool = False
 
 
 @frozen
@@ -142,18 +144,27 @@ def peer_statuses(core: Core, leader: Leader | None) -> tuple[PeerStatus, ...]:
             peer.priority,
             core.now - peer.advanced_at,
             peer.losses,
+            _has_rejected_snapshot(peer) and not _is_silent(core, peer),
         )
         for peer in leader.replication.peers.values()
     )
 
 
+def _is_silent(core: Core, peer: Progress) -> bool:
+    is_overdue = core.now - peer.heard_at >= core.config.election_timeout
+    return is_overdue and (not core.quiescent or peer.id in core.down)
+
+
+def _has_rejected_snapshot(peer: Progress) -> bool:
+    return peer.rejected_size is not None and not (peer.state is SNAPSHOT and peer.sending.acked)
+
+
 def _waiting_for(core: Core, peer: Progress) -> str:  # noqa: PLR0911  # one for each cause
     """Return why replication to a member is paused, or "" if it is not paused."""
     config = core.config
-    is_silent = core.now - peer.heard_at >= config.election_timeout
-    if is_silent and (not core.quiescent or peer.id in core.down):
+    if _is_silent(core, peer):
         return "the member has not responded within the election timeout"
-    if peer.rejected_size is not None and not (peer.state is SNAPSHOT and peer.sending.acked):
+    if _has_rejected_snapshot(peer):
         return (
             f"the member rejected a snapshot of {peer.rejected_size} bytes as too large "
             "(Config.snapshot_size_max) or damaged"

@@ -159,7 +159,7 @@ class LoadMonitor:
     def _explain_stall(self, peer: PeerStatus, seconds: float) -> str:
         machine = self._runner.machine
         limit = max(machine.settings.request_timeout, 10 * machine.raft.config.election_timeout)
-        if seconds < limit or "rejected" in peer.waiting_for:  # A rejection has its own report.
+        if seconds < limit or peer.snapshot_rejected:  # A rejection has its own report.
             return ""
         if peer.state is ProgressState.SNAPSHOT:
             return f"stores no more of its snapshot: {_SIZE_ADVICE}; otherwise, check its disk"

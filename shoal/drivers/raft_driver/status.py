@@ -132,7 +132,7 @@ def unreported_problems(runner: Runner) -> Iterator[str]:
             yield f"{peer.id!r} has lost entries, and does not vote"
         elif peer.silent_for > limit and not (runner.discovery or raft.is_quiescent):
             yield f"{peer.id!r} has not responded for over {limit:g} s"  # Discovery says more.
-        elif peer.stalled_for > limit and "rejected" in peer.waiting_for:
+        elif peer.stalled_for > limit and peer.snapshot_rejected:
             yield f"{peer.id!r} cannot catch up: {peer.waiting_for}"
 
 

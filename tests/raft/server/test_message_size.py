@@ -63,8 +63,10 @@ def test_both_sides_report_a_snapshot_that_is_too_large_until_the_limit_is_raise
 
     assert servers.event("c", MessageRejected).reason == "snapshot too large"
     assert "5000 bytes as too large" in servers["a"].status().peers[1].waiting_for
+    assert [peer.snapshot_rejected for peer in servers["a"].status().peers] == [False, True]
 
     servers["c"].reload(Config(), servers.now)
     servers.advance(1.0)
     assert servers.applied["c"] == [(3, bytes(5000))]
     assert servers["a"].status().peers[1].waiting_for == ""
+    assert not servers["a"].status().peers[1].snapshot_rejected
