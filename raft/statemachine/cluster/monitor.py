@@ -169,7 +169,10 @@ class Monitor:
         schedule = self._schedules.get(name)
         if schedule is not None and schedule.cost is None:
             schedule.cost = now - schedule.started
-        if name == self.status.name and self._position(index) > self._log_end:
+        is_replayed = self._position(index) <= self._log_end
+        if is_replayed and name == APPLICATION:
+            return  # Reports from new code could outvote a peer's digest from an earlier release.
+        if name == self.status.name and not is_replayed:
             kept = {check.index for check in self.status.control.checks.get(name, ())}
             self._reported = {at: own for at, own in self._reported.items() if at in kept}
             self._reported[index] = label, digest

@@ -60,7 +60,7 @@ async def test_a_forgotten_version_passes_no_probe_until_it_is_rolled_back(clust
 
 
 @virtual
-async def test_a_digest_that_differs_on_every_server_is_reported_by_a_ready_one(cluster, caplog):
+async def test_a_digest_that_differs_on_every_server_is_replaced_in_two_rollouts(cluster, caplog):
     class Unordered(Total):
         def state_digest(self):
             return b"%d" % id(self)
@@ -70,11 +70,20 @@ async def test_a_digest_that_differs_on_every_server_is_reported_by_a_ready_one(
         for _ in range(2):
             caplog.clear()
             server = await deploy(servers, Unordered)
-            await asyncio.wait_for(server.ready(), 3)
+            code, _ = await failure(asyncio.wait_for(server.ready(), 3))
 
-            assert probes(server) == {True}
+            assert (code, probes(server)) == (FailureCode.DIVERGED, {False})
             assert "no state has a majority" in server.status().problems[0]
             assert "b: the application has diverged" in caplog.text
+
+        for make in Total, Same:
+            servers.make = make
+            for name in NAMES:
+                await servers.stop(name)
+                server = await servers.start(name)
+                await asyncio.wait_for(server.ready(), 20)
+        assert not server.status().problems
+        assert await server.read(value) == 2
 
 
 @virtual

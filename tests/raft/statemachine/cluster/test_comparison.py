@@ -24,6 +24,9 @@ class Undigested:
         self.value += self.fee
         return self.snapshot()
 
+    def query(self, query):
+        return self.value
+
     def snapshot(self):
         return b"%d" % self.value
 
@@ -125,12 +128,32 @@ def test_a_crash_loop_does_not_hide_a_forgotten_version(kind):
     ],
     ids=["three", "two-dead", "witness"],
 )
-def test_a_server_is_ready_and_records_the_dispute_if_its_peers_also_differ(options, within):
+def test_peers_that_differ_from_each_other_do_not_excuse_a_mismatch(options, within):
     hosts = cluster(Unordered, **options, **NO_CHECKS)
-    for name in "bbca":
-        assert restart(hosts, name, Unordered, within) == ""
-        hosts.run(0.2)
-        assert all(hosts.servers[each].control.disputed for each in "abc")
+    for name in "bbc":
+        assert "differs from that of 'a'" in restart(hosts, name, Unordered, within)
+
+
+def test_a_rollout_stops_at_the_second_server_if_the_first_had_nothing_to_replay():
+    hosts = cluster(**NO_CHECKS)
+    for name in "abc":
+        hosts.request(name, "take_snapshot")
+    assert restart(hosts, "c", Changed) == ""
+    hosts.submit("a", b"")
+    hosts.run(0.5)
+    hosts.request("b", "take_snapshot")
+    hosts.submit("a", b"")
+
+    assert "roll back first" in restart(hosts, "b", Changed)
+    assert [hosts.application(name).value for name in "abc"] == [3, 4, 5]
+    hosts.request("b", "query", b"")  # Its read index must not restart the wait.
+    assert hosts.servers["b"].digest_comparison.has_failed
+
+    for name in "bc":
+        restart(hosts, name, Same)
+        hosts.run(2)
+        assert hosts.servers[name].readiness_problem == ""
+    assert [hosts.application(name).value for name in "abc"] == [3, 3, 3]
 
 
 def test_a_dispute_among_the_first_reports_does_not_end_the_wait():
@@ -147,6 +170,41 @@ def test_a_diverged_peer_does_not_excuse_a_mismatch():
     restart(hosts, "c", Unordered)
 
     assert "differs from that of 'a'" in restart(hosts, "b", Changed)
+
+
+@pytest.mark.parametrize("order", ["abc", "cba"])
+@pytest.mark.parametrize("kind", ["three", "witness", "two-dead"])
+def test_two_rollouts_replace_a_nondeterministic_digest(kind, order):
+    hosts = cluster(Unordered, settings=Settings(digest_interval=1), **CLUSTERS[kind])
+    hosts.run(5)
+    assert "roll back first" in restart(hosts, "b", Same, within=15)
+
+    for application in Undigested, Same:
+        for name in order:
+            hosts.start(name, application())
+            assert wait(hosts, name, 20) == ""
+            hosts.submit("b", b"")
+            assert not hosts.servers["b"].control.diverged
+    hosts.run(5)
+
+    assert [hosts.servers[name].readiness_problem for name in "abc"] == ["", "", ""]
+    assert not hosts.servers["b"].control.disputed
+    assert hosts.application("b").value == 7
+
+
+def test_a_server_that_a_wrong_digest_has_outvoted_recovers_with_the_corrected_one():
+    hosts = cluster()
+    assert "differs from the majority's" in restart(hosts, "c", Unordered)
+
+    for application in Undigested, Same:
+        assert "differs from the majority's" in hosts.servers["c"].readiness_problem
+        for name in "ab":
+            hosts.start(name, application())
+            assert wait(hosts, name, 20) == ""
+        hosts.start("c", application())
+        hosts.run(5)
+
+    assert hosts.servers["c"].readiness_problem == ""
 
 
 @pytest.mark.parametrize("leader", "ab")
