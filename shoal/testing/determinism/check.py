@@ -7,6 +7,7 @@ from functools import partial
 from itertools import zip_longest
 from operator import methodcaller
 from typing import Final, TypeAlias
+from warnings import warn
 
 from raft.statemachine.application import AnyApplication
 from shoal.testing.determinism.factors import CAUSES, PROCESS, Factors, variants
@@ -35,7 +36,7 @@ def check_determinism(
     no result, answer or digest shows the state.
 
     The processes share the host, its files and the other environment variables. Each imports the
-    factory's module, so the test's mocks do not apply.
+    factory's module, so fixtures, mocks and Django's test database do not apply.
 
     >>> import kvstore as kv
     >>> put, get = map(kv.encode_command, [kv.Put("a", b"1"), kv.Get("a")])
@@ -54,6 +55,9 @@ def check_determinism(
         TypeError: The factory cannot be pickled, or a command or query is not bytes.
         ValueError: There are no commands, every query raises, or the state cannot be compared
             without `queries` or a digest.
+
+    Warns:
+        RuntimeWarning: No command visibly changed the state.
     """
     __tracebackhide__ = True
     log = _as_list("commands", commands)
@@ -61,9 +65,11 @@ def check_determinism(
         raise ValueError("commands must not be empty")
     start = partial(run, Factory(factory), _as_list("queries", queries))
     name = getattr(factory, "__name__", "the application")
+    has_effect = False
     for upgrades in (False, True):
         (recording,) = start(methodcaller("record", log, upgrades), [Factors()])
         problem = recording.problem
+        has_effect |= recording.has_effect
         varied = variants(list(recording.snapshots), len(log))
         differences = start(methodcaller("replay", recording), varied)
         for factors, difference in zip(varied, differences, strict=True):
@@ -77,6 +83,13 @@ def check_determinism(
             raise ValueError(f"cannot check {name}, because {problem}")
         if not recording.has_upgrades:
             break
+    if not has_effect:
+        warn(
+            f"no command visibly changed the state of {name}: check the commands and queries, and"
+            " do any setup in the factory, because fixtures and mocks do not reach other processes",
+            RuntimeWarning,
+            stacklevel=2,
+        )
 
 
 def _as_list(name: str, values: Iterable[bytes]) -> list[bytes]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import time
 from collections.abc import Sequence
@@ -23,7 +24,7 @@ class Factors(NamedTuple):
     takes_snapshots: bool = True
     digest_interval: int = 1  # in log entries
     query_interval: int = 1
-    time_zone: str = "UTC0"
+    time_zone: str = "UTC"
     random_seed: int = 0
     hash_seed: int = 1
     clock: tuple[int, int] = (1_592_395_200, 0)  # the start, and seconds per log entry
@@ -45,11 +46,17 @@ PROCESS: Final = (
     " `random.Random`, `id`, a set of objects, the PID, a database's clock, threads or files"
 )
 
-# POSIX rules need no time zone database.
-_ZONES: Final = (
-    *("UTC0", "UTC0", "UTC0", "AOE12", "LIN-14", "NPT-5:45", "EST5EDT,M3.2.0,M11.1.0"),
-    *("CET-1CEST,M3.5.0,M10.5.0/3", "NZS-12NZD,M9.5.0,M4.1.0/3"),
-)
+#: Each zone's POSIX rule, for which the C library needs no time zone database.
+ZONE_RULES: Final = {
+    "UTC": "UTC0",
+    "Etc/GMT+12": "AOE12",
+    "Pacific/Kiritimati": "LIN-14",
+    "Asia/Kathmandu": "NPT-5:45",
+    "America/New_York": "EST5EDT,M3.2.0,M11.1.0",
+    "Europe/Berlin": "CET-1CEST,M3.5.0,M10.5.0/3",
+    "Pacific/Auckland": "NZS-12NZD,M9.5.0,M4.1.0/3",
+}
+_ZONES: Final = ("UTC", "UTC", *ZONE_RULES)
 
 
 def variants(snapshots: Sequence[int], commands: int) -> list[Factors]:
@@ -102,6 +109,12 @@ class Clock:
     def _read(self) -> int:
         self._nanoseconds += 100_003 + 101 * self._pace
         return self._nanoseconds + self.index * self._pace * 10**9
+
+
+def name_time_zone(name: str) -> None:
+    """Give the zone's name to libraries such as tzlocal, while the C library keeps its rule."""
+    os.environ["TZ"] = name
+    os.putenv("TZ", ZONE_RULES[name])
 
 
 def shuffle_heap() -> list[bytes]:

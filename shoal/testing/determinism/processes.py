@@ -19,7 +19,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any, Final
 
-from shoal.testing.determinism.factors import Factors
+from shoal.testing.determinism.factors import ZONE_RULES, Factors
 from shoal.testing.determinism.replica import Replica
 
 #: Seconds that a child may spend on its imports, or on one log entry.
@@ -105,7 +105,7 @@ def _start(stack: ExitStack, factors: Factors, job: object) -> tuple[subprocess.
         "PYTHONHASHSEED": str(factors.hash_seed),
         "PYTHONIOENCODING": "utf-8",
         "PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path)),
-        "TZ": factors.time_zone,
+        "TZ": ZONE_RULES[factors.time_zone],
         _JOB_DIRECTORY: str(directory),
     }
     code = f"import gc; gc.disable(); from {__name__} import main; main()"

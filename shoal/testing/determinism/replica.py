@@ -5,7 +5,7 @@ from __future__ import annotations
 import faulthandler
 import random
 from collections.abc import Callable, Iterator, Sequence
-from itertools import count
+from itertools import count, pairwise
 from time import monotonic  # bound before `Clock` replaces it
 from traceback import format_exc, format_exception
 from typing import Any, Final, NamedTuple
@@ -25,13 +25,14 @@ from raft.statemachine.replicated.control import (
     UNDECLARED,
     control_entry,
 )
-from raft.statemachine.replicated.state import Results, request_entry
+from raft.statemachine.replicated.state import Results, read_header, request_entry
 from raft.stored import Snapshot
-from shoal.testing.determinism.factors import Clock, Factors, shuffle_heap
+from shoal.testing.determinism.factors import Clock, Factors, name_time_zone, shuffle_heap
 from shoal.testing.determinism.values import Value
 
 NO_EXCEPTION: Final = "no exception"
 _RESULT: Final = "the result"
+_DIGEST: Final = "the digest"
 _SAMPLE: Final = 200
 _SESSION: Final = 1  # the index of the entry that registers it
 _SNAPSHOT_BYTES: Final = 16 << 20  # for a whole log, roughly
@@ -51,6 +52,7 @@ class Recording(NamedTuple):
     has_upgrades: bool
     problem: str  # why equal outputs would prove nothing
     final_snapshot: bytes | None  # if no output shows the state
+    has_effect: bool  # whether a command visibly changed the state
 
 
 class Difference(NamedTuple):
@@ -76,6 +78,7 @@ class Replica:
         self._timeout = timeout
         self._rearm_at = 0.0
         self._clock = Clock(*factors.clock)
+        name_time_zone(factors.time_zone)
         self._begin(0)
         self._heap = shuffle_heap()
         random.seed(factors.random_seed)
@@ -109,7 +112,11 @@ class Replica:
                 raise
         is_opaque = self._is_opaque(steps)
         final = self._applier.snapshot() if is_opaque else None
-        return Recording(steps, snapshots, lowest < highest, self._problem(is_opaque), final)
+        has_effect = (
+            _states_differ([*snapshots.values(), final]) if final else self._shows_effect(steps)
+        )
+        problem = self._problem(is_opaque)
+        return Recording(steps, snapshots, lowest < highest, problem, final, has_effect)
 
     def replay(self, recording: Recording) -> Difference | None:
         """Return the first output that differs from the recording."""
@@ -202,7 +209,7 @@ class Replica:
             self._deadline = self._caller.deadline(self._version)
             outputs["the next deadline"] = Value.of(self._deadline)
         if self._caller.has("state_digest") and position % self._factors.digest_interval == 0:
-            outputs["the digest"] = Value.of(self._caller.digest(self._version))
+            outputs[_DIGEST] = Value.of(self._caller.digest(self._version))
         if position % self._factors.query_interval == 0:
             for query in self._usable(self._queries):
                 outputs[f"the answer to the query {query!r}"] = self._answer(query)
@@ -218,10 +225,18 @@ class Replica:
 
     def _is_opaque(self, steps: dict[int, Step]) -> bool:
         """Return whether no output has shown the state, as when results only acknowledge."""
-        if self._queries or self._caller.has("state_digest"):
-            return False
-        results = {(step.place, step.outputs.get(_RESULT)) for step in steps.values()}
-        return len(results) == len({place for place, _ in results})
+        return not (self._queries or self._caller.has("state_digest") or _results_vary(steps))
+
+    def _shows_effect(self, steps: dict[int, Step]) -> bool:
+        """Return whether a command has changed an output, or a later command's result."""
+        # The time alone can change a digest, as it does a store's, so answers are better evidence.
+        ignored = {_RESULT, _DIGEST} if self._queries and self._applier.time else {_RESULT}
+        return _results_vary(steps) or any(
+            not step.outputs[what].matches(before.outputs[what])
+            for before, step in pairwise(steps.values())
+            if _RESULT in step.outputs
+            for what in step.outputs.keys() - ignored
+        )
 
     def _problem(self, is_opaque: bool) -> str:
         if self._query_error is not None and not self._has_answered:
@@ -229,3 +244,14 @@ class Replica:
         if is_opaque and self._caller.has("query"):
             return "its results do not show its state: pass `queries`"
         return ""
+
+
+def _results_vary(steps: dict[int, Step]) -> bool:
+    """Return whether one command has had different results."""
+    results = {(step.place, step.outputs.get(_RESULT)) for step in steps.values()}
+    return len(results) > len({place for place, _ in results})
+
+
+def _states_differ(snapshots: Sequence[bytes]) -> bool:
+    """Compare snapshots without their headers, which every command changes."""
+    return len({data[read_header(data)[-1] :] for data in snapshots}) > 1

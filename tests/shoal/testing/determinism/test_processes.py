@@ -6,10 +6,13 @@ import signal
 import subprocess
 import sys
 import threading
+from datetime import datetime
 from functools import partial
+from zoneinfo import ZoneInfo
 
 import pytest
 
+import kvstore as kv
 from shoal.testing import check_determinism
 from shoal.testing.determinism import processes
 from tests.raft.catalogue.processes import COMMANDS, KeepsAThread, Notes
@@ -136,10 +139,45 @@ class WriteOnly(Opaque):
         self.notes[command.decode()] = index
 
 
-@pytest.mark.parametrize("kind", [Stateless, WriteOnly])
-def test_equal_snapshots_replace_a_digest(kind, vary):
+def test_equal_snapshots_replace_a_digest(vary):
     vary("restores", "hash_seed", number=-2)
-    check_determinism(kind, [b"1"])
+    check_determinism(WriteOnly, [b"1"])
+
+
+class Unregistered(Notes):
+    handler = None
+
+    def apply(self, index, command):
+        return self.handler(index, command) if self.handler else b"bad command"
+
+
+@pytest.mark.parametrize(
+    ("kind", "queries"),
+    [(Stateless, []), (Unregistered, []), (kv.Replica, [kv.encode_command(kv.Get("a"))])],
+)
+def test_commands_without_an_effect_pass_with_a_warning(kind, queries, vary, monkeypatch):
+    vary()
+    monkeypatch.setattr(Unregistered, "handler", Notes.apply)
+    with pytest.warns(RuntimeWarning, match="no command visibly changed") as warned:
+        check_determinism(kind, COMMANDS, queries=queries)
+    assert warned[0].filename == __file__
+
+
+class KnowsItsZone(Notes):
+    def __init__(self):
+        super().__init__()
+        self.zone = ZoneInfo(os.environ["TZ"])  # as tzlocal does
+        assert datetime.now(self.zone).utcoffset() == datetime.now().astimezone().utcoffset()
+
+    def note(self, command):
+        return self.zone if command == b"zone" else 1
+
+
+def test_the_local_zone_has_a_name_that_must_stay_out_of_the_state(vary):
+    vary("time_zone", number=5)
+    check_determinism(KnowsItsZone, [b"1"])
+    with pytest.raises(AssertionError, match=r"(?s)Kathmandu.*Cause: the time zone"):
+        check_determinism(KnowsItsZone, [b"zone"])
 
 
 class ReturnsAHash(Opaque):
