@@ -42,7 +42,11 @@ class Application(Protocol):
         """Execute a command and return its result of at most 64 MiB. None means `b""`."""
 
     def snapshot(self, *args: Any, **kwargs: Any) -> bytes:
-        """Return the application's whole state, serialized as bytes."""
+        """Return the application's whole state, serialized as bytes.
+
+        Later releases must read it. Do not pickle Shoal's objects, which open only in the same
+        release: for a `kvstore.Store`, use `kvstore.SnapshotWriter`.
+        """
 
     def restore(self, data: bytes, /, *args: Any, **kwargs: Any) -> None:
         """Replace the whole state with a snapshot that `snapshot` returned."""

@@ -6,6 +6,7 @@ import doctest
 import re
 import sys
 from pathlib import Path
+from random import Random
 
 import pytest
 
@@ -27,6 +28,12 @@ SECTIONS = dict(zip(PARTS[::2], PARTS[1::2], strict=True))
 SCRIPT = re.compile(r"(?ms)^```python\n(?!>>>)(.*?)^```\n(?:\n```text\n(.*?)^```\n)?")
 
 
+def run(script):
+    names = {"__name__": "__main__"}
+    exec(compile(script, "<example>", "exec", dont_inherit=True), names)
+    return names
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("title", [title for title in SECTIONS if "```python" in SECTIONS[title]])
 def test_the_examples_of_a_section_run_on_their_own(title, tmp_path, monkeypatch, capsys):
@@ -36,13 +43,39 @@ def test_the_examples_of_a_section_run_on_their_own(title, tmp_path, monkeypatch
 
     try:
         for script, output in SCRIPT.findall(SECTIONS[title]):
-            exec(script, {"__name__": "__main__"})
+            run(script)
             assert capsys.readouterr().out == output
     finally:
         sys.modules.pop("total", None)
     prompts = doctest.DocTestParser().get_doctest(SECTIONS[title], {}, title, None, 0)
 
     assert doctest.DocTestRunner(verbose=False).run(prompts).failed == 0
+
+
+@pytest.mark.slow
+def test_no_bytes_make_the_application_with_fields_raise():
+    kind = run(SCRIPT.search(SECTIONS["Commands with fields"])[1])["Quotas"]
+    values = [b"[" * 100_000, b'{"a":' * 100_000, b"9" * 4300, b"9" * 5000, b"1e999", b"null", b""]
+    values += [b'"\xff"', b'"\xed\xa0\x80"', rb'"\ud800"', rb'"\udc00"', rb'"\u0000"', b"1"]
+    grant = b'{"type":"Grant","tenant":%b,"amount":%b}'
+    extra = b'{"x":%b,"type":"Consume","tenant":"a"}'
+    forms = [b"%b", b'{"type":%b}', extra, grant % (b"%b", b"1"), grant % (b'"a"', b"%b")]
+    commands = [form % value for form in forms for value in values] * 2
+    valid = [grant % (rb'"a\ud83d\ude00"', b"12"), b'{"type":"Consume","tenant":"a"}']
+    rng = Random(1)
+    for _ in range(20_000):
+        data = bytearray(rng.choice(valid))
+        at = rng.randrange(len(data))
+        data[at : at + rng.randrange(3)] = rng.randbytes(rng.randrange(3))
+        commands.append(bytes(data))
+
+    quotas, restored = kind(), kind()
+    results = {quotas.apply(index, data) for index, data in enumerate(commands)}
+    restored.restore(quotas.snapshot())
+
+    assert results == {b"ok", b"exhausted", b"bad command"}
+    assert restored.left == quotas.left
+    assert quotas.apply(0, extra % b"[[]]") == b"bad command"  # as at any other depth
 
 
 def test_every_error_is_in_the_table() -> None:
