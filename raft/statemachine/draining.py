@@ -7,6 +7,7 @@ from math import inf
 from typing import Any, Final, Protocol, Self
 from warnings import warn
 
+from raft.callbacks import check_not_coroutine, check_plain, check_plain_methods
 from raft.codec import encode
 from raft.outputs import EntriesCommitted, Persist, SendMessage, SnapshotInstalled
 from raft.statemachine.errors import ServerFailed
@@ -57,6 +58,7 @@ def load(storage: LoadableStorage | None, stored: Stored) -> Stored:
             "storage must have the methods `load` and `write`, as a `LogDirectory` or a"
             f" `WalStorage` has, but {type(storage).__name__} does not"
         )
+    check_plain_methods(storage, "load", "write")
     return storage.load()
 
 
@@ -118,6 +120,8 @@ class Pump:
         if self.failure is not None:
             self.not_before = now + _FAILED_INTERVAL
             raise ServerFailed(self.failure, self._take_outcomes())
+        check_plain(send, "send")
+        check_plain(handle, "handle")
         if self._is_running:
             return []  # The outer call has unwritten entries, which must be written first.
         try:
@@ -157,7 +161,7 @@ class Pump:
         try:
             while not self._has_requeued and (persists := self._poll(server, send, handle)):
                 if storage is not None:
-                    storage.write(persists)
+                    check_not_coroutine(storage.write(persists), "storage.write")
                 server.persisted(persists[-1].seq, now)
         except Exception as error:
             self.fail(error)
@@ -184,7 +188,7 @@ class Pump:
 
     def _send(self, send: Callable[[str, bytes], object], to: str, data: bytes) -> None:
         try:
-            send(to, data)
+            check_not_coroutine(send(to, data), "send")
         except Exception as error:  # noqa: BLE001  # Raft recovers from a lost message.
             self._errors.setdefault(type(error), error)
 
@@ -195,7 +199,7 @@ class Pump:
         is_last_attempt = bool(self._requeued_queries) and self._take_requeued(inner)
         try:
             if handle is not None:
-                handle(output)
+                check_not_coroutine(handle(output), "handle")
             elif isinstance(inner, Task):
                 raise TypeError(  # noqa: TRY301
                     "the state machine returned a Task, but `handle` is None: pass `handle` to "

@@ -6,6 +6,7 @@ from collections.abc import Generator, Iterator
 from math import isnan
 from typing import Any
 
+from raft.callbacks import check_not_coroutine
 from raft.statemachine.applying.calls import (
     check_time_from_version,
     check_urgent_prefixes,
@@ -58,10 +59,13 @@ class Caller:
         """Call a method, with the version and the time if it takes them."""
         function = getattr(self.application, method)
         if (extras := self.extras.get(method)) is None:
-            return function(*arguments)
-        values = {"version": version, "now": now if version >= self.time_from_version else 0.0}
-        named = {key: values[key] for key in extras.by_name}
-        return function(*arguments, *[values[key] for key in extras.by_position], **named)
+            result = function(*arguments)
+        else:
+            values = {"version": version, "now": now if version >= self.time_from_version else 0.0}
+            named = {key: values[key] for key in extras.by_name}
+            result = function(*arguments, *[values[key] for key in extras.by_position], **named)
+        check_not_coroutine(result, method)
+        return result
 
     def checked(self, method: str, value: object) -> bytes:
         """Return a method's result, or raise `TypeError` unless it is bytes."""

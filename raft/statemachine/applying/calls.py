@@ -7,6 +7,7 @@ from inspect import signature
 from typing import Any, Final, NamedTuple
 from warnings import warn
 
+from raft.callbacks import check_plain_methods
 from raft.statemachine.replicated.state import NEVER
 
 #: The number of arguments that precede `version` and `now` in each method.
@@ -45,6 +46,7 @@ def has_methods(application: object, *names: str, required: bool = False) -> boo
     for name in names if found else ():
         if not callable(getattr(application, name, None)):
             raise TypeError(f"{type(application).__name__} must have a method `{name}`")
+    check_plain_methods(application, *names)
     return found
 
 
@@ -74,6 +76,9 @@ def check_urgent_prefixes(application: object) -> tuple[bytes, ...]:
 
 def resolve(application: Any, *, has_versions: bool, has_time: bool) -> dict[str, Extras]:
     """Return the extras of the methods that have any, and check `apply` and `expire`."""
+    check_plain_methods(application, "state_digest", "backup_restored", "append_checkpoint")
+    if has_versions:  # Otherwise, `upgrade` is the application's own method.
+        check_plain_methods(application, "upgrade")
     found = {}
     for name, count in _ARGUMENTS.items():
         if callable(method := getattr(application, name, None)):
