@@ -12,10 +12,10 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-import kvstore as kv
+from raft.statemachine import for_extension
 from shoal.testing import check_determinism
 from shoal.testing.determinism import processes
-from tests.raft.catalogue.processes import COMMANDS, KeepsAThread, Notes
+from tests.raft.catalogue.processes import COMMANDS, KeepsAThread, Notes, store_with
 from tests.support.source import ROOT
 
 pytestmark = pytest.mark.slow
@@ -153,7 +153,7 @@ class Unregistered(Notes):
 
 @pytest.mark.parametrize(
     ("kind", "queries"),
-    [(Stateless, []), (Unregistered, []), (kv.Replica, [kv.encode_command(kv.Get("a"))])],
+    [(Stateless, []), (Unregistered, []), (partial(store_with, Notes), [for_extension(b"1")])],
 )
 def test_commands_without_an_effect_pass_with_a_warning(kind, queries, vary, monkeypatch):
     vary()
