@@ -373,6 +373,7 @@ async def test_a_deploy_keeps_every_replica_in_service(cluster, name, seed):
     assert set(servers.outcomes[switch:]) == {change.after}
 
 
+@pytest.mark.filterwarnings("ignore:the application's initial state")  # It has a new field.
 @pytest.mark.parametrize("kills", [False, True], ids=["stops", "kills"])
 @virtual
 async def test_a_rollback_repairs_a_digest_that_changed_without_a_version(cluster, kills, caplog):
