@@ -46,17 +46,15 @@ def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
 
 def test_the_client_of_the_guide_reads_through_a_follower():
     async def main():
-        def call(name, data, is_relayed=True):
-            return scope["handle"](servers[name], data, is_relayed, call)
+        def call(_, data):
+            return scope["handle"](servers[follower], data)
 
         scope = {"kv": kv, "RaftClient": RaftClient}
-        exec(next(each for each in blocks(GUIDE, "python") if "is_relayed" in each), scope)
+        exec(next(each for each in blocks(GUIDE, "python") if "read_colour" in each), scope)
         async with raft_drivers.Servers(kv.Replica) as servers:
             leader, follower, _ = await servers.form()
             await servers[leader].submit(kv.encode_command(kv.Put("colour", b"blue")))
-            assert (
-                await scope["read_colour"](lambda _, data: call(follower, data, False)) == b"blue"
-            )
+            assert await scope["read_colour"](call) == b"blue"
 
     run_virtually(main)
 
