@@ -6,30 +6,25 @@
     sleep 5
     python -c 'from sharded_store import *; print(ask("127.0.0.1:8002", "put", "colour", "blue"))'
 
-Each range of keys is a Raft group (`raft.groups`) that replicates a `kvstore.Store`. Gossip
-(`memberlist`, through `shoal.Member`) detects failures and publishes which host leads which range.
-A hash ring of the live hosts decides where each range belongs. Nothing is authenticated.
+Each range of keys is a Raft group on a `GroupsDriver`, and replicates a `kvstore.Store`. Gossip
+(`shoal.Member`) finds the hosts and publishes which one leads which range. A hash ring of the live
+hosts decides where each range belongs. Needs aiohttp. Nothing is authenticated.
 """
 
 import asyncio
 import json
-import socket
-import sys
 from argparse import ArgumentParser, Namespace, RawTextHelpFormatter
-from contextlib import closing, suppress
-from random import Random
-from time import monotonic
+from contextlib import AsyncExitStack, closing, suppress
+from http.client import HTTPConnection
 from typing import Any
 
 import msgpack
+from aiohttp import ClientSession, web
 
 import shoal
 from kvstore import DeleteRange, Put, SnapshotReader, SnapshotWriter, Store
-from raft import Config, RaftError, Stored
-from raft.groups import GroupOutput, Groups, PersistGroups, Replica, ReplicaFailed, SendFrame
-from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed
-from raft.wal import GroupStorage
 from shoal.disk import LogDirectory
+from shoal.drivers import CallTransport, GroupsDriver, GroupStatus, RequestError
 
 REPLICAS = 3
 KEY_BYTES_MAX = 200  # A group's name is "/" followed by its lowest key.
@@ -72,7 +67,7 @@ class Range:
         return json.dumps([status, None if entry is None else entry.value.decode()]).encode()
 
     def snapshot(self) -> bytes:
-        """Return the whole state. Equal states must give equal bytes, for `Groups.create`."""
+        """Return the whole state. Equal states must give equal bytes, for `create`."""
         with SnapshotWriter(self.store.view()) as pieces:
             return bytes(msgpack.packb([self.low, self.high, self.handover, b"".join(pieces)]))
 
@@ -84,86 +79,36 @@ class Range:
         self.store = reader.finish()
 
 
-def make(_group: str, server: str, stored: Stored, now: float) -> InlineStateMachine:
-    """Build a replica, for `Groups`."""
-    config = Config(quiescence=True)
-    return InlineStateMachine(Range(), server, config, rng=Random(), now=now, stored=stored)
-
-
 class Host:
-    """Connects `Groups` to a disk, to TCP and to gossip."""
+    """Routes the clients' requests, and splits and moves the ranges."""
 
-    def __init__(self, member: shoal.Member, log: LogDirectory, split_at: int) -> None:
-        self.member, self.ring, self.split_at = member, member.ring(), split_at
-        self.storage = GroupStorage(log)
-        self.groups = Groups(host=member.name, storage=self.storage, make=make, now=monotonic())
-        self.has_input = asyncio.Event()
-        self.outboxes: dict[str, asyncio.Queue[bytes]] = {}
-        self.chores: dict[str, asyncio.Task[None]] = {}
-        self.tasks = asyncio.TaskGroup()
-
-    async def drive(self) -> None:
-        """Carry out the outputs of all groups."""
-        while True:
-            self.groups.handle_timeout(monotonic())
-            while (output := self.groups.poll()) is not None:
-                match output:
-                    case SendFrame(to, data):
-                        if to not in self.outboxes:
-                            self.outboxes[to] = asyncio.Queue(100)
-                            self.tasks.create_task(self.send_frames(to))
-                        with suppress(asyncio.QueueFull):
-                            self.outboxes[to].put_nowait(data)
-                    case PersistGroups():  # A busy server would write on another thread.
-                        self.groups.persisted(self.storage.write([output]), monotonic())
-                    case GroupOutput(_, RequestCompleted() | RequestFailed() as outcome):
-                        outcome.context.set_result(outcome)
-                    case ReplicaFailed(group, _, error):  # The range's leader replaces it.
-                        print(f"the range {group} cannot start: {error!r}", file=sys.stderr)
-            self.has_input.clear()
-            due = self.groups.next_timeout()
-            with suppress(TimeoutError):
-                async with asyncio.timeout(None if due is None else due - monotonic()):
-                    await self.has_input.wait()
-
-    async def request(self, method: Any, *arguments: Any, **options: Any) -> Any:
-        """Make a request of `Groups` or of a replica, and return the outcome."""
-        outcome: asyncio.Future[Any] = asyncio.get_running_loop().create_future()
-        method(*arguments, monotonic(), context=outcome, **options)
-        self.has_input.set()
-        return await asyncio.shield(outcome)
-
-    # --- the network
+    def __init__(self, member: shoal.Member, client: ClientSession, split_at: int) -> None:
+        self.member, self.ring, self.client, self.split_at = member, member.ring(), client, split_at
+        self.transport, log = CallTransport(self.call), LogDirectory(f"data-{member.name}")
+        self.driver = GroupsDriver(lambda _: Range(), member.name, log, send=self.transport.send)
 
     def addresses(self) -> dict[str, str]:
         """Return the addresses of the live hosts."""
         return {peer.name: peer.tags["store"] for peer in self.member.members}
 
-    async def send_frames(self, to: str) -> None:
-        """Send frames to one host. Raft retransmits what is lost."""
-        while True:
-            frame = await self.outboxes[to].get()
-            with suppress(OSError, KeyError):
-                async with asyncio.timeout(5.0):
-                    _, writer = await asyncio.open_connection(*split(self.addresses()[to]))
-                with closing(writer):
-                    writer.write(b'["frames"]\n')
-                    while True:
-                        writer.write(len(frame).to_bytes(4) + frame)
-                        await writer.drain()
-                        frame = await self.outboxes[to].get()
+    async def call(self, name: str, body: bytes) -> None:
+        """Carry a body to a peer. Other requests must not share the client, or they delay Raft."""
+        if (address := self.addresses().get(name)) is None:
+            raise ConnectionError("gossip does not list the host")
+        async with self.client.post(f"http://{address}/raft", data=body) as response:
+            response.raise_for_status()
 
-    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Serve one client request, or a peer's frames."""
-        with closing(writer), suppress(OSError, EOFError, ValueError, asyncio.CancelledError):
-            if (request := json.loads(await reader.readline())) != ["frames"]:
-                writer.write(json.dumps(await self.answer(request)).encode() + b"\n")
-                return
-            while size := int.from_bytes(await reader.readexactly(4)):
-                self.groups.receive(await reader.readexactly(size), monotonic())
-                self.has_input.set()
-
-    # --- clients
+    async def serve(self, request: web.BaseRequest) -> web.Response:
+        """Serve a peer or a client."""
+        if request.path == "/raft":
+            self.transport.receive(await request.read())
+            return web.Response()
+        try:
+            return web.json_response(await self.answer(await request.json()))
+        except RequestError as error:  # After "unknown", a write may still take effect.
+            return web.json_response(["unknown" if error.indeterminate else "retry", None])
+        except ValueError:
+            return web.json_response(["invalid", None])
 
     def leaders(self) -> dict[str, str]:
         """Return the host that leads each range, according to gossip. It may be outdated."""
@@ -172,10 +117,11 @@ class Host:
         return {group: host for _, group, host in sorted(claims) if host in live}
 
     async def answer(self, request: object) -> Any:
-        """Return a status and a value. After "unknown", a write may still take effect."""
+        """Return a status and a value."""
         match request:
             case ["ranges"]:
-                return ["ok", {group: self.groups.hosts(group) for group in self.groups}]
+                groups = self.driver.status().groups
+                return ["ok", {group: status.hosts for group, status in groups.items()}]
             case ["get", str(key)] | ["put", str(key), str(_)] if is_valid(key, request[-1]):
                 pass
             case _:
@@ -184,71 +130,58 @@ class Host:
         group = max((group for group in leaders if group <= f"/{key}"), default="")
         if group and leaders[group] != self.member.name:
             return ["redirect", self.addresses()[leaders[group]]]
-        try:
-            if request[0] == "get":
-                outcome = await self.request(self.groups[group].query, key.encode())
-            else:
-                outcome = await self.submit(group, *request)
-        except (KeyError, RaftError):
-            return ["retry", None]
-        if isinstance(outcome, RequestFailed):
-            return ["unknown" if outcome.indeterminate else "retry", None]
-        return json.loads(outcome.result)
+        if request[0] == "get":
+            return json.loads(await self.driver.query(group, key.encode()))
+        return await self.submit(group, *request)
 
     async def submit(self, group: str, *command: object) -> Any:
-        """Replicate a command, and return the outcome."""
-        return await self.request(self.groups[group].submit, json.dumps(command).encode())
+        """Replicate a command, and return its result."""
+        return json.loads(await self.driver.submit(group, json.dumps(command).encode()))
 
-    # --- splitting and rebalancing
-
-    async def supervise(self) -> None:
-        """Report failures, publish the ranges that this host leads, and start their chores."""
-        name = self.member.name
+    async def supervise(self, tasks: asyncio.TaskGroup) -> None:
+        """Publish the ranges that this host leads, and start each range's next step."""
+        name, steps = self.member.name, dict[str, asyncio.Task[None]]()
         while True:
-            live = self.addresses()
-            for host in {host for group in self.groups for host in self.groups.hosts(group)}:
-                (self.groups.reachable if host in live else self.groups.unreachable)(
-                    host, monotonic()
-                )
-            led = [group for group in self.groups if self.groups.leader(group) == name]
-            terms = {group: b"%d" % self.groups[group].raft.term for group in led}
-            for group in self.member.states.get(name, {}).keys() - terms.keys():
+            groups = self.driver.status().groups
+            steps = {group: task for group, task in steps.items() if not task.done()}
+            for group in groups.keys() - steps.keys():
+                steps[group] = tasks.create_task(self.step(group, groups[group]))
+            led = {
+                group: b"%d" % each.term for group, each in groups.items() if each.leader == name
+            }
+            for group in self.member.states.get(name, {}).keys() - led.keys():
                 await self.member.delete_state(group)
-            for group, term in terms.items() - self.member.states.get(name, {}).items():
+            for group, term in led.items() - self.member.states.get(name, {}).items():
                 await self.member.set_state(group, term)
-            self.chores = {group: task for group, task in self.chores.items() if not task.done()}
-            for group in set(self.groups) - self.chores.keys():
-                self.chores[group] = self.tasks.create_task(self.tend(group))
-            self.has_input.set()
             await asyncio.sleep(0.2)
 
-    async def tend(self, group: str) -> None:
-        """Take a range's next step. Each step can be repeated, so a crash needs no recovery."""
-        with suppress(KeyError, RaftError):  # The replica was removed, or is overloaded.
-            state, hosts = self.groups[group].application, self.groups.hosts(group)
-            if state.handover:
-                upper, first_hosts, data, version = state.handover
-                if self.member.name in first_hosts:
-                    outcome = await self.request(
-                        self.groups.create, upper, first_hosts, state=data, version=version
-                    )
-                    if isinstance(outcome, RequestCompleted):
-                        await self.submit(group, "handed over", upper)
-            elif self.groups.leader(group) == self.member.name:
+    async def step(self, group: str, status: GroupStatus) -> None:
+        """Split, repair or move a range. Each step can be repeated after a failure or a crash."""
+        driver, hosts = self.driver, status.hosts
+        with suppress(RequestError):
+            if handover := await driver.read(group, lambda state: state.handover, stale=True):
+                upper, first_hosts, data, version = handover
+                if driver.name in first_hosts:
+                    await driver.create(upper, first_hosts, state=data, version=version)
+                    await self.submit(group, "handed over", upper)
+            elif status.leader == driver.name:
                 wanted = {peer.name for peer in self.ring.owners(group, REPLICAS)}
                 # Dead hosts come first: moving a live replica away could cost the majority.
                 sources = sorted(set(hosts) - wanted, key=lambda host: host in self.addresses())
                 targets = sorted(wanted - set(hosts))
-                voters = self.groups[group].raft.configuration.voters
-                if missing := {Replica.parse(voter).host for voter in voters} - set(hosts):
-                    await self.request(self.groups.remove_replica, group, min(missing))
+                if status.missing:
+                    await driver.remove_replica(group, min(status.missing))
                 elif targets and sources:
-                    await self.request(self.groups.move, group, sources[0], targets[0])
+                    await driver.move(group, sources[0], targets[0])
                 elif targets:
-                    await self.request(self.groups.add_replica, group, targets[0])
-                elif state.store.usage()[0] > self.split_at:
-                    entries = state.store.range("").entries
-                    await self.submit(group, "split", entries[len(entries) // 2].key, hosts)
+                    await driver.add_replica(group, targets[0])
+                elif key := await driver.read(group, self.split_key, stale=True):
+                    await self.submit(group, "split", key, hosts)
+
+    def split_key(self, state: Range) -> str | None:
+        """Return the middle key of a range that is too large."""
+        size = state.store.usage()[0]
+        return state.store.range("").entries[size // 2].key if size > self.split_at else None
 
 
 def is_valid(key: str, value: str) -> bool:
@@ -256,18 +189,12 @@ def is_valid(key: str, value: str) -> bool:
     return key.isprintable() and 0 < len(key.encode()) <= KEY_BYTES_MAX and value.isprintable()
 
 
-def split(address: str) -> tuple[str, int]:
-    """Split "HOST:PORT"."""
-    host, _, port = address.rpartition(":")
-    return host, int(port)
-
-
 def ask(address: str, *request: str) -> Any:
     """Send `"get", KEY`, `"put", KEY, VALUE` or `"ranges"` to any host, and follow redirects."""
     for _ in range(3):
-        with socket.create_connection(split(address), timeout=15.0) as connection:
-            connection.sendall(json.dumps(request).encode() + b"\n")
-            status, value = json.loads(connection.makefile().readline() or '["unknown", null]')
+        with closing(HTTPConnection(address, timeout=15.0)) as connection:
+            connection.request("POST", "/", json.dumps(request))
+            status, value = json.load(connection.getresponse())
         if status != "redirect":
             return status, value
         address = value
@@ -276,17 +203,19 @@ def ask(address: str, *request: str) -> Any:
 
 async def main(options: Namespace) -> None:
     """Run one host."""
-    tags = {"store": options.address}
+    tags, (ip, _, port) = {"store": options.address}, options.address.rpartition(":")
     member = shoal.Member(options.name, bind=options.gossip, join=options.join, tags=tags)
-    with closing(LogDirectory(f"data-{options.name}")) as log:
-        host = Host(member, log, options.split_at)
-        if options.create:
-            host.groups.create("/", options.create, monotonic(), context=asyncio.Future())
-        # The listener's `async with` would wait for the peers to disconnect.
-        async with member, host.tasks:
-            with closing(await asyncio.start_server(host.serve, *split(options.address))):
-                host.tasks.create_task(host.supervise())
-                await host.drive()
+    async with member, ClientSession() as client, AsyncExitStack() as stack:
+        host = Host(member, client, options.split_at)
+        runner = web.ServerRunner(web.Server(host.serve), shutdown_timeout=1)
+        await runner.setup()
+        stack.push_async_callback(runner.cleanup)
+        async with host.transport.run(host.driver), host.driver, asyncio.TaskGroup() as tasks:
+            await web.TCPSite(runner, ip, int(port)).start()
+            tasks.create_task(host.supervise(tasks))
+            if options.create:
+                with suppress(RequestError):  # The driver logs the cause, and `step` repairs it.
+                    await host.driver.create("/", options.create)
 
 
 if __name__ == "__main__":

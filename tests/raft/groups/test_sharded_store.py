@@ -8,6 +8,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from http.client import HTTPException
 from itertools import count
 
 import pytest
@@ -67,7 +68,7 @@ class Deployment:
             status, result = ask(address, "put", key, value) if writes else ask(address, "get", key)
         except ConnectionRefusedError:
             status = "retry"
-        except OSError:
+        except (OSError, HTTPException):
             status = "unknown"
         if status == "ok":
             self.history.append(Operation(client, request, called, time.monotonic_ns(), result))
