@@ -1,0 +1,72 @@
+"""The code of the sharding guide."""
+
+import asyncio
+from types import SimpleNamespace
+
+import pytest
+
+from raft.statemachine import MemoryStorage
+from tests.manual import blocks
+from tests.support.groups_drivers import ABC, Hosts, alone
+from tests.support.raft_drivers import value, virtual
+
+pytestmark = pytest.mark.slow
+GUIDE = "how-to/sharding.md"
+
+
+@pytest.fixture
+def guide():
+    names = {"__name__": "guide"}
+    exec("\n".join(blocks(GUIDE, "python")), names)
+    return SimpleNamespace(**names)
+
+
+@pytest.mark.real_time
+def test_the_program_runs_and_its_log_can_be_backed_up(guide, tmp_path, monkeypatch, capsys):
+    async def restored(backup):
+        async with alone() as host:
+            await host.create("copy", ["a"], state=backup)
+            return await host.read("copy", value)
+
+    monkeypatch.chdir(tmp_path)
+    asyncio.run(guide.main())
+
+    assert [capsys.readouterr().out] == blocks(GUIDE, "text")
+    assert asyncio.run(restored(guide.offline_backup("data-d", "s7", guide.Total()))) == 5
+
+
+@virtual
+async def test_the_operations(cluster, guide):
+    async with Hosts(groups="ghijklmnopqr") as hosts:
+        await hosts["a"].submit("g", b"5")
+        await asyncio.gather(*(guide.spread(hosts[name]) for name in ABC))
+        await asyncio.sleep(3)
+        assert set(map(hosts["a"].leader, hosts.groups)) == set(ABC)
+        await hosts.kill("c")
+        del hosts.disks["c"]
+        await hosts.start("c")
+        await asyncio.sleep(7)
+        await asyncio.gather(*(guide.replace(hosts[name], "c") for name in "ab"))
+        assert len(hosts["c"].status().groups) == 12
+        backup = await hosts["c"].backup("g")
+        await hosts["a"].submit("g", b"1")
+        await guide.restore(hosts["b"], "g", ABC, backup)
+
+        assert await hosts.values() == [5, 5, 5]
+
+
+@virtual
+async def test_the_driver_opens_the_log_of_a_driver_of_ones_own(cluster, guide):
+    log = MemoryStorage()
+    groups = guide.open_groups("a", log, 0.0)
+    groups.create("g", ["a"], 0.0)
+    groups["g"].submit(b"5", 0.0)
+    for now in range(4):
+        groups.pump(now, print)
+
+    async with alone(storage=log) as host:
+        assert await host.read("g", value) == 5
+
+
+def test_the_simulation(guide):
+    guide.test_total()
