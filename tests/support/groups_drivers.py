@@ -15,7 +15,7 @@ class Hosts(AsyncExitStack):
     def __init__(self, code=Total, *, names=ABC, groups=("g",), **options):
         super().__init__()
         self.code, self.names, self.groups, self.options = code, names, groups, options
-        self.drivers, self.applications, self.disks, self.tasks = {}, {}, {}, {}
+        self.drivers, self.applications, self.disks, self.tasks, self.stops = {}, {}, {}, {}, {}
         self.cut, self.frames, self.loses = set(), [], lambda to, data: False
 
     def __getitem__(self, name):
@@ -45,9 +45,10 @@ class Hosts(AsyncExitStack):
         async def run():
             async with driver:
                 started.set()
-                await asyncio.Event().wait()
+                await stop.wait()
 
         disk, started = self.disks.setdefault(name, Disk()), asyncio.Event()
+        self.stops[name] = stop = asyncio.Event()
         self.drivers[name] = driver = GroupsDriver(make, name, disk, send=send, **self.options)
         self.tasks[name] = asyncio.create_task(run())
         self.push_async_callback(self.stop, name)
@@ -56,15 +57,15 @@ class Hosts(AsyncExitStack):
 
     async def stop(self, name):
         if task := self.tasks.pop(name, None):
-            task.cancel()
-            with suppress(asyncio.CancelledError):
-                await task
+            self.stops[name].set()
+            await task
 
     async def kill(self, name):
         """Stop a host without a further frame or write."""
         self.cut.add(name)
         self.disks[name].error = OSError("killed")
-        await self.stop(name)
+        with suppress(OSError):
+            await self.stop(name)
         self.disks[name].error = None
         self.cut.remove(name)
 

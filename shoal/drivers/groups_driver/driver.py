@@ -14,6 +14,7 @@ from attrs import evolve
 
 from raft import Config, Stored
 from raft.arguments import check_type
+from raft.callbacks import check_plain_methods
 from raft.groups import Groups
 from raft.groups.identity import check_host, host_of, rank
 from raft.raft import DEFAULT_CONFIG
@@ -101,6 +102,7 @@ class GroupsDriver(Generic[ApplicationT]):
         if not hasattr(storage, "load") or hasattr(storage, "snapshots"):
             kind = type(storage).__name__
             raise TypeError(f"`storage` must be a log such as a `LogDirectory`, not {kind}")
+        check_plain_methods(storage, "load", "write", "close")
         check_type(config, Config, "config")
         check_type(settings, Settings, "settings")
         for limit, value in ("pending_max", pending_max), ("log_bytes_max", log_bytes_max):
@@ -273,7 +275,7 @@ class GroupsDriver(Generic[ApplicationT]):
         replica, pending = runner.replica(group), len(runner.pending)
         if replica.raft.leader is None:
             if lacks_quorum(replica):
-                missing = {host_of(server): why for server, why in replica.missing.items()}
+                missing = runner.groups.missing(group)
                 reason = f"{group!r} has no quorum, because replicas are missing: {missing}"
                 raise RequestError(reason, FailureCode.STOPPED)
             pending *= 2
@@ -341,11 +343,12 @@ class GroupsDriver(Generic[ApplicationT]):
         """Delete the replica on `host`, unless that would leave no live majority of the voters.
 
         Raises:
-            ValueError: `host` has no replica of the group.
+            ValueError: `host` is neither a current nor a recent host of the group.
         """
         check_host(host)
-        machine = await self._open().catch_up(group)
-        if host not in (hosts := sorted(map(host_of, machine.raft.configuration.members))):
+        configuration = (await self._open().catch_up(group)).raft.configuration
+        hosts = sorted(map(host_of, configuration.members))
+        if host not in (*hosts, *map(host_of, configuration.removed)):
             raise ValueError(f"{host!r} is not among the hosts of {group!r}, {hosts}")
         await self._change(Groups.remove_replica, group, host)
 

@@ -270,7 +270,8 @@ class Runner:
         context = outcome.context
         if type(context) is ReplicaMachine:
             context.has_caught_up |= type(outcome) is RequestCompleted
-        elif self.pending.pop(context, None) or context in self._changes:
+        else:
+            self.pending.pop(context, None)
             self._changes.discard(context)
             if not context.done():
                 context.set_result(outcome)
@@ -319,7 +320,8 @@ class Runner:
         self.disk.stop(self._close_storage)
         reason = self.stop_error().reason
         for machine in dict.fromkeys(self.pending.values()):
-            for outcome in machine.abandon(reason, self.now()):
+            outcomes = machine.abandon(reason, self.now())  # also those of the log budget
+            for outcome in [each for each in outcomes if each.context in self.pending]:
                 self._complete(outcome)
         for future in (*self.pending, *self._changes):
             self._complete(RequestFailed(0, reason, True, future, code=FailureCode.STOPPED))

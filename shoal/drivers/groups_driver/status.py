@@ -93,7 +93,7 @@ def _group_status(runner: Runner, replica: Replica) -> GroupStatus:
         leader=runner.groups.leader(replica.name),
         term=raft.term,
         hosts=tuple(runner.groups.hosts(replica.name)),
-        missing={host_of(server): reason for server, reason in replica.missing.items()},
+        missing=runner.groups.missing(replica.name),
         last_index=raft.last_index,
         last_term=raft.term_at(raft.last_index) or 0,
         applied_index=machine.applied_index,
@@ -149,7 +149,7 @@ def _replica_problems(replica: Replica) -> Iterator[str]:
         yield f"could not take a snapshot, and keeps the log: {machine.snapshot_error!r}"
     if index := control.disputed.get(name):
         yield f"the replicas differ at index {index}, and no state has a majority: {ROLL_BACK}"
-    elif machine.digest_comparison.has_failed and not machine.problem:
+    if machine.digest_comparison.has_failed and not machine.problem:
         yield machine.digest_comparison.problem
 
 

@@ -5,6 +5,7 @@ import gc
 import json
 import pickle
 from collections import Counter
+from copy import deepcopy
 
 import pytest
 from attrs import asdict
@@ -13,9 +14,10 @@ import kvstore as kv
 from raft import LeaderChanged
 from raft.groups import GroupOutput, ReplicaCreated
 from raft.statemachine import FailureCode, Settings
+from raft.wal import GroupStorage
 from shoal.drivers import RequestError
 from tests.support.groups_drivers import ABC, Hosts, alone
-from tests.support.raft_drivers import Versioned, failure, longest_stall, put, value, virtual
+from tests.support.raft_drivers import Disk, Versioned, failure, longest_stall, put, value, virtual
 
 pytestmark = pytest.mark.slow
 BUSY, ABSENT = (FailureCode.BUSY, False), (FailureCode.REMOVED, False)
@@ -138,10 +140,11 @@ async def test_replicas_move_and_a_mistyped_host_changes_nothing(cluster, caplog
         await host.submit("g", b"5")
         assert await failure(host.add_replica("g", "typo")) == (FailureCode.CHANGE_REFUSED, False)
         for request in host.remove_replica, host.transfer:
-            with pytest.raises(ValueError, match="'typo' is not among the hosts"):
-                await request("g", "typo")
+            with pytest.raises(ValueError, match="'e' is not among the hosts"):
+                await request("g", "e")
         await host.move("g", "a", "d")
-        await host.remove_replica("g", "c")
+        for _ in range(2):
+            await host.remove_replica("g", "c")
         await asyncio.sleep(1)
 
         assert caplog.text.count("a: could not send to 'typo'") == 1
@@ -194,10 +197,12 @@ async def test_a_group_starts_from_a_snapshot_and_is_dropped_everywhere(cluster)
         await hosts["a"].create("g", ABC, state=b"7", version=2)
         assert await hosts["a"].read("g", value, stale=True) == 8
         pending = asyncio.create_task(failure(hosts["b"].submit("g", b"1")))
-        cancelled = asyncio.create_task(hosts["b"].submit("g", b"1"))
         await asyncio.sleep(0.0001)
-        cancelled.cancel()
+        abandoned = hosts["b"].submit("g", b"1")
+        abandoned.send(None)  # in the same turn of the loop as the drop
         await hosts["b"].drop("g", generation=1)
+        with pytest.raises(asyncio.CancelledError):
+            abandoned.throw(asyncio.CancelledError())
 
         assert (await pending)[0] is FailureCode.REMOVED
         assert [hosts[name].status().groups for name in ABC] == [{}, {}, {}]
@@ -215,3 +220,14 @@ async def test_leaders_are_spread_by_creating_on_every_host_or_by_transfers(clus
         await hosts.kill("c")
 
         assert await failure(hosts["a"].transfer("g", "c")) == (FailureCode.TIMEOUT, True)
+
+
+@virtual
+async def test_large_logs_are_compacted(cluster):
+    disk = Disk()
+    async with alone(storage=disk, log_bytes_max=10_000) as host:
+        await host.create("g", ["a"])
+        for _ in range(20):
+            await host.submit("g", b"1".ljust(1000))
+
+        assert GroupStorage(deepcopy(disk)).stored("g").snapshot.index > 5
