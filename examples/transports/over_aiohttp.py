@@ -3,7 +3,7 @@
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 
-from aiohttp import ClientSession, web
+from aiohttp import ClientSession, TCPConnector, web
 
 from shoal.drivers import CallTransport
 
@@ -28,7 +28,8 @@ async def open_transport(own: str, addresses: Mapping[str, str]) -> AsyncIterato
     try:
         host, _, port = addresses[own].rpartition(":")
         await web.TCPSite(runner, host, int(port)).start()
-        async with ClientSession() as session:
+        # Raft needs a client of its own. Without a limit, silent peers cannot exhaust its pool.
+        async with ClientSession(connector=TCPConnector(limit=0)) as session:
             yield transport
     finally:
         await runner.cleanup()

@@ -14,6 +14,7 @@ OPTIONS = [("grpc.initial_reconnect_backoff_ms", 100), ("grpc.max_reconnect_back
 @asynccontextmanager
 async def open_transport(own: str, addresses: Mapping[str, str]) -> AsyncIterator[CallTransport]:
     """Serve the endpoint of the server `own`. Each address is `host:port`."""
+    # Raft needs channels of its own: other calls could use up their streams.
     channels: dict[str, grpc.aio.Channel] = {}
 
     async def call(name: str, body: bytes) -> None:
