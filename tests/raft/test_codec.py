@@ -20,6 +20,7 @@ from raft.codec import (
     encode,
     encode_batch,
     encode_entries,
+    split_urgent,
 )
 from raft.entries import NO_ENTRIES
 from raft.errors import Drop
@@ -370,3 +371,33 @@ def test_unknown_elements_around_the_origin_are_ignored():
     message = decode(msgpack.packb([*elements, "cluster", b"later", 5, 6]))
 
     assert (message.term, message.cluster_id, message.origin) == (7, "cluster", 5)
+
+
+def is_urgent(message: Message) -> bool:
+    ordered = "AppendEntries", "InstallSnapshot", "Propose", "TimeoutNow"
+    return type(message).__name__ not in ordered
+
+
+@pytest.mark.parametrize("message", MESSAGES, ids=lambda message: type(message).__name__)
+def test_a_message_has_the_same_priority_alone_and_in_a_batch(message: Message) -> None:
+    extended = decode(encode(message))
+    extended.cluster_id, extended.origin = "cluster", 7
+    for data in encode(message), encode(extended), encode_batch([("g", message)]):
+        assert split_urgent(data) == [(data, is_urgent(message))]
+
+
+@pytest.mark.parametrize("copies", [1, 5])
+def test_a_mixed_batch_is_split_and_keeps_its_extra_elements(copies: int) -> None:
+    pairs = [(f"g{number}", message) for number, message in enumerate(MESSAGES * copies)]
+    parts = split_urgent(msgpack.packb([*msgpack.unpackb(encode_batch(pairs)), "disk"]))
+    assert [urgent for _, urgent in parts] == [True, False]
+    for data, urgent in parts:
+        assert decode_batch(data) == [pair for pair in pairs if is_urgent(pair[1]) == urgent]
+        assert msgpack.unpackb(data)[5:] == ["disk"]
+
+
+def test_an_empty_batch_is_urgent_and_unknown_data_is_not() -> None:
+    empty = encode_batch([])
+    assert split_urgent(empty) == [(empty, True)]
+    for data in b"", b"text", empty[:-1], msgpack.packb([VERSION, b""]):
+        assert split_urgent(data) == [(data, False)]
