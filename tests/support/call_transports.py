@@ -3,13 +3,13 @@
 import asyncio
 import time
 from collections import Counter
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from random import Random
 from zlib import crc32
 
 from shoal.drivers import CallTransport, RaftDriver
-from tests.support.raft_drivers import NAMES, Disk
+from tests.support.raft_drivers import NAMES, Disk, alone
 
 
 class Blob:
@@ -47,6 +47,17 @@ async def ignore():
 
 async def cancel():
     raise asyncio.CancelledError
+
+
+@asynccontextmanager
+async def running(call, **options):
+    """Yield a transport, and the messages that it passes to a server that never starts."""
+    transport = CallTransport(call)
+    server = alone(**options)
+    received = []
+    server.receive = received.append
+    async with transport.run(server):
+        yield transport, received
 
 
 class Network(AsyncExitStack):

@@ -1,13 +1,10 @@
 """Packs messages into bodies of a limited size, and restores them. Sans-I/O.
 
-A body is the byte 0xC1, a version byte, the CRC-32 of its records, and the records. MessagePack
-never uses 0xC1, so any other body is a bare message. A record is a kind, a length, and either a
-whole message or a fragment. Integers are big-endian.
+`docs/reference/raft.md` specifies the format.
 
-A split message consists of two edges and the blocks between them. A fragment has the digest of all
-blocks, their count, the number of its first block, both edges, and consecutive blocks. When Raft
-retransmits an entry, only the edges change, which hold the commit index or the request ID. The copy
-therefore fills the gaps of earlier ones, and a message of many fragments survives a lossy link.
+A split message consists of two edges and the blocks between them, whose digest identifies it. With
+server IDs of up to 50 bytes, a retransmitted message differs only in its edges, which hold the
+commit index or the request ID. It therefore fills the gaps of earlier copies.
 """
 
 from __future__ import annotations
@@ -33,6 +30,8 @@ _WHOLE, _SPLIT = range(2)
 #: The approximate memory of a queued message or a stored block, apart from its bytes.
 _OVERHEAD: Final = 128
 _URGENT_BYTES_MAX: Final = 1 << 20
+#: The records of one body; more than a full queue of urgent messages.
+_RECORDS_MAX: Final = 10_000
 
 
 class MalformedBody(ValueError):
@@ -127,7 +126,7 @@ class _Lane:
     def take(self, room: int, taken: list[Part]) -> int:
         """Move up to `room` bytes to `taken`, and return their number."""
         used = 0
-        while self.parts:
+        while self.parts and len(taken) < _RECORDS_MAX:
             size = self.parts[0].size
             count = (room - used - _RECORD.size - _FRAGMENT.size) // _BLOCK
             if used + size > room and count < 1:
@@ -200,7 +199,7 @@ def _memory(blocks: dict[int, bytes]) -> int:
     return (len(blocks) + 1) * (_BLOCK + _OVERHEAD)
 
 
-def _records(body: bytes) -> Iterator[tuple[int, bytes]]:
+def _records(body: bytes) -> list[tuple[int, bytes]]:
     if len(body) < _HEADER.size:
         raise MalformedBody("its header is truncated")
     _, version, checksum = _HEADER.unpack_from(body)
@@ -209,9 +208,13 @@ def _records(body: bytes) -> Iterator[tuple[int, bytes]]:
     end = _HEADER.size
     if crc32(memoryview(body)[end:]) != checksum:
         raise MalformedBody("its checksum is wrong: pass each body whole and unchanged")
+    records: list[tuple[int, bytes]] = []
     while end < len(body):
+        if len(records) == _RECORDS_MAX:
+            raise MalformedBody(f"it has more than {_RECORDS_MAX} records")
         kind, start = body[end], end + _RECORD.size
         end = start + int.from_bytes(body[end + 1 : start])
         if end > len(body):
             raise MalformedBody("a record is truncated")
-        yield kind, body[start:end]
+        records.append((kind, body[start:end]))
+    return records

@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from logging import WARNING
 from math import inf
-from threading import Semaphore, get_ident
+from threading import Lock, get_ident
 from typing import Final, Protocol, runtime_checkable
 
 from raft import Config
@@ -20,11 +20,14 @@ from shoal.drivers.raft_driver.log_messages import ServerLog
 
 #: Election timeouts after which an unused link or an incomplete message is dropped.
 _IDLE: Final = 20
-#: Bodies from other threads that may wait for the loop.
-_WAITING_MAX: Final = 1024
+#: The size of the bodies from other threads that may wait for the loop.
+_WAITING_BYTES_MAX: Final = 32 << 20
+#: What a smaller body counts for, because it too takes the loop's time.
+_WAITING_SIZE_MIN: Final = 4096
 #: Seconds for which bodies may arrive before `run` without a warning.
 _EARLY_MAX: Final = 5
 _NOT_RUNNING: Final = "the transport is not running: use `async with transport.run(server)`"
+_BACKLOG_FULL: Final = "dropping bodies from other threads, because 32 MiB wait for the event loop"
 
 
 @runtime_checkable
@@ -49,11 +52,15 @@ class CallTransport:
     of 32 MiB. Bodies may be lost, repeated, reordered or damaged. The transport opens no socket, so
     addresses, encryption and authentication are yours.
 
+    **`call` needs a client of its own**, with up to 25 connections for each peer. In a shared pool,
+    slow requests of the application block Raft.
+
     Examples:
         >>> import asyncio, kvstore as kv
         >>> from raft.statemachine import MemoryStorage
+        >>> from shoal.drivers import RaftDriver
         >>> async def call(name, body):
-        ...     response = await client.post(f"http://{name}/raft", content=body)  # httpx
+        ...     response = await raft_client.post(f"http://{name}/raft", content=body)  # httpx
         ...     response.raise_for_status()
         >>> transport = CallTransport(call)
         >>> async def main():
@@ -68,8 +75,7 @@ class CallTransport:
     Args:
         call: An async function that carries a body to the named server's `receive`. It should
             return once the body has arrived, and raise otherwise. A failing peer is logged once.
-            A call that is slow overlaps with the next, and is cancelled after five election
-            timeouts.
+            Calls to one peer can overlap, and are cancelled after five election timeouts.
         size_max: The largest body in bytes; at least 1,024.
     """
 
@@ -86,6 +92,7 @@ class CallTransport:
         self._server: Driver | None = None
         self._links: dict[str, Link] = {}
         self._run_deadline: float | None = None
+        self._waiting_lock = Lock()
 
     @asynccontextmanager
     async def run(self, server: Driver) -> AsyncIterator[None]:
@@ -103,7 +110,8 @@ class CallTransport:
         _, config, _ = server.constructed_with()
         self._loop = asyncio.get_running_loop()
         self._thread = get_ident()
-        self._waiting = Semaphore(_WAITING_MAX)
+        self._waiting: list[bytes] = []
+        self._waiting_size = 0
         self._log = ServerLog(server.name)
         self._settings = LinkSettings(
             self._call, self._size_max, config.election_timeout, self._log
@@ -135,16 +143,15 @@ class CallTransport:
     def receive(self, body: bytes | bytearray | memoryview) -> None:
         """Handle the body of a peer's call, or a bare Raft message. Any thread may call this.
 
-        A malformed body is logged and dropped. Outside `run`, every body is dropped.
+        A malformed body is logged and dropped. Outside `run`, every body is dropped. Up to 32 MiB
+        from other threads wait for the loop.
         """
         data = body if type(body) is bytes else bytes(memoryview(body))
         if (server := self._server) is None:
             self._warn_if_never_run()
             return
         if get_ident() != self._thread:
-            if self._waiting.acquire(blocking=False):
-                with suppress(RuntimeError):  # The loop has just closed.
-                    self._loop.call_soon_threadsafe(self._receive_from_thread, data)
+            self._pass_to_loop(data)
             return
         now = self._loop.time()
         try:
@@ -162,9 +169,24 @@ class CallTransport:
             self._run_deadline = inf
             ServerLog("CallTransport").write(WARNING, f"dropping bodies, because {_NOT_RUNNING}")
 
-    def _receive_from_thread(self, body: bytes) -> None:
-        self._waiting.release()
-        self.receive(body)
+    def _pass_to_loop(self, body: bytes) -> None:
+        with self._waiting_lock:
+            is_first = not self._waiting
+            if self._waiting_size < _WAITING_BYTES_MAX:
+                self._waiting.append(body)
+                self._waiting_size += max(len(body), _WAITING_SIZE_MIN)
+        if is_first:
+            with suppress(RuntimeError):  # The loop has just closed.
+                self._loop.call_soon_threadsafe(self._receive_waiting)
+
+    def _receive_waiting(self) -> None:
+        with self._waiting_lock:
+            bodies, size = self._waiting, self._waiting_size
+            self._waiting, self._waiting_size = [], 0
+        if size >= _WAITING_BYTES_MAX:
+            self._log.recurring(_BACKLOG_FULL, _BACKLOG_FULL, self._loop.time())
+        for body in bodies:
+            self.receive(body)
 
     def _sweep(self) -> None:
         idle = _IDLE * self._settings.election_timeout

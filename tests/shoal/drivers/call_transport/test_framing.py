@@ -7,6 +7,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from raft.codec import encode
+from raft.messages import Propose
 from shoal.drivers.call_transport.framing import MalformedBody, Reassembler, SendQueue, encode_body
 from tests.support.call_transports import noise
 
@@ -138,3 +140,19 @@ def test_only_messages_without_recent_fragments_expire():
 def test_a_malformed_body_is_explained(body, reason):
     with pytest.raises(MalformedBody, match=reason):
         unpack([body])
+
+
+def test_a_body_with_too_many_records_is_refused_before_its_first_message():
+    with pytest.raises(MalformedBody, match="more than 10000 records"):
+        next(Reassembler(1 << 30).receive(seal(bytes(1_000_000)), 0))
+
+
+def test_a_sender_stays_within_the_limit_of_records():
+    assert [len(unpack([body])) for body in pack([b"x"] * 10_001, 1 << 20)] == [10_000, 1]
+
+
+def test_the_edges_hold_the_request_id_after_server_ids_of_50_bytes():
+    first, second = (
+        encode(Propose("a" * 50, "b" * 50, 2**60, 2**60 + n, (noise(20_000),))) for n in range(2)
+    )
+    assert unpack(pack([first])[::2] + pack([second])[1::2]) == [second]

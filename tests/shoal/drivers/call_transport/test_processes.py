@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.ports import free_place
+from tests.support.releases import unpack
 
 pytestmark = [pytest.mark.interop, pytest.mark.real_time, pytest.mark.timeout(300)]
 SERVER = Path(__file__).with_name("server.py")
@@ -29,11 +30,11 @@ class Processes(ExitStack):
         self.acknowledged = []
         self.seeds = count()
 
-    def start(self, name):
+    def start(self, name, checkout=SERVER.parents[4]):
         self.running[name] = process = subprocess.Popen(
             [sys.executable, SERVER, self.module, name, *self.places],
             cwd=self.folder,
-            env=os.environ | {"PYTHONPATH": str(SERVER.parents[4]), "no_proxy": "127.0.0.1"},
+            env=os.environ | {"PYTHONPATH": str(checkout), "no_proxy": "127.0.0.1"},
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
@@ -108,3 +109,17 @@ def test_no_acknowledged_write_is_lost(library, tmp_path):
         for name in servers.roles():
             servers.running[name].stdin.close()
             assert servers.running[name].wait(60) == 0
+
+
+def test_a_server_exchanges_bodies_with_the_last_release(tmp_path):
+    pytest.importorskip("aiohttp")
+    release = unpack(tmp_path / "release", more=["examples"])
+    with Processes("examples.transports.over_aiohttp", tmp_path) as servers:
+        servers.start("a")
+        servers.start("b", release)  # Without the third server, each commit needs both.
+        for name in servers.roles():
+            servers.append(name, 100)
+            servers.append(name, 1, 3 << 20)
+        for name in "ab":
+            rows = servers.until(name, "rows")
+            assert [[at, rows[at]] for at, _ in servers.acknowledged] == servers.acknowledged

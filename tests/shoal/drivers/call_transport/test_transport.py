@@ -4,31 +4,31 @@ import logging
 import threading
 import time
 import weakref
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
+from functools import partial
 from itertools import cycle
+from statistics import median
 
 import pytest
 
 from raft import Config
-from raft.statemachine import Settings
-from shoal.drivers import CallTransport
+from raft.statemachine import MemoryStorage, Settings
+from shoal.drivers import CallTransport, GroupsDriver
 from shoal.drivers.call_transport.framing import Part, encode_body
-from tests.support.call_transports import Network, cancel, checksum, ignore, noise, refuse
+from tests.support.call_transports import (
+    Blob,
+    Network,
+    cancel,
+    checksum,
+    ignore,
+    noise,
+    refuse,
+    running,
+)
 from tests.support.raft_drivers import NAMES, alone, idle, virtual
 
 pytestmark = pytest.mark.slow
 PATIENT = Settings(request_timeout=60)
-
-
-@asynccontextmanager
-async def running(call, **options):
-    """Yield a transport, and the messages that it passes to a server that never starts."""
-    transport = CallTransport(call)
-    server = alone(**options)
-    received = []
-    server.receive = received.append
-    async with transport.run(server):
-        yield transport, received
 
 
 @virtual
@@ -53,6 +53,7 @@ async def test_a_large_command_crosses_a_lossy_link_with_a_small_limit(cluster, 
         assert follower.status().term == term
 
 
+@pytest.mark.smoke
 @virtual
 async def test_bodies_shrink_below_a_limit_that_was_not_declared(cluster):
     async with Network(limit=65536) as network:
@@ -122,6 +123,7 @@ async def test_a_plain_function_delivers_once_with_a_warning(cluster, caplog):
         assert received == messages
     (warning,) = caplog.messages
     assert "`call` must be an async function" in warning
+    assert "thread" not in warning  # A silent peer would exhaust the executor.
 
 
 @pytest.mark.parametrize("fault", [refuse, cancel, idle])
@@ -240,21 +242,23 @@ async def test_bad_early_and_late_bodies_are_dropped(cluster, caplog):
     assert "rejected a message" in caplog.text
 
 
-def test_a_bounded_number_of_bodies_may_come_from_another_thread():
+@pytest.mark.parametrize(("size", "kept"), [(7, 8192), (1 << 20, 32)])
+def test_bodies_from_other_threads_are_bounded_by_size(caplog, size, kept):
     async def main():
-        def flood():
-            for _ in range(2000):
-                transport.receive(buffer := bytearray(b"message"))
+        def flood(count):
+            for _ in range(count):
+                transport.receive(buffer := bytearray(size))
                 buffer.clear()
 
         async with running(idle) as (transport, received):
-            for _ in range(2):
-                thread = threading.Thread(target=flood)
+            for count in kept - 1, kept + 9, kept + 9:
+                thread = threading.Thread(target=flood, args=[count])
                 thread.start()
                 thread.join()
                 assert not received
                 await asyncio.sleep(0)
-                assert received == [b"message"] * 1024
+                assert received == [bytes(size)] * min(count, kept)
+                assert caplog.text.count("dropping bodies") == (count > kept)
                 received.clear()
 
     asyncio.run(main())
@@ -268,6 +272,8 @@ async def test_misuse_is_explained(cluster):
         CallTransport(idle, size_max=1e6)
     with pytest.raises(ValueError, match="at least 1024"):
         CallTransport(idle, size_max=64)
+    with pytest.raises(TypeError, match="RaftDriver or a GroupsDriver, not Blob"):
+        await CallTransport(idle).run(Blob()).__aenter__()
     async with running(idle) as (transport, _):
         with pytest.raises(RuntimeError, match="one for each server"):
             await transport.run(alone()).__aenter__()
@@ -285,3 +291,83 @@ async def test_a_transport_that_only_receives_reports_a_missing_run(cluster, cap
         stopped.receive(b"message")
         assert caplog.text.count("use `async with transport.run(server)`") == count
         await asyncio.sleep(3)
+
+
+class PoolTimeout(Exception):
+    """Like httpx's, it is no `TimeoutError`."""
+
+
+async def time_out():
+    raise PoolTimeout
+
+
+@pytest.mark.parametrize("fault", [idle, time_out, refuse])
+@virtual
+async def test_only_a_timeout_suggests_an_exhausted_pool(cluster, caplog, fault):
+    async with running(lambda *_: fault()) as (transport, _):
+        transport.send("b", b"message")
+        await asyncio.sleep(6)
+    (warning,) = caplog.messages
+    assert ("pool is exhausted" in warning) == (fault is not refuse)
+
+
+@virtual
+async def test_a_write_between_regions_takes_one_round_trip(cluster):
+    async def write(delay):
+        await asyncio.sleep(delay)
+        start = time.monotonic()
+        await leader.submit(b"x")
+        return time.monotonic() - start
+
+    async with Network(delay=0.04) as network:
+        leader, *_ = await network.form()
+        assert median(await asyncio.gather(*(write(0.03 * n) for n in range(60)))) < 1.2 * 0.08
+
+
+@pytest.mark.simulation
+@virtual
+async def test_the_throughput_between_regions_is_near_that_of_a_stream(cluster):
+    async def measure(bare):
+        async def write():
+            for _ in range(8):
+                await leader.submit(noise(10_000))
+
+        async with Network(delay=0.075, rate=1.25e6, bare=bare) as network:
+            leader, *_ = await network.form()
+            start = time.monotonic()
+            await asyncio.gather(*(write() for _ in range(48)))
+            return 1 / (time.monotonic() - start)
+
+    assert await measure("") > 0.8 * await measure(NAMES)
+
+
+@virtual
+async def test_a_large_command_or_snapshot_of_one_group_causes_no_election(cluster):
+    def terms():
+        return {name: group.term for name, group in hosts["b"].status().groups.items()}
+
+    async def keep_awake(group):
+        while not work.done():
+            await hosts["a"].submit(group, b"x")
+
+    async def write_and_move():
+        for name in "ab":
+            assert await hosts[name].submit("large", noise(3 << 20)) == checksum(noise(3 << 20))
+        await hosts["a"].move("large", "c", "d")
+        assert await hosts["d"].read("large", Blob.snapshot) == noise(3 << 20) * 2
+
+    hosts = {}
+    async with Network(rate=1.25e6, delay=0.04) as network:
+        for name in "abcd":
+            transport = network.transports[name] = CallTransport(partial(network.call, name))
+            host = GroupsDriver(
+                lambda _: Blob(), name, MemoryStorage(), send=transport.send, settings=PATIENT
+            )
+            await network.enter_async_context(transport.run(host))
+            hosts[name] = await network.enter_async_context(host)
+        for group in "large", "busy", "idle":
+            await hosts["a"].create(group, NAMES)
+            await hosts["b"].submit(group, b"")
+        before, work = terms(), asyncio.create_task(write_and_move())
+        await asyncio.gather(work, keep_awake("busy"))
+        assert terms() == before
