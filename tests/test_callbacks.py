@@ -125,6 +125,15 @@ def test_async_storage_is_refused():
             server_id("a", type("Log", (MemoryStorage,), {"save_discovery": save})(), Random(1))
 
 
+@pytest.mark.parametrize("package", ["memberlist", "serfevents", "raft"])
+def test_a_simulator_refuses_async_callbacks(package):
+    cluster = import_module(f"{package}.testing").Cluster(seed=1)
+    with refused("condition"):
+        cluster.run_until(deny, 1.0)
+    with refused("write"):
+        import_module(f"{package}.testing.tracing").trace(cluster, deny)
+
+
 def test_servers_refuse_async_callbacks():
     with refused("snapshot_due"):
         InlineStateMachine(kv.Replica(), "a", rng=Random(1), now=0.0, snapshot_due=deny)

@@ -14,6 +14,8 @@ from math import inf, isnan
 from random import Random
 from typing import Any
 
+from memberlist.callbacks import is_true
+
 # --- network kernel
 
 Action = Callable[..., object]
@@ -508,7 +510,7 @@ class Network:
             seconds.
         """
         end = self.now + within
-        while not (holds := condition()) and self.now < end:
+        while not is_true(holds := condition(), "condition") and self.now < end:
             self.run(min(every, end - self.now))
         return holds
 

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from memberlist.callbacks import check_plain
 from memberlist.errors import DecodeError
 from memberlist.outputs import SendDatagram
 from memberlist.testing.cluster import Cluster
@@ -34,6 +35,7 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
     cluster was created with `by_name=True`, each chunk of a stream also has a record, whose `type`
     is "StreamRequest" or "StreamResponse".
     """
+    check_plain(write, "write")
 
     def state(name: str) -> Record:
         machine = cluster.view(cluster.machine(name))

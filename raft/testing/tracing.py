@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
+from raft.callbacks import check_plain
 from raft.messages import Message
 from raft.raft import Raft
 from raft.testing.cluster import Cluster
@@ -30,6 +31,7 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
     The trace records each server's role, term and other fields; see `raft.testing.tracing.state`.
     The additional field `due` is the time of the server's next timeout.
     """
+    check_plain(write, "write")
 
     def state_of(name: str) -> Record:
         return {**state(cluster.machine(name)), "due": cluster.machines[name].next_timeout()}

@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from serfevents.callbacks import check_plain
 from serfevents.testing.cluster import Cluster
 from serfevents.testing.tracer import Record, Tracer
 from serfevents.wire.messages import MessageType
@@ -33,6 +34,7 @@ def trace(cluster: Cluster, write: Callable[[Record], object]) -> Tracer:
     contain several messages. In a packet's trace record, the field `type` is the type of the first
     message, and the field `parts` lists the types of all the messages.
     """
+    check_plain(write, "write")
 
     def state(name: str) -> Record:
         statistics = cluster.machine(name).statistics()
