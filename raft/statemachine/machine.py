@@ -222,17 +222,14 @@ class ReplicatedStateMachine(NoShallowCopy):
         emit, nonces = partial(deque.append, self._outputs), _nonces(raft, rng, now)
         self._outbox = Outbox(raft, batches=True)
         self._log_tasks = tasks = Tasks(raft, emit, stored, self._tail)
-        self._origin = (
-            Origin(raft, nonces, status, tasks.applied) if status.records_origin else None
-        )
+        origin = Origin(raft, nonces, status, tasks.applied) if status.records_origin else None
+        self._origin = origin
         self._admission = admission = Admission(settings.request_timeout, tasks.applied)
-        self._proposals = Proposals(raft, admission, self._origin, emit)
+        self._proposals = Proposals(raft, admission, origin, emit)
         self._lag_notices, self._timekeeper = LagNotices(raft, admission), Timekeeper(raft)
         self._queries = Queries(raft, emit, settings.request_timeout, self._lag_notices)
         self._commands = Commands(self._outbox, admission, nonces, emit)
-        self._forwarded_requests = Forwarded(
-            raft, admission, self._origin, emit, outbox=self._outbox, rng=nonces
-        )
+        self._forwarded_requests = Forwarded(raft, admission, origin, emit, self._outbox, nonces)
         self._snapshots = Snapshots(raft, emit, snapshot_due or settings.is_snapshot_due)
         self._monitor = Monitor(raft, emit, settings.digest_interval)
         self._membership = Membership(

@@ -63,7 +63,6 @@ class Forwarded(Proposals):
         admission: Admission,
         origin: Origin | None,
         emit: Callable[[Output], None],
-        *,
         outbox: Outbox,
         rng: Random,
     ) -> None:

@@ -7,6 +7,7 @@ from attrs import evolve
 
 from raft import AddLearner, Config, Drop, NotLeader, ProposalDropped, SnapshotInstalled
 from raft.messages import Heartbeat
+from raft.outputs import Halted
 from raft.sessions import (
     OUTSTANDING_MAX,
     Close,
@@ -18,7 +19,7 @@ from raft.sessions import (
     SessionExpired,
     encode_request,
 )
-from raft.statemachine import FailureCode, ReplicatedStateMachine, RequestFailed
+from raft.statemachine import FailureCode, InlineStateMachine, RequestFailed, pump
 from tests.raft.statemachine.support import Lagging, Ledger, Service
 
 SHORT_LOG = Config(trailing_entries=0, trailing_size_max=0)
@@ -194,11 +195,12 @@ def test_a_witness_redirects():
 
 
 def test_a_follower_redirects_until_its_origin_is_committed():
-
-    server = ReplicatedStateMachine("n2", rng=Random(1), now=0.0, initial=["n1", "n2", "n3"])
+    server = InlineStateMachine(Ledger(), "n2", rng=Random(1), now=0.0, initial=["n1", "n2", "n3"])
+    pump(server, 0.0, print, None)
     heartbeat = Heartbeat("n2", "n1", 5, 0, 0, 0)
     heartbeat.cluster_id = server.raft.cluster_id
     server.receive(heartbeat, 0.0)
+    assert "n2" in server.raft.configuration.members
 
     with pytest.raises(NotLeader) as caught:
         server.execute(REGISTER, 0.0, forward=True)
@@ -217,6 +219,7 @@ def test_a_follower_redirects_while_its_application_is_far_behind():
     assert not service.redirects()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compacts", [False, True])
 def test_a_follower_redirects_while_its_log_is_far_behind(compacts):
     config = evolve(
@@ -246,3 +249,22 @@ def test_a_learner_redirects_while_its_leader_is_silent():
     service.cut("n1", "n4")
     service.run(2.1)
     assert service.redirects("n4") == "n1"
+
+
+def test_a_halt_fails_the_pending_requests_and_redirects_the_next():
+    service = Followers()
+    request = service.send_to(service.command())
+    status = evolve(service.server("n2").applier.status(), halted=Halted(9, "an unknown entry"))
+
+    service.call("n2", "update", status)
+
+    outcome = service.outcome("n2", request)
+    assert (outcome.code, outcome.indeterminate) == (FailureCode.HALTED, True)
+    assert service.redirects() == "n1"
+
+
+def test_a_removed_server_redirects_although_it_may_return():
+    service = Followers(config=Config(reuse_ids=True))
+    service.request("n1", "remove_server", "n2")
+
+    assert service.redirects() is not False
