@@ -15,18 +15,18 @@ from shoal.drivers import RaftClient
 
 from .tls import context
 
-
-def connect(secrets: Path) -> aiohttp.ClientSession:
-    """Return an HTTP session with the clients' certificate."""
-    tls = context(secrets, "client", "server", listens=False)
-    return aiohttp.ClientSession(connector=aiohttp.TCPConnector(ssl=tls, limit=0))
+# For each URL. Without a limit, every caller and retry may start a TLS handshake. A busy host then
+# completes none in time, and each timeout closes another connection.
+CONNECTIONS = 16
 
 
 class Client:
     """A `RaftClient` over HTTP. `urls` maps names to the URLs of servers or of a load balancer."""
 
-    def __init__(self, secrets: Path, urls: dict[str, str]) -> None:
-        self.http = connect(secrets)
+    def __init__(self, secrets: Path, urls: dict[str, str], connections: int = CONNECTIONS) -> None:
+        tls = context(secrets, "client", "server", listens=False)
+        pool = aiohttp.TCPConnector(ssl=tls, limit=0, limit_per_host=connections)
+        self.http = aiohttp.ClientSession(connector=pool)
         self._urls, self._client = urls, RaftClient(urls, self._post)
 
     async def submit(self, command: kv.Command) -> Any:

@@ -3,7 +3,7 @@
     python -m tests.benchmarks.bench_balancer [--callers 480] [--seconds 10] [--mode http] 2>log
 
 It needs `haproxy` and `openssl`. Four `RaftClient`s share the callers, and know only the balancer,
-which checks `/ready` at HAProxy's default interval of 2 s. In the mode `http`, it ends TLS and
+which checks `/ready` each second. In the mode `http`, it ends TLS and
 rotates the requests. In the mode `tcp`, it rotates the connections, and passes TLS through.
 
 Each command increments a key of its own. At the end, every server must have the value 1 for each
@@ -22,7 +22,7 @@ from itertools import count, pairwise
 from pathlib import Path
 
 import kvstore as kv
-from examples.service.client import Client
+from examples.service.client import CONNECTIONS, Client
 from raft.sessions import CommandFailed
 from raft.statemachine.replicated.backups import read_backup
 from tests.support.ports import free_port
@@ -41,7 +41,7 @@ listen service
     timeout server 30s
     option abortonclose
     option httpchk GET /ready
-    default-server check on-marked-down shutdown-sessions
+    default-server check inter 1s fall 2 on-marked-down shutdown-sessions
 """
 
 
@@ -88,7 +88,7 @@ def inject_faults(servers, seconds):
     return phases
 
 
-async def load(servers, url, callers, seconds):
+async def load(servers, url, callers, seconds, connections):
     """Return the phases, and the time and the outcome of each command by its key."""
 
     async def call(client):
@@ -102,7 +102,9 @@ async def load(servers, url, callers, seconds):
 
     outcomes, numbers = {}, count()
     async with AsyncExitStack() as stack:
-        clients = [Client(servers.folder / "secrets", {"balancer": url}) for _ in range(4)]
+        clients = [
+            Client(servers.folder / "secrets", {"balancer": url}, connections) for _ in range(4)
+        ]
         for client in clients:
             await stack.enter_async_context(aclosing(client))
             await client.submit(kv.Get("ready"))
@@ -138,13 +140,13 @@ def report(phases, outcomes):
     return rates
 
 
-def run(folder, callers, seconds, mode):
+def run(folder, callers, seconds, mode, connections=CONNECTIONS):
     with Servers(folder) as servers:
         for name in NAMES:
             servers.start(name)
         servers.wait_for_voters(*NAMES)
         url, term = start_balancer(servers, mode), servers.status("a")["term"]
-        phases, outcomes = asyncio.run(load(servers, url, callers, seconds))
+        phases, outcomes = asyncio.run(load(servers, url, callers, seconds, connections))
         servers.wait_for_voters(*NAMES)
         for name in NAMES:
             check(servers.call(name, "backup"), outcomes)
@@ -158,6 +160,7 @@ def main():
     parser.add_argument("--callers", type=int, default=480)
     parser.add_argument("--seconds", type=float, default=10, help="of each phase")
     parser.add_argument("--mode", choices=("http", "tcp"), default="http")
+    parser.add_argument("--connections", type=int, default=CONNECTIONS, help="0 for no limit")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as folder:
         run(Path(folder), **vars(options))

@@ -45,7 +45,7 @@ class ServiceStore:
 
     def __init__(self, folder: Path, servers: str) -> None:
         urls = dict(each.split("=") for each in servers.split(","))
-        self._client = Client(folder / "secrets", urls)
+        self._client = Client(folder / "secrets", urls, connections=0)  # unlimited, for overload
         self._http, self.aclose = self._client.http, self._client.aclose
         self._folder, self._by_name = folder, urls
         self._urls = cycle(urls.values())
