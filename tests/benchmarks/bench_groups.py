@@ -1,0 +1,229 @@
+"""Idle cost, failover, write rate and overload of three `GroupsDriver` processes, on Linux.
+
+    python -m tests.benchmarks.bench_groups [idle] [rate] [overload] [--groups 1000] [--rounds 3]
+
+Every host has a replica of every group, default timeouts, a `LogDirectory`, and the TCP transport
+of `examples/service`. The callers run in the hosts' processes, and write 256 bytes to a counter.
+
+idle: The hosts create the groups in turn, which spreads the leaders, and write once to each. After
+5 s, memory and CPU time are measured for 10 s; the highest host's are reported. One host is then
+killed. Failover lasts until 128 callers on a survivor have written to every group. The whole is
+repeated with every leader on the killed host.
+
+rate: 512 callers on one host write to 16 groups, each to a random group after its last result. That
+host leads all groups, or a third of them. Each round also runs `bench_service`'s `RaftDriver`.
+
+overload: `apply` blocks for a fixed time, whose inverse is the capacity. Calls for 16 groups arrive
+at random at all hosts, at twice that rate. Callers wait 2 s, and do not retry. Goodput is the rate
+of timely results for the calls of seconds 5 to 12, relative to the capacity.
+"""
+
+import argparse
+import asyncio
+import json
+import logging
+import os
+import sys
+import tempfile
+import time
+from contextlib import asynccontextmanager, suppress
+from pathlib import Path
+from random import Random
+from statistics import median
+from subprocess import PIPE
+
+from examples.service.transport import Transport
+from shoal.disk import LogDirectory
+from shoal.drivers import GroupsDriver, RequestError
+from tests.benchmarks.bench_service import COMMAND, ROOT, WARM_UP, Total, run_cluster, summary
+from tests.support.ports import free_port
+
+HOSTS = ["a", "b", "c"]
+BUSY_GROUPS = [f"g{number}" for number in range(16)]
+CALLERS, SECONDS = 512, 2
+PATIENCE, SETTLING, OVERLOAD = 2, 5, 12  # seconds
+#: The duration of `apply` in seconds, and the driver's options.
+OVERLOADS = (0.001, {}), (0.02, {}), (0.02, {"pending_max": 8})
+
+
+class SlowTotal(Total):
+    def __init__(self, cost):
+        self.cost = cost
+
+    def apply(self, index, command):
+        time.sleep(self.cost)  # Three hosts that computed would need three cores.
+        return super().apply(index, command)
+
+
+async def for_each(groups, function):
+    async def work():
+        for group in remaining:
+            await function(group)
+
+    remaining = iter(groups)
+    await asyncio.gather(*(work() for _ in range(128)))
+
+
+class Jobs:
+    """What the benchmark asks of one host's process."""
+
+    def __init__(self, host):
+        self.host, self.rng = host, Random(host.name)
+
+    async def create(self, groups):
+        await for_each(groups, lambda group: self.host.create(group, HOSTS))
+
+    async def led(self):
+        await self.host.ready()
+        return sum(each.leader == self.host.name for each in self.host.status().groups.values())
+
+    async def write_to_all(self, groups):
+        async def write(group):
+            while True:
+                with suppress(RequestError):
+                    return await self.host.submit(group, COMMAND)
+                await asyncio.sleep(0.05)
+
+        await for_each(groups, write)
+
+    async def usage(self, seconds):
+        """Return the resident MiB, and the share of a core."""
+        before = time.process_time()
+        await asyncio.sleep(seconds)
+        pages = int(Path("/proc/self/statm").read_text().split()[1])  # noqa: ASYNC240
+        return pages * os.sysconf("SC_PAGESIZE") / 2**20, (time.process_time() - before) / seconds
+
+    async def rate(self, seconds):
+        async def call():
+            now = time.monotonic()
+            while (begun := now) < start + seconds:
+                await self.host.submit(self.rng.choice(BUSY_GROUPS), COMMAND)
+                latencies.append((now := time.monotonic()) - begun)
+
+        latencies, start = [], time.monotonic()
+        await asyncio.gather(*(call() for _ in range(CALLERS)))
+        return summary(latencies, start)
+
+    async def goodput(self, rate):
+        async def call(arrival):
+            with suppress(RequestError, TimeoutError):
+                async with asyncio.timeout_at(arrival + PATIENCE):
+                    await self.host.submit(self.rng.choice(BUSY_GROUPS), COMMAND)
+                return start + SETTLING <= arrival and time.monotonic() <= arrival + PATIENCE
+            return False
+
+        calls, arrival = [], (start := time.monotonic())
+        while (arrival := arrival + self.rng.expovariate(rate)) < start + OVERLOAD:
+            if (delay := arrival - time.monotonic()) > 0:  # A blocked loop does not delay arrivals.
+                await asyncio.sleep(delay)
+            calls.append(asyncio.create_task(call(arrival)))
+        return sum(await asyncio.gather(*calls)) / (OVERLOAD - SETTLING)
+
+
+async def serve(name, ports, folder, cost, options):
+    def make(group):
+        return SlowTotal(cost) if cost else Total()
+
+    logging.basicConfig(level=logging.ERROR)
+    addresses = {each: ("127.0.0.1", port) for each, port in ports.items()}
+    transport = Transport(addresses[name], None, None)
+    host = GroupsDriver(
+        make, name, LogDirectory(f"{folder}/{name}"), send=transport.send, **options
+    )
+    transport.addresses, transport.on_message = addresses, host.receive
+    async with transport, host:
+        jobs = Jobs(host)
+        while line := await asyncio.to_thread(sys.stdin.readline):
+            job, *arguments = json.loads(line)
+            print(json.dumps(await getattr(jobs, job)(*arguments)), flush=True)
+
+
+async def ask(process, *job):
+    process.stdin.write(json.dumps(job).encode() + b"\n")
+    return json.loads(await asyncio.wait_for(process.stdout.readline(), 120))
+
+
+async def ask_all(processes, *job):
+    return await asyncio.gather(*(ask(each, *job) for each in processes))
+
+
+@asynccontextmanager
+async def cluster(groups, creators, cost=0, **options):
+    """Yield the hosts' processes, of which the first `creators` have created the groups."""
+    ports, processes = {name: free_port() for name in HOSTS}, []
+    with tempfile.TemporaryDirectory() as folder:
+        try:
+            for name in HOSTS:
+                arguments = json.dumps([name, ports, folder, cost, options])
+                command = sys.executable, "-m", __spec__.name, "serve", arguments
+                processes.append(
+                    await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE)
+                )
+            await ask_all(processes, "led")
+            for number, process in enumerate(processes[:creators]):
+                await ask(process, "create", groups[number::creators])
+            await ask(processes[0], "write_to_all", groups)
+            await ask_all(processes, "led")
+            yield processes
+        finally:
+            for process in processes:
+                with suppress(ProcessLookupError):
+                    process.kill()
+                await process.wait()
+
+
+async def idle(options):
+    groups = [f"g{number}" for number in range(options.groups)]
+    for creators in 3, 1:
+        async with cluster(groups, creators) as hosts:
+            await asyncio.sleep(5)
+            memory, cpu = map(max, zip(*await ask_all(hosts, "usage", 10), strict=True))
+            led, start = await ask(hosts[0], "led"), time.monotonic()
+            hosts[0].kill()
+            await ask(hosts[1], "write_to_all", groups)
+            print(
+                f"{len(groups):,} idle groups: {memory:.0f} MiB and {cpu:.2%} of a core; all serve"
+                f" {time.monotonic() - start:.1f} s after the death of the leader of {led:,}"
+            )
+
+
+async def rate(options):
+    layouts = {"16 groups, led by the callers' host": 1, "16 groups, leaders spread": 3}
+    rounds = {name: [] for name in ("one RaftDriver", *layouts)}
+    for _ in range(options.rounds):
+        rounds["one RaftDriver"].append(run_cluster("counter", ROOT, [(CALLERS, SECONDS)])[0][2:])
+        for name, creators in layouts.items():
+            async with cluster(BUSY_GROUPS, creators) as hosts:
+                await ask(hosts[0], "rate", WARM_UP)
+                rounds[name].append(await ask(hosts[0], "rate", SECONDS))
+    base = median(each for each, _ in rounds["one RaftDriver"])
+    for name, results in rounds.items():
+        rates, latencies = zip(*results, strict=True)
+        print(
+            f"{name}: {median(rates):,.0f} writes a second ({min(rates):,.0f} to"
+            f" {max(rates):,.0f}), p99 {median(latencies):.0f} ms, ratio {median(rates) / base:.2f}"
+        )
+
+
+async def overload(_options):
+    for cost, options in OVERLOADS:
+        async with cluster(BUSY_GROUPS, 3, cost, **options) as hosts:
+            goodput = cost * sum(await ask_all(hosts, "goodput", 2 / cost / len(hosts)))
+            print(f"apply takes {1000 * cost:g} ms, {options or 'defaults'}: goodput {goodput:.0%}")
+
+
+def main():
+    parts = {part.__name__: part for part in (idle, rate, overload)}
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
+    parser.add_argument("parts", nargs="*", default=list(parts), help=", ".join(parts))
+    parser.add_argument("--groups", type=int, default=1000, help="for idle")
+    parser.add_argument("--rounds", type=int, default=3, help="for rate")
+    options = parser.parse_args()
+    if unknown := set(options.parts) - parts.keys():
+        parser.error(f"unknown part: {min(unknown)}")
+    for name in options.parts:
+        asyncio.run(parts[name](options))
+
+
+if __name__ == "__main__":
+    asyncio.run(serve(*json.loads(sys.argv[2]))) if sys.argv[1:2] == ["serve"] else main()
