@@ -32,6 +32,8 @@ ROLLOUT = [*map(Redeploy, ["n1", "n2", "n3"])]
 # The simulator must find the wrong range without the warning of `Extended`.
 pytestmark = pytest.mark.filterwarnings("ignore:.*supported_versions")
 
+adds_a_field = pytest.mark.filterwarnings("ignore:the application's initial state")
+
 
 class Total:
     value = 0
@@ -157,6 +159,7 @@ def run_the_guides_test(old, new, commands, number, examples=100):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("releases", "cause"), MISTAKES.values(), ids=MISTAKES)
+@adds_a_field
 def test_the_guides_test_names_the_mistake(releases, cause):
     with pytest.raises(InvariantBroken, match=cause):
         run_the_guides_test(*releases, 1)
@@ -172,6 +175,7 @@ def upgrade(old, new, steps):
     play(steps, Cluster(lambda birth: new() if birth.upgraded else old(), seed=1))
 
 
+@adds_a_field
 def test_a_changed_digest_needs_a_version():
     with pytest.raises(InvariantBroken, match="new release differ: a changed digest needs a new"):
         upgrade(Jobs, Labels, [Propose(b"1"), *ROLLOUT])
@@ -194,6 +198,7 @@ def test_a_new_version_must_keep_the_old_results():
 
 
 @pytest.mark.slow
+@adds_a_field
 def test_a_changed_digest_is_named_without_any_command():
     with pytest.raises(InvariantBroken, match="digest needs a new version"):
         upgrade(Jobs, Labels, [Redeploy("n1"), Wait(60.0)])
@@ -216,6 +221,7 @@ def test_the_releases_are_suspected_if_upgraded_servers_differ():
         upgrade(Silent, type("Doubled", (Silent,), {"factor": 2}), steps)
 
 
+@adds_a_field
 def test_snapshots_that_differ_between_releases_only_warn():
     def without_digest(kind):
         methods = ("__init__", "apply", "snapshot", "restore")
