@@ -7,8 +7,8 @@ of `examples/service`. The callers run in the hosts' processes, and write 256 by
 
 idle: The hosts create the groups in turn, which spreads the leaders, and write once to each. After
 5 s, memory and CPU time are measured for 10 s; the highest host's are reported. One host is then
-killed. Failover lasts until 128 callers on a survivor have written to every group. The whole is
-repeated with every leader on the killed host.
+killed. Failover lasts until 128 callers on a survivor have written to every group. With
+`--creators 1`, the killed host has created and leads every group.
 
 rate: 512 callers on one host write to 16 groups, each to a random group after its last result. That
 host leads all groups, or a third of them. Each round also runs `bench_service`'s `RaftDriver`.
@@ -42,8 +42,8 @@ HOSTS = ["a", "b", "c"]
 BUSY_GROUPS = [f"g{number}" for number in range(16)]
 CALLERS, SECONDS = 512, 2
 PATIENCE, SETTLING, OVERLOAD = 2, 5, 12  # seconds
-#: The duration of `apply` in seconds, and the driver's options.
-OVERLOADS = (0.001, {}), (0.02, {}), (0.02, {"pending_max": 8})
+#: The duration of `apply` in seconds, and the driver's options: the guide's limit, or the default.
+OVERLOADS = (0.001, {"pending_max": 150}), (0.02, {"pending_max": 7}), (0.001, {})
 
 
 class SlowTotal(Total):
@@ -174,17 +174,16 @@ async def cluster(groups, creators, cost=0, **options):
 
 async def idle(options):
     groups = [f"g{number}" for number in range(options.groups)]
-    for creators in 3, 1:
-        async with cluster(groups, creators) as hosts:
-            await asyncio.sleep(5)
-            memory, cpu = map(max, zip(*await ask_all(hosts, "usage", 10), strict=True))
-            led, start = await ask(hosts[0], "led"), time.monotonic()
-            hosts[0].kill()
-            await ask(hosts[1], "write_to_all", groups)
-            print(
-                f"{len(groups):,} idle groups: {memory:.0f} MiB and {cpu:.2%} of a core; all serve"
-                f" {time.monotonic() - start:.1f} s after the death of the leader of {led:,}"
-            )
+    async with cluster(groups, options.creators) as hosts:
+        await asyncio.sleep(5)
+        memory, cpu = map(max, zip(*await ask_all(hosts, "usage", 10), strict=True))
+        led, start = await ask(hosts[0], "led"), time.monotonic()
+        hosts[0].kill()
+        await ask(hosts[1], "write_to_all", groups)
+        print(
+            f"{len(groups):,} idle groups: {memory:.0f} MiB and {cpu:.2%} of a core; all serve"
+            f" {time.monotonic() - start:.1f} s after the death of the leader of {led:,}"
+        )
 
 
 async def rate(options):
@@ -217,6 +216,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("parts", nargs="*", default=list(parts), help=", ".join(parts))
     parser.add_argument("--groups", type=int, default=1000, help="for idle")
+    parser.add_argument("--creators", type=int, choices=(1, 2, 3), default=3, help="for idle")
     parser.add_argument("--rounds", type=int, default=3, help="for rate")
     options = parser.parse_args()
     if unknown := set(options.parts) - parts.keys():
