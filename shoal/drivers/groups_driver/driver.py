@@ -32,6 +32,8 @@ ApplicationT = TypeVar("ApplicationT", bound=AnyApplication)
 _T = TypeVar("_T")
 
 _NOT_STARTED: Final = "the host has not started: use `async with`"
+#: Groups that form at the same time. With hundreds, the elections time out and repeat.
+_CREATIONS_MAX: Final = 32
 
 
 class GroupsDriver(Generic[ApplicationT]):
@@ -123,6 +125,7 @@ class GroupsDriver(Generic[ApplicationT]):
         self._is_leaving = False  # whether `stop` was called
         self._has_cancelled = False  # whether a failure has cancelled the owner
         self._entered, self._stopping = asyncio.Event(), asyncio.Lock()
+        self._creations = asyncio.Semaphore(_CREATIONS_MAX)
 
     # --- start and end
 
@@ -132,9 +135,14 @@ class GroupsDriver(Generic[ApplicationT]):
             raise RuntimeError("a driver runs once: create a new one")
         self._thread = get_ident()
         runner = Runner(self.name, self._storage, self._send, self._on_event, self._on_failure)
-        self._runner, grain = runner, self._config.heartbeat_interval / 4
+        self._runner, interval = runner, self._config.heartbeat_interval
         try:
-            await runner.start(make=self._build, grain=grain, log_bytes_max=self._log_bytes_max)
+            await runner.start(
+                make=self._build,
+                grain=interval / 4,
+                idle_timeout=interval,  # A failure wakes all groups, whose heartbeats are costly.
+                log_bytes_max=self._log_bytes_max,
+            )
         except BaseException:
             await runner.close(self._settings.request_timeout)
             raise
@@ -323,9 +331,11 @@ class GroupsDriver(Generic[ApplicationT]):
             )
         options = {"state": state} if version is None else {"state": state, "version": version}
         timeout = self._settings.membership_timeout
-        await runner.change(
-            runner.groups.create, group, hosts, generation=generation, timeout=timeout, **options
-        )
+        async with operations.slot(self._creations, 2 * self._config.election_timeout):
+            create = self._open().groups.create  # The host may have stopped meanwhile.
+            await runner.change(
+                create, group, hosts, generation=generation, timeout=timeout, **options
+            )
 
     async def move(self, group: str, source: str, target: str) -> None:
         """Replace a group's replica on `source`, which may be down, with a new one on `target`.

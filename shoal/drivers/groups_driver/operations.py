@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator
-from contextlib import suppress
+from contextlib import ExitStack, asynccontextmanager, suppress
 from logging import ERROR, WARNING
 from typing import Final
 
@@ -30,6 +30,16 @@ async def _attempts(seconds: float, pause: float) -> AsyncIterator[None]:
     yield
     while now() < deadline:
         await asyncio.sleep(pause)
+        yield
+
+
+@asynccontextmanager
+async def slot(slots: asyncio.Semaphore, seconds: float) -> AsyncIterator[None]:
+    """Hold a slot until the block ends, or for `seconds`, so that a stuck block stops no other."""
+    await slots.acquire()
+    with ExitStack() as stack:
+        stack.callback(slots.release)
+        stack.callback(asyncio.get_running_loop().call_later(seconds, stack.close).cancel)
         yield
 
 

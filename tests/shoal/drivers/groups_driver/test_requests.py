@@ -231,3 +231,16 @@ async def test_large_logs_are_compacted(cluster):
             await host.submit("g", b"1".ljust(1000))
 
         assert GroupStorage(deepcopy(disk)).stored("g").snapshot.index > 5
+
+
+@virtual
+async def test_creations_are_queued_but_stuck_ones_stop_no_other(cluster, monkeypatch):
+    monkeypatch.setattr("shoal.drivers.groups_driver.driver._CREATIONS_MAX", 2)
+    async with alone(send=lambda *_: None) as host:
+        stuck = asyncio.gather(*(failure(host.create(group, ABC)) for group in "tuvwxyz"))
+        await asyncio.sleep(1)
+        assert len(host.status().groups) == 2
+        await asyncio.sleep(2)
+        assert len(host.status().groups) == 4
+
+    assert Counter(await stuck) == {(FailureCode.STOPPED, True): 4, (FailureCode.STOPPED, False): 3}
