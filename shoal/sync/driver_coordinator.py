@@ -132,6 +132,7 @@ class _Service:
     """Keeps one task inside `serve`, and stands for the coordinator that it yields."""
 
     def __init__(self, serve: _Serve, on_failure: _OnFailure) -> None:
+        self.name = ""  # until the start
         self.task: asyncio.Task[None] | None = None
         self.failure: BaseException | None = None
         self._serve, self._on_failure = serve, on_failure
@@ -154,6 +155,7 @@ class _Service:
         try:
             async with self._serve as store:
                 self._store = _check_coordinator(store)
+                self.name = store.name
                 self._started.set()
                 await self._stopping.wait()
         except BaseException as error:  # noqa: BLE001 - `SystemExit` would end the loop
@@ -162,7 +164,7 @@ class _Service:
         self._started.set()
         if self._store is not None and not self._stopping.is_set:
             self.failure = self.failure or NotRunning("`serve` has ended before the stop")
-            LOGGER.error("%s: the server has failed", self._store.name, exc_info=self.failure)
+            LOGGER.error("%s: the server has failed", self.name, exc_info=self.failure)
             self._ended.set()
             threading.Thread(target=self._on_failure, args=[self.failure], daemon=False).start()
 

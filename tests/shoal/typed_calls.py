@@ -78,6 +78,7 @@ if TYPE_CHECKING:
         """`call` checks the arguments, and infers the result."""
         assert_type(store.call(server.submit, b""), bytes)
         assert_type(store.call(server.why_not_ready), str)
-        assert_type(store.call(server.read, lambda it: it.store.get("k")), Entry | None)
+        assert_type(store.call(server.read, repr), str)
+        assert_type(store.call(lambda: server.read(lambda it: it.store.get("k"))), Entry | None)
         assert_type(store.call(lambda: server.leader), str | None)
         store.call(server.submit, "text")  # type: ignore[call-overload]

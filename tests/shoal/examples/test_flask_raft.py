@@ -176,7 +176,7 @@ def test_further_signals_end_the_handler_without_releasing_its_lock(tmp_path):
         wait_until(interrupt, timeout=30)
 
         assert isinstance(holder.exception(), httpx.TransportError)
-        assert "stopped" not in servers.log("a")
+        assert "leaves the lock 'locks/k' to expire" in servers.log("a")
 
 
 def test_a_handler_that_lost_its_lock_cannot_write(tmp_path):
@@ -189,7 +189,7 @@ def test_a_handler_that_lost_its_lock_cannot_write(tmp_path):
         os.killpg(servers.processes[follower].pid, signal.SIGCONT)
         servers.finish_work()
 
-        assert "LockLost" in holder.result().text
+        assert "the lock was lost" in holder.result().text
         assert servers.retry(follower, "GET /keys/k") == "next"
 
 
@@ -262,7 +262,8 @@ def test_drill_no_holds_overlap_through_stops_and_reloads(tmp_path):
         servers.callback(done.set)
         servers.start("--preload")
         clients = [servers.pool.submit(load, name) for name in "abc" * 2]
-        for number, stop in enumerate([signal.SIGTERM, signal.SIGHUP]):
+        for stop in signal.SIGHUP, signal.SIGTERM:
+            number = (len(lines("jobs")) + 1) // 2  # Signal just after a job has begun.
             leader, before = leader_of_job(number), len(acknowledged)
             servers.processes[leader].send_signal(stop)
             assert leader_of_job(number + 1) != leader

@@ -18,6 +18,7 @@ from raft.statemachine import MemoryStorage
 from shoal.drivers import RaftDriver, RequestError
 from shoal.sync import DriverCoordinator
 from tests.manual import ROOT
+from tests.support.driver_recipes import run_virtually
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
@@ -169,7 +170,7 @@ def test_a_stop_ends_every_blocked_call(pool):
     finish.set()
 
 
-def test_misuse_raises(server):
+def test_misuse_raises(server, monkeypatch):
     store = DriverCoordinator(serve(server))
     for call in lambda: store.get("k"), lambda: store.call(int):
         with pytest.raises(shoal.NotRunning, match="not started"):
@@ -182,7 +183,11 @@ def test_misuse_raises(server):
                 store.call(call)
         with pytest.raises(TypeError, match="a function"):
             store.call(None)
-        assert store.get("k") is None
+        with monkeypatch.context() as patch:
+            patch.setattr(store._engine, "is_forked", True)
+            with pytest.raises(shoal.NotRunning, match="parent process"):
+                store.get("k")
+        assert (store.name, store.get("k")) == ("a", None)
     for call in lambda: store.get("k"), lambda: store.call(int), store.lock("it").acquire:
         with pytest.raises(shoal.NotRunning, match="stopped"):
             call()
@@ -228,6 +233,14 @@ def test_a_failure_of_the_driver_is_reported(caplog):
     with pytest.raises(OSError, match="a broken disk"):
         store.stop()
     store.stop()
+
+
+def test_a_simulated_program_can_use_it():
+    def program():
+        with DriverCoordinator(serve(lone())) as store, store.lock("it"):
+            assert store.increment("n") == 1
+
+    run_virtually(lambda: asyncio.to_thread(program))
 
 
 PROGRAMS = {
