@@ -19,7 +19,7 @@ The overlap limits the calls:
 8. Connections. Calls that end within one base delay have run in parallel. The overlap exceeds their
    highest recent number by half, and by at least one. More would wait in the client's pool.
 9. One connection. If a call has recently waited for the only connection, the overlap is one.
-10. Short link. Each `_GAP_MIN` of the base delay allows one more call, up to `_OVERLAP_MAX`.
+10. Short link. Each `_GAP_MIN` of the base delay allows one call, from one to `_OVERLAP_MAX`.
 11. Loss. After a failed or overdue call, the overlap is one until a call succeeds.
 12. Pacing. Overlapping calls are spread over the base delay.
 """
@@ -32,7 +32,7 @@ from typing import Final, NamedTuple
 
 _WINDOW_MIN: Final = 4096
 _OVERLAP_MAX: Final = 16
-#: Seconds. A shorter wait costs less than another call.
+#: Seconds. A shorter wait costs less than another call, and may be the work of a busy loop.
 _GAP_MIN: Final = 0.005
 
 # These durations are in base delays.
@@ -103,5 +103,5 @@ class Congestion:
         if calls > self._connections == 1 and duration > _WAITED * self._base_delay:
             self._waited_at = now
         spare = max(self._connections // 2, 1 if self._waited_at < stale else 0)
-        useful = 1 + int(self._base_delay / _GAP_MIN)
+        useful = max(int(self._base_delay / _GAP_MIN), 1)
         self.overlap = min(self._connections + spare, useful, _OVERLAP_MAX)

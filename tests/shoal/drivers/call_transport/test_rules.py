@@ -202,7 +202,7 @@ async def test_one_connection(cluster):
         assert 2 <= sum(call.running > 1 for call in calls) <= 6
 
 
-@pytest.mark.parametrize(("round_trip", "overlap"), [(0.002, 1), (0.1, 16)])
+@pytest.mark.parametrize(("round_trip", "overlap"), [(0.008, 1), (0.1, 16)])
 @virtual
 async def test_short_link(cluster, round_trip, overlap):
     async with connect(round_trip=round_trip) as peer:
