@@ -3,7 +3,6 @@
     python sharded_store.py a 127.0.0.1:8001 127.0.0.1:7001 --create a b c &
     python sharded_store.py b 127.0.0.1:8002 127.0.0.1:7002 --join 127.0.0.1:7001 &
     python sharded_store.py c 127.0.0.1:8003 127.0.0.1:7003 --join 127.0.0.1:7001 &
-    sleep 5
     python -c 'from sharded_store import *; print(ask("127.0.0.1:8002", "put", "colour", "blue"))'
 
 Each range of keys is a Raft group on a `GroupsDriver`, and replicates a `kvstore.Store`. Gossip
@@ -13,13 +12,14 @@ hosts decides where each range belongs. Needs aiohttp. Nothing is authenticated.
 
 import asyncio
 import json
+import time
 from argparse import ArgumentParser, Namespace, RawTextHelpFormatter
 from contextlib import AsyncExitStack, closing, suppress
 from http.client import HTTPConnection
 from typing import Any
 
 import msgpack
-from aiohttp import ClientSession, web
+from aiohttp import ClientSession, TCPConnector, web
 
 import shoal
 from kvstore import DeleteRange, Put, SnapshotReader, SnapshotWriter, Store
@@ -189,15 +189,18 @@ def is_valid(key: str, value: str) -> bool:
     return key.isprintable() and 0 < len(key.encode()) <= KEY_BYTES_MAX and value.isprintable()
 
 
-def ask(address: str, *request: str) -> Any:
-    """Send `"get", KEY`, `"put", KEY, VALUE` or `"ranges"` to any host, and follow redirects."""
-    for _ in range(3):
-        with closing(HTTPConnection(address, timeout=15.0)) as connection:
-            connection.request("POST", "/", json.dumps(request))
-            status, value = json.load(connection.getresponse())
-        if status != "redirect":
+def ask(address: str, *request: str, retry_for: float = 30) -> Any:
+    """Send `"get", KEY`, `"put", KEY, VALUE` or `"ranges"` to any host, with safe retries."""
+    target, deadline = address, time.monotonic() + retry_for
+    while time.monotonic() < deadline:
+        status, value = "retry", ""
+        with suppress(ConnectionRefusedError), closing(HTTPConnection(target, timeout=15)) as http:
+            http.request("POST", "/", json.dumps(request))
+            status, value = json.load(http.getresponse())
+        if status not in ("redirect", "retry"):
             return status, value
-        address = value
+        target = value if status == "redirect" else address
+        time.sleep(0 if status == "redirect" else 0.1)
     return "retry", None
 
 
@@ -205,7 +208,8 @@ async def main(options: Namespace) -> None:
     """Run one host."""
     tags, (ip, _, port) = {"store": options.address}, options.address.rpartition(":")
     member = shoal.Member(options.name, bind=options.gossip, join=options.join, tags=tags)
-    async with member, ClientSession() as client, AsyncExitStack() as stack:
+    client = ClientSession(connector=TCPConnector(limit=0))
+    async with client, member, AsyncExitStack() as stack:
         host = Host(member, client, options.split_at)
         runner = web.ServerRunner(web.Server(host.serve), shutdown_timeout=1)
         await runner.setup()

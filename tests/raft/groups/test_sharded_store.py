@@ -8,18 +8,19 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
+from functools import partial
 from http.client import HTTPException
 from itertools import count
 
 import pytest
 import sharded_store
-from sharded_store import ask
 
 from kvstore.testing import UNKNOWN, Operation, Read, Registers, Write, check
 
 SPLIT_AT = 4
 KEYS = [f"key {number:02}" for number in range(3 * SPLIT_AT + 1)]  # too many for three ranges
 SEED = 1
+ask = partial(sharded_store.ask, retry_for=1)
 
 
 def free_addresses(number):
@@ -66,8 +67,6 @@ class Deployment:
         request, called = Write(value, key=key) if writes else Read(key=key), time.monotonic_ns()
         try:
             status, result = ask(address, "put", key, value) if writes else ask(address, "get", key)
-        except ConnectionRefusedError:
-            status = "retry"
         except (OSError, HTTPException):
             status = "unknown"
         if status == "ok":
