@@ -56,6 +56,7 @@ MODULES = {
     "vivaldi.measured": "",
     "shoal.drivers": (
         "RaftDriver CallTransport RaftClient GossipDiscovery RequestError ServerStatus"
+        " GroupsDriver HostStatus GroupStatus"
     ),
     "shoal.drivers.asyncio_driver": "Driver",
     "shoal.drivers.selectors_driver": "",
@@ -126,6 +127,7 @@ INTERNAL = {
     " snapshot_chunks restore_chunks",
     "raft.Raft": "leader_heard_at group_record may_replay trim_log stop_campaigning pump_state",
     "raft.groups.Groups": "pump_state",
+    "shoal.drivers.GroupsDriver": "constructed_with",
     "kvstore.Store": "pending_changes delays upgrade records state importer continuation",
     "shoal.drivers.RaftDriver": "constructed_with start_command withdraw_command",
 }
