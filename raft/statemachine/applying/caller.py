@@ -64,7 +64,8 @@ class Caller:
             values = {"version": version, "now": now if version >= self.time_from_version else 0.0}
             named = {key: values[key] for key in extras.by_name}
             result = function(*arguments, *[values[key] for key in extras.by_position], **named)
-        check_not_coroutine(result, method)
+        if method != "query":  # Its caller receives the result, and can await it.
+            check_not_coroutine(result, method)
         return result
 
     def checked(self, method: str, value: object) -> bytes:

@@ -1,10 +1,11 @@
 """A server refuses the async functions and methods that it would call without awaiting."""
 
+import asyncio
 from random import Random
 
 import pytest
 
-from raft.statemachine import InlineStateMachine, MemoryStorage
+from raft.statemachine import Applier, InlineStateMachine, MemoryStorage
 
 
 async def never(*_):
@@ -51,12 +52,17 @@ def test_a_method_that_the_server_does_not_call_may_be_async():
     assert [outcome.result for outcome in run(server)] == [b"x"]
 
 
-def test_an_async_query_fails_its_request():
-    server = start(changed(Echo, query=never))
+def test_the_caller_may_await_the_result_of_a_query():
+    server = start(changed(Echo, query=lambda _, query: asyncio.sleep(0, query)))
     run(server)
     server.query(b"x", server.now)
     [outcome] = run(server)
-    assert "never awaited" in outcome.reason
+    assert asyncio.run(outcome.result) == b"x"
+
+
+def test_a_coroutine_from_another_method_is_refused():
+    with pytest.raises(TypeError, match="`snapshot` must be a plain function"):
+        Applier(changed(Echo, snapshot=lambda _: never())).snapshot()
 
 
 @pytest.mark.parametrize("name", ["send", "handle"])
