@@ -6,7 +6,7 @@ A coroutine that is not awaited does nothing, and is truthy.
 from __future__ import annotations
 
 from functools import partial
-from types import CoroutineType
+from types import CoroutineType, FunctionType, MethodType
 from typing import Any, Final
 
 _ASYNC_FLAGS: Final = 0x80 | 0x200  # `inspect.CO_COROUTINE` and `inspect.CO_ASYNC_GENERATOR`
@@ -15,7 +15,9 @@ _ASYNC_FLAGS: Final = 0x80 | 0x200  # `inspect.CO_COROUTINE` and `inspect.CO_ASY
 def _is_async(function: Any) -> bool:
     """Recognise an `async def`, also in a `partial` or as `__call__`. Faster than `inspect`."""
     code = getattr(function, "__code__", None)
-    if code is None:
+    # A decorator's proxy, such as wrapt's, has the code of the function that it wraps.
+    is_proxy = type(function) not in (FunctionType, MethodType) and hasattr(function, "__wrapped__")
+    if code is None or is_proxy:
         if isinstance(function, partial):
             return _is_async(function.func)
         code = getattr(type(function).__call__, "__code__", None)

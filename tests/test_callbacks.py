@@ -59,6 +59,23 @@ def test_each_form_of_an_async_function_is_refused(checks):
 
 
 @pytest.mark.parametrize("checks", COPIES)
+def test_a_proxy_may_run_the_async_function_that_it_wraps(checks):
+    class Proxy:  # as a decorator from wrapt returns
+        __wrapped__, __code__ = deny, deny.__code__
+
+        def __call__(self):
+            return asyncio.run(deny())
+
+    @wraps(deny)
+    async def traced():
+        return await deny()
+
+    checks.check_plain(Proxy(), "f")
+    with refused("f"):
+        checks.check_plain(traced, "f")
+
+
+@pytest.mark.parametrize("checks", COPIES)
 def test_a_plain_function_may_return_a_task_unless_it_is_a_predicate(checks):
     @wraps(deny)
     def spawn():
