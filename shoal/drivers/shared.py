@@ -147,12 +147,18 @@ class Destination:
 
         The order is random, but prefers this member's IP version, and then addresses that are not
         yet members. This member's own address is used only if it is the only one of that version.
+
+        A member that the name lists then prefers addresses below its own, so that simultaneous
+        joins form one tree. Purely random choices often form several pools.
         """
-        others = [it for it in addresses if it not in (self._bound, self._advertised)]
+        own = [it for it in addresses if it in (self._bound, self._advertised)]
+        others = [it for it in addresses if it not in own]
         if not all(map(self._has_other_version, others)):
             addresses = others
         if len(addresses) > 1:
             addresses = Random().sample(addresses, len(addresses))
+            if own:
+                addresses.sort(key=lambda it: it > min(own))
             addresses.sort(key=lambda it: (self._has_other_version(it), it in self._members))
         return [
             (it, self.timeout * (1 if it == addresses[-1] else ATTEMPT_SHARE)) for it in addresses

@@ -94,6 +94,27 @@ def test_the_order_is_random_within_each_preference(kind, monkeypatch):
     assert to.attempts([]) == []
 
 
+@pytest.mark.parametrize("down", [0, 3])
+def test_members_that_join_at_the_same_time_form_one_pool(down, monkeypatch):
+    rng = Random(1)
+    monkeypatch.setattr(shared, "Random", lambda: rng)
+    found = [(f"127.0.0.{number}", 1) for number in range(1, 13)]
+    for _ in range(50):
+        pools = {own: {own} for own in rng.sample(found, len(found) - down)}
+        for own in list(pools):
+            attempts = Destination((NAME, 1), 8.0, None, own).attempts(found)
+            merged = pools[own] | next(pools[it] for it, _ in attempts if it in pools)
+            pools.update(dict.fromkeys(merged, merged))
+        assert merged == pools.keys()
+
+
+def test_a_member_that_the_name_omits_may_choose_any_address(monkeypatch):
+    monkeypatch.setattr(shared, "Random", partial(next, map(Random, range(20))))
+    lower, own, higher = [(ip, 1) for ip in IPS]
+    to = Destination((NAME, 1), 8.0, None, own)
+    assert {to.attempts([lower, higher])[0][0] for _ in range(20)} == {lower, higher}
+
+
 def test_selectors_tries_the_next_address_after_an_immediate_error(records, monkeypatch):
     events, unroutable = [], Mock(**{"connect.side_effect": OSError})
     monkeypatch.setattr(selectors_driver, "tcp_socket", lambda _: unroutable)
