@@ -161,7 +161,7 @@ SHADOWED = {
 CONSTRUCTED = (
     *("CallTransport", "DriverCoordinator", "GossipDiscovery", "RaftClient", "StoreLimits"),
     *("Node", "Member", "SerfAgent", "RaftDriver", "Driver", "Directory", "LogDirectory"),
-    *("Distribution", "Recorder", "SerfSnapshot"),
+    *("Distribution", "GroupsDriver", "Recorder", "SerfSnapshot"),
 )
 
 #: The classes of the five packages whose instances come only from a function or another object.
