@@ -6,6 +6,7 @@ with the result that its client got, and no write that was refused.
 
 import asyncio
 import json
+import re
 import shutil
 import signal
 import sys
@@ -304,7 +305,7 @@ def test_every_replica_keeps_every_acknowledged_write(tmp_path):
     print("the hosts' logs are in", tmp_path)
     asyncio.run(main())
 
-    lines = [line for log in tmp_path.glob("*.log") for line in log.read_text().splitlines()]
-    errors = [line for line in lines if " ERROR " in line]
-    assert errors
-    assert not [line for line in errors if "group 't2'" not in line]
+    logs = "".join(log.read_text() for log in tmp_path.glob("*.log"))
+    # A fence can reach a replaced replica just before its deletion does.
+    errors = set(re.findall(r" ERROR (?:\w: )?(.*)\n(?!\S*Fenced)", logs))
+    assert errors == {"group 't2': this host's replica has failed"}
