@@ -14,6 +14,7 @@ from aiohttp import web
 from attrs import asdict
 
 from examples.transports.over_aiohttp import open_transport
+from raft import Config
 from shoal.disk import LogDirectory
 from shoal.drivers import GroupsDriver, RequestError
 
@@ -60,6 +61,7 @@ class Versioned(Corrected):
         return self.book(command, fee=5 if version >= 2 else 1)
 
 
+CONFIG = Config(read_timeout=10)  # as for commands, because five hosts share the cores
 RELEASES = {each.__name__: each for each in (Ledger, Corrected, Versioned)}
 BODY_ARGUMENTS = {"submit": "command", "query": "query", "create": "state"}
 
@@ -88,7 +90,9 @@ async def main(name, directory, release, port, addresses):
     await runner.setup()
     async with open_transport(name, json.loads(addresses)) as transport:
         log = LogDirectory(directory)
-        host = GroupsDriver(lambda group: RELEASES[release](), name, log, send=transport.send)
+        host = GroupsDriver(
+            lambda group: RELEASES[release](), name, log, send=transport.send, config=CONFIG
+        )
         async with transport.run(host), host:
             await web.TCPSite(runner, "127.0.0.1", int(port)).start()
             await stopping.wait()

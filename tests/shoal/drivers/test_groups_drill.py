@@ -41,7 +41,7 @@ async def for_each(function, items):
 async def until(condition):
     async with asyncio.timeout(PATIENCE):
         while not await condition():  # noqa: ASYNC110
-            await asyncio.sleep(0.1)
+            await asyncio.sleep(0.25)
 
 
 class Fleet:
