@@ -443,7 +443,10 @@ class RemoteClient(NoShallowCopy):
         self._last_failure = f"{self._server}: {reason}"
         listed = self._listed(leader)
         if leader is not None and listed is None and reason.startswith(Drop.NOT_LEADER.value):
-            self._last_failure = f"the leader {leader!r} is not among the client's servers"
+            self._last_failure = (
+                f"{self._server}: a follower is behind or does not forward requests, and the leader"
+                f" {leader!r} is not among the client's servers"
+            )
         self._server = listed or self._rotate()
         self._is_confirmed = False
         delay = _BACKOFF[min(self._failures, len(_BACKOFF) - 1)]

@@ -388,7 +388,9 @@ def test_a_timeout_names_a_leader_that_the_client_does_not_know():
     answer(client, client.poll(), NotLeader("z.1f"))
     client.handle_timeout(0.5)
 
-    assert "the leader 'z.1f' is not among the client's servers" in str(drain(client)[-1].outcome)
+    message = str(drain(client)[-1].outcome)
+    assert "a: a follower is behind or does not forward requests" in message
+    assert "the leader 'z.1f' is not among the client's servers" in message
 
 
 @pytest.mark.parametrize(
