@@ -258,7 +258,11 @@ class GroupsDriver(Generic[ApplicationT]):
         exception that it raises fails only this call.
         """
         check_read(function)
-        return function(_serving(await self._machine(group, stale=stale)).application)
+        machine = _serving(await self._machine(group, stale=stale))
+        if not machine.applied_index:
+            reason = f"{self.name!r} has not received the state of {group!r} yet"
+            raise RequestError(reason, FailureCode.REMOVED)
+        return function(machine.application)
 
     async def backup(self, group: str, *, local: bool = False) -> bytes:
         """Return a backup, for `create`, with every command that was acknowledged before the call.
@@ -387,8 +391,8 @@ class GroupsDriver(Generic[ApplicationT]):
     async def hold_versions(self, held: bool) -> None:
         """Hold back the activation of versions in every group of this host, or allow it.
 
-        Failed replicas, and groups whose majority is missing, are logged and skipped. After a
-        `RequestError`, repeat the call.
+        Failed, halted and diverged replicas, and groups whose majority is missing, are logged and
+        skipped. After a `RequestError`, repeat the call.
         """
         check_type(held, bool, "held")
         await operations.hold_versions(self._open(), held)

@@ -127,10 +127,11 @@ async def hold_versions(runner: Runner, held: bool) -> None:
             try:
                 await _hold(runner, name, held)
             except RequestError as error:
-                if name in runner.replicas and not lacks_quorum(runner.replicas[name]):
-                    errors[name] = error
-                else:
+                replica = runner.replicas.get(name)
+                if replica is None or replica.machine.problem or lacks_quorum(replica):
                     skipped.append(name)
+                else:
+                    errors[name] = error
 
     await asyncio.gather(*(work() for _ in range(_HOLDS_MAX)))
     if skipped:

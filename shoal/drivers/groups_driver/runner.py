@@ -111,6 +111,7 @@ class Runner:
             if not data.startswith(HEARTBEAT_PREFIX):
                 self.has_changed = True
                 self.groups.receive(data, self.now())
+                self.peers.observe(data)
             elif not self.peers.receive(data, self.now()):
                 self._report(FrameRejected("malformed"))
         except Exception as error:  # noqa: BLE001

@@ -54,7 +54,7 @@ class HostStatus:
     Attributes:
         name: This host's name.
         groups: The groups whose replicas run on this host.
-        failed: The groups whose replicas on this host have failed, with the causes.
+        failed: The groups whose replicas on this host have failed, with the causes and generations.
         unreachable: The hosts that share a group with this one, and send no heartbeats.
         pending: The number of commands and reads without an outcome.
         refusals: The number of requests that have failed with `BUSY`.
@@ -77,13 +77,21 @@ def status_of(runner: Runner, config: Config, *, is_ready: bool) -> HostStatus:
     return HostStatus(
         name=runner.name,
         groups={name: _group_status(runner, runner.replicas[name]) for name in names},
-        failed={name: repr(error) for name, error in runner.groups.failed.items()},
+        failed=_failed(runner),
         unreachable=tuple(runner.peers.down),
         pending=len(runner.pending),
         refusals=runner.refusals,
         is_ready=is_ready,
         problems=tuple(_problems(runner, config)),
     )
+
+
+def _failed(runner: Runner) -> dict[str, str]:
+    stopped = runner.groups._replicas.stopped  # noqa: SLF001
+    return {
+        name: f"{error!r} (generation {rank(stopped[name].id)[0]})"
+        for name, error in runner.groups.failed.items()
+    }
 
 
 def _group_status(runner: Runner, replica: Replica) -> GroupStatus:
@@ -107,8 +115,8 @@ def _problems(runner: Runner, config: Config) -> Iterator[str]:
         yield runner.stop_error().reason
         return
     yield from host_problems(runner, config)
-    for name, error in runner.groups.failed.items():
-        yield f"group {name!r}: this host's replica has failed: {error!r}"
+    for name, cause in _failed(runner).items():
+        yield f"group {name!r}: this host's replica has failed: {cause}"
     for name, replica in runner.replicas.items():
         if replica.machine.problem:
             yield f"group {name!r}: {replica.machine.problem}"

@@ -117,6 +117,51 @@ async def test_a_group_that_raises_fails_alone_and_its_fix_is_deployed(cluster, 
 
 
 @virtual
+async def test_a_failed_replica_reports_its_generation_and_can_be_restored(cluster):
+    async with Hosts(groups=()) as hosts:
+        await hosts["a"].create("g", ABC, generation=7, state=b"5")
+        backup = await hosts["a"].backup("g")
+        await failure(hosts["a"].submit("g", b"1.5"))
+        await asyncio.sleep(5)
+        assert hosts["a"].status().failed["g"].endswith("(generation 7)")
+        await hosts["a"].create("g", ABC, generation=8, state=backup)
+        await asyncio.sleep(1)
+
+        assert await hosts.values() == [5, 5, 5]
+
+
+@virtual
+async def test_a_stale_read_never_sees_a_new_replica_without_its_state(cluster):
+    async with Hosts(names="abcd", groups=()) as hosts:
+        await hosts["a"].create("g", ABC, state=b"12345")
+        hosts.loses = lambda to, data: to == "d" and b"12345" in data
+        moving = asyncio.create_task(hosts["a"].move("g", "c", "d"))
+        await asyncio.sleep(2)
+        assert "g" in hosts["d"].status().groups
+        outcome = await failure(hosts["d"].read("g", value, stale=True))
+        hosts.loses = lambda to, data: False
+        await moving
+
+        assert outcome == (FailureCode.REMOVED, False)
+        assert await hosts["d"].read("g", value, stale=True) == 12345
+
+
+@virtual
+async def test_a_diverged_replica_does_not_prevent_the_hold_for_its_fix(cluster, caplog):
+    class Compared(Total):
+        state_digest = Total.snapshot
+
+    async with Hosts(Compared, groups="gh") as hosts:
+        hosts.applications["c", "g"].value = 9
+        await hosts["a"].submit("g", b"1")
+        await asyncio.sleep(15)
+        await hosts["c"].hold_versions(True)
+
+        assert hosts["c"].status().groups["h"].versions_held
+        assert "skipped the groups that are not running: ['g']" in caplog.text
+
+
+@virtual
 async def test_a_read_never_sees_the_state_of_a_replica_that_has_just_failed(cluster):
     async with Hosts() as hosts:
         await hosts["a"].submit("g", b"1")
@@ -211,6 +256,7 @@ async def test_malformed_frames_are_logged_and_dropped(cluster, caplog):
         for _ in range(200):
             host.receive(bytearray(rng.randbytes(20)))
             host.receive(HEARTBEAT_PREFIX + rng.randbytes(rng.randrange(6)))
+            host.receive(rng.randbytes(1) + encode_batch([])[1:] + msgpack.packb("#heartbeat"))
         host.receive(encode_batch([("g", TimeoutNow("a#g1r1", "b#g1r2", 2, cluster_id="other"))]))
         hosts.frames.clear()
         host.receive(HEARTBEAT_PREFIX + msgpack.packb(("stranger", 1, True))[1:])

@@ -8,7 +8,7 @@ import pytest
 from raft.statemachine import MemoryStorage
 from tests.manual import blocks
 from tests.support.groups_drivers import ABC, Hosts, alone
-from tests.support.raft_drivers import value, virtual
+from tests.support.raft_drivers import failure, value, virtual
 
 pytestmark = pytest.mark.slow
 GUIDE = "how-to/sharding.md"
@@ -50,9 +50,45 @@ async def test_the_operations(cluster, guide):
         assert len(hosts["c"].status().groups) == 12
         backup = await hosts["c"].backup("g")
         await hosts["a"].submit("g", b"1")
-        await guide.restore(hosts["b"], "g", ABC, backup)
+        await hosts["b"].create("g", ABC, generation=2, state=backup)
 
         assert await hosts.values() == [5, 5, 5]
+
+
+@virtual
+async def test_a_group_without_a_quorum_does_not_end_the_spreading(cluster, guide):
+    async with Hosts(groups="ghijkl") as hosts:
+        await hosts["a"].create("broken", ABC)
+        await failure(hosts["a"].submit("broken", b"1.5"))
+        await asyncio.sleep(10)
+        await asyncio.gather(*(guide.spread(hosts[name]) for name in ABC))
+
+        assert len(set(map(hosts["a"].leader, hosts.groups))) > 1
+
+
+@virtual
+async def test_groups_stay_idle_beside_a_driver_of_ones_own(cluster, guide):
+    async def drive():
+        while True:
+            groups.pump(now(), lambda to, data: hosts[to].receive(data))
+            await asyncio.sleep(0.05)
+
+    now = asyncio.get_running_loop().time
+    groups = guide.open_groups("c", MemoryStorage(), now())
+    async with Hosts(names="ab", groups=()) as hosts:
+        hosts.drivers["c"] = SimpleNamespace(receive=lambda data: groups.receive(data, now()))
+        driving = asyncio.create_task(drive())
+        groups.create("shard", ABC, now())
+        await asyncio.sleep(6)
+        hosts.frames.clear()
+        await asyncio.sleep(5)
+        assert (hosts["a"].leader("shard"), hosts.problems("a")) == ("c", "")
+        assert not any(b"shard" in frame for frame in hosts.frames)
+        driving.cancel()
+        await asyncio.sleep(8)
+
+        assert hosts["a"].status().unreachable == ("c",)
+        assert hosts["a"].leader("shard") in ("a", "b")
 
 
 @virtual
