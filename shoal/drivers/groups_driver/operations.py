@@ -183,6 +183,10 @@ def _has_successor(runner: Runner, group: str) -> bool:
 async def take_last_snapshots(runner: Runner, config: Config, timeout: float) -> None:
     """Take snapshots, so that the next start does not replay the logs under changed code."""
     runner.is_receiving = False  # Later commands would follow the snapshots.
+    for name, replica in runner.replicas.items():
+        if _has_diverged(replica.machine):  # The same code has run the other groups.
+            runner.log.write(WARNING, f"takes no last snapshots, because {name!r} has diverged")
+            return
     waiting: dict[str, tuple[ReplicaMachine, asyncio.Future[object]]] = {}
     for name, replica in runner.replicas.items():
         if runner.is_running and _needs_snapshot(machine := replica.machine):
@@ -198,6 +202,11 @@ async def take_last_snapshots(runner: Runner, config: Config, timeout: float) ->
         if not future.done():
             error = machine.snapshot_error or TimeoutError(f"not stored within {timeout:g} s")
             runner.log.write(ERROR, f"group {name!r}: could not take the last snapshot", error)
+
+
+def _has_diverged(machine: ReplicaMachine) -> bool:
+    code = machine.failure.code if machine.failure else None
+    return code is FailureCode.DIVERGED or machine.digest_comparison.has_failed
 
 
 def _needs_snapshot(machine: ReplicaMachine) -> bool:

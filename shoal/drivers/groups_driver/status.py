@@ -31,6 +31,7 @@ class GroupStatus:
         last_index: The index of the last log entry.
         last_term: Its term. The highest `(last_term, last_index)` marks the most up-to-date log.
         applied_index: The last index that the application has applied.
+        snapshot_index: The index of the latest snapshot, or 0.
         version: The application's version in force.
         versions_held: Whether `GroupsDriver.hold_versions` keeps newer versions from activating.
     """
@@ -43,6 +44,7 @@ class GroupStatus:
     last_index: int
     last_term: int
     applied_index: int
+    snapshot_index: int
     version: int
     versions_held: bool
 
@@ -105,6 +107,7 @@ def _group_status(runner: Runner, replica: Replica) -> GroupStatus:
         last_index=raft.last_index,
         last_term=raft.term_at(raft.last_index) or 0,
         applied_index=machine.applied_index,
+        snapshot_index=raft.snapshot.index if raft.snapshot else 0,
         version=machine.version,
         versions_held=machine.control.is_held,
     )

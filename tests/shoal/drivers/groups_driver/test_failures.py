@@ -146,11 +146,35 @@ async def test_a_stale_read_never_sees_a_new_replica_without_its_state(cluster):
         assert await hosts["d"].read("g", value, stale=True) == 12345
 
 
+class Compared(Total):
+    state_digest = Total.snapshot
+
+
+@virtual
+async def test_a_rollback_repairs_the_groups_whose_difference_is_not_yet_known(cluster, caplog):
+    class Doubled(Compared):
+        def apply(self, index, command):
+            return super().apply(index, command * 2)
+
+    async with Hosts(Compared, groups="gh") as hosts:
+        await hosts.stop("c")
+        await hosts["a"].submit("g", b"1")
+        host = await hosts.start("c", Doubled)
+        assert await failure(host.ready()) == (FailureCode.DIVERGED, False)
+        await asyncio.sleep(2)
+        await host.submit("h", b"1")
+        await hosts.restart("c")
+
+        assert await hosts.values("g") == await hosts.values("h") == [1, 1, 1]
+        assert "c: takes no last snapshots, because 'g' has diverged" in caplog.text
+        before = hosts["c"].status().groups["h"]
+        await hosts.restart("c")
+        after = hosts["c"].status().groups["h"]
+        assert before.snapshot_index < before.applied_index <= after.snapshot_index
+
+
 @virtual
 async def test_a_diverged_replica_does_not_prevent_the_hold_for_its_fix(cluster, caplog):
-    class Compared(Total):
-        state_digest = Total.snapshot
-
     async with Hosts(Compared, groups="gh") as hosts:
         hosts.applications["c", "g"].value = 9
         await hosts["a"].submit("g", b"1")
