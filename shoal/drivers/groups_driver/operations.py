@@ -64,6 +64,7 @@ async def supervise(runner: Runner, config: Config) -> None:
             step, runner.longest_step = runner.longest_step, 0.0
             if step > config.election_timeout / 2:
                 advice = "if commands are slow, lower `pending_max`"
+                advice += "; if elections repeat, raise `election_timeout`"
                 log.recurring(
                     "step", f"the groups blocked the loop for {step:.2f} s: {advice}", now
                 )
