@@ -7,8 +7,9 @@ import inspect
 import logging
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, suppress
+from contextvars import ContextVar
 from math import inf
-from typing import Final, Generic, Protocol, TypeVar
+from typing import Any, Final, Generic, Protocol, TypeVar
 
 from shoal.coordination.acquisition import RELEASE_TIMEOUT
 from shoal.coordination.arguments import check_timeout
@@ -25,6 +26,9 @@ HAND_BACK_TIME: Final = 4 * RELEASE_TIMEOUT
 
 #: Seconds between the attempts to take a job during an outage, and between the warnings about it.
 OUTAGE_PAUSE, WARNING_INTERVAL = 0.5, 60.0
+
+#: The worker whose handler is the calling task, or has started it.
+WORKER: Final = ContextVar["Worker[Any] | None"]("worker", default=None)
 
 
 class _Job(Protocol):
@@ -136,7 +140,7 @@ class Worker(Generic[_J]):
             job._hand_back()  # noqa: SLF001 - same package
             return
         # In a separate task, a handler cannot leave its context or a cancellation to the next.
-        call = asyncio.create_task(_call(handler, job))
+        call = asyncio.create_task(_call(self, handler, job))
         self._handlers[call] = None
         try:
             await call
@@ -160,7 +164,8 @@ class Worker(Generic[_J]):
         await asyncio.sleep(OUTAGE_PAUSE)
 
 
-async def _call(handler: Callable[[_J], Awaitable[object]], job: _J) -> None:
+async def _call(worker: Worker[_J], handler: Callable[[_J], Awaitable[object]], job: _J) -> None:
+    WORKER.set(worker)
     if not inspect.isawaitable(result := handler(job)):
         raise WrongHandler("handler must be an async function; shoal.sync runs blocking ones")
     await result
