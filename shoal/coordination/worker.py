@@ -28,7 +28,7 @@ HAND_BACK_TIME: Final = 4 * RELEASE_TIMEOUT
 OUTAGE_PAUSE, WARNING_INTERVAL = 0.5, 60.0
 
 #: The worker whose handler is the calling task, or has started it.
-WORKER: Final = ContextVar["Worker[Any] | None"]("worker", default=None)
+WORKER: Final[ContextVar[Worker[Any] | None]] = ContextVar("worker", default=None)
 
 
 class _Job(Protocol):
