@@ -9,13 +9,14 @@ from contextlib import asynccontextmanager, suppress
 from logging import WARNING
 from math import inf
 from threading import Lock, get_ident
-from typing import Final, Protocol, runtime_checkable
+from typing import Any, Final
 
-from raft import Config
 from raft.arguments import check_type
 from raft.codec import split_urgent
 from shoal.drivers.call_transport.framing import SIZE_MIN, MalformedBody, Reassembler
 from shoal.drivers.call_transport.link import Link, LinkSettings
+from shoal.drivers.groups_driver.driver import GroupsDriver
+from shoal.drivers.raft_driver.driver import RaftDriver
 from shoal.drivers.raft_driver.log_messages import ServerLog
 
 #: Election timeouts after which an unused link or an incomplete message is dropped.
@@ -28,21 +29,6 @@ _WAITING_SIZE_MIN: Final = 4096
 _EARLY_MAX: Final = 5
 _NOT_RUNNING: Final = "the transport is not running: use `async with transport.run(server)`"
 _BACKLOG_FULL: Final = "dropping bodies from other threads, because 32 MiB wait for the event loop"
-
-
-@runtime_checkable
-class Driver(Protocol):
-    """What the transport uses of a `RaftDriver` or a `GroupsDriver`."""
-
-    @property
-    def name(self) -> str: ...
-
-    def constructed_with(self) -> tuple[object, Config, object]: ...
-
-    def receive(self, data: bytes, /) -> None: ...
-
-    async def stop(self) -> None:
-        """Stop the driver if it runs. May raise `RuntimeError` if it has not started."""
 
 
 class CallTransport:
@@ -89,19 +75,19 @@ class CallTransport:
             raise ValueError(f"size_max must be at least {SIZE_MIN}, not {size_max}")
         self._call = call
         self._size_max = size_max
-        self._server: Driver | None = None
+        self._server: RaftDriver[Any] | GroupsDriver[Any] | None = None
         self._links: dict[str, Link] = {}
         self._run_deadline: float | None = None
         self._waiting_lock = Lock()
 
     @asynccontextmanager
-    async def run(self, server: Driver) -> AsyncIterator[None]:
+    async def run(self, server: RaftDriver[Any] | GroupsDriver[Any]) -> AsyncIterator[None]:
         """Carry the messages of `server`: `async with transport.run(server), server`.
 
         Leaving the block stops the server if it still runs, and sends its last messages for up to
         an election timeout. Close your client and your endpoint afterwards.
         """
-        if not isinstance(server, Driver):
+        if not isinstance(server, RaftDriver | GroupsDriver):
             raise TypeError(
                 f"server must be a RaftDriver or a GroupsDriver, not {type(server).__name__}"
             )
