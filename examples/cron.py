@@ -9,17 +9,19 @@ python cron.py n3 127.0.0.1:7003 127.0.0.1:7001 &
 """
 
 import asyncio
+import signal
 import sys
 import time
 from argparse import ArgumentParser, RawTextHelpFormatter
-from contextlib import suppress
 
 import shoal
 
+stopping = asyncio.Event()
+
 
 async def run_jobs(node: shoal.Node) -> None:
-    async with node.lock("cron", ttl=2.0):  # the block is cancelled if the lock is lost
-        while True:
+    async with node.lock("cron", ttl=2.0, timeout=1):  # the block is cancelled if the lock is lost
+        while not stopping.is_set():
             last = await node.get("runs")
             slot, count = map(int, last.value.split()) if last else (0, 0)
             if (now := int(time.time())) > slot:
@@ -31,11 +33,12 @@ async def run_jobs(node: shoal.Node) -> None:
 
 async def main(name: str, address: str, *others: str) -> None:
     async with shoal.Node(name, directory=name, bind=address, join=others, expect=3) as node:
-        while True:
+        while not stopping.is_set():
             try:
                 await run_jobs(node)
             except shoal.ShoalError as error:
-                print(f"{name} is no longer the leader: {error}", file=sys.stderr, flush=True)
+                if not isinstance(error, shoal.LockTimeout):
+                    print(f"{name} is not the leader: {error}", file=sys.stderr, flush=True)
 
 
 if __name__ == "__main__":
@@ -44,5 +47,6 @@ if __name__ == "__main__":
     parser.add_argument("address", help="HOST:PORT")
     parser.add_argument("others", nargs="*", default=[], help="the addresses to join")
     args = parser.parse_args()
-    with suppress(KeyboardInterrupt):
-        asyncio.run(main(args.name, args.address, *args.others))
+    for number in signal.SIGINT, signal.SIGTERM:
+        signal.signal(number, lambda *_: stopping.set())
+    asyncio.run(main(args.name, args.address, *args.others))
