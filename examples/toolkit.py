@@ -7,8 +7,8 @@
 `Driver` gives it a UDP socket and a clock, and `work` is the application. Messages are not
 authenticated, so use a private network.
 
-SIGTERM stops a server, which stays a voter and may restart. SIGUSR1 retires it: it leaves the
-gossip pool, and exits once the leader has removed it.
+SIGTERM stops a server, which releases its lock, stays a voter and may restart. SIGUSR1 retires it:
+it leaves the gossip pool, and exits once the leader has removed it.
 """
 
 import multiprocessing
@@ -24,7 +24,7 @@ from math import inf
 from multiprocessing.connection import Connection, wait
 from random import Random
 from tempfile import TemporaryDirectory
-from threading import Thread
+from threading import Event, Thread
 from time import monotonic
 from typing import Any
 
@@ -47,6 +47,8 @@ GOSSIP, RAFT = b"g", b"r"  # the first byte of a message
 GOSSIP_CONFIG = memberlist.Config.lan(message_size=8192, heal_interval=5.0, app_versions=(2, 5, 5))
 RAFT_CONFIG = raft.Config(append_size_max=8192, payload_size_max=7168)
 TTL = 3.0  # of the lock, in seconds
+
+stopping = Event()
 
 
 class Agent:
@@ -139,6 +141,8 @@ class Driver:
 
     def run_until(self, condition: Callable[[], object]) -> None:
         while monotonic() < self.deadline:
+            if stopping.is_set() and self.deadline == inf:  # A holder finishes its step first.
+                sys.exit()
             if self.must_leave and not self.agent.gossip.events.is_leaving:
                 self.agent.leave(monotonic())
             self.agent.handle_timeout(monotonic())
@@ -231,13 +235,13 @@ def work(driver: Driver) -> None:
 
 
 def hold_lock(driver: Driver) -> None:
-    """Wait for the lock, and keep it until it may be lost."""
+    """Wait for the lock, and keep it until the stop, or until it may be lost."""
     agent, name = driver.agent, driver.agent.gossip.name
     read, write = partial(driver.call, agent.read), partial(driver.call, agent.write)
     session = write(kv.SessionOpen(ttl=kv.seconds(TTL), lock_delay=kv.seconds(TTL / 4))).session.id
     held = None
     try:
-        while True:
+        while not stopping.is_set():
             sent = monotonic()
             if write(kv.SessionRenew((session,))).missing:
                 return
@@ -254,6 +258,9 @@ def hold_lock(driver: Driver) -> None:
                     driver.log(f"took the lock, and found the note {text!r}")
                     agent.gossip.fire("hello", name.encode(), monotonic())
             driver.sleep(0.5)
+        if write(kv.Unlock("lock", session)):
+            held = None
+            driver.log("released the lock")
     finally:
         driver.deadline = inf
         if held:
@@ -342,6 +349,8 @@ if __name__ == "__main__":
             case words if {"-h", "--help"} & set(words):
                 print(__doc__)
             case [path, address, *seeds]:
+                for stop in (signal.SIGINT, signal.SIGTERM):
+                    signal.signal(stop, lambda *_: stopping.set())
                 serve(path, address, *seeds, log=partial(print, flush=True))
             case _:
                 sys.exit(__doc__)

@@ -79,6 +79,27 @@ def test_the_note_survives_a_kill_of_all_servers(tmp_path):
 
 
 @pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
+def test_a_stopped_holder_releases_its_lock(tmp_path):
+    seeds = [free_place() for _ in range(3)]
+    with ExitStack() as stack:
+        servers = [
+            stack.enter_context(Background(tmp_path, EXAMPLE, str(number), address, *seeds))
+            for number, address in enumerate(seeds)
+        ]
+        servers[0].until(lambda: any("took the lock" in each.output() for each in servers))
+        *others, holder = sorted(servers, key=lambda each: "took the lock" in each.output())
+
+        holder._process.terminate()
+
+        assert holder.wait() == 0
+        assert "released the lock" in holder.output()
+        others[0].until(lambda: any("was here" in each.output() for each in others))
+        for server in sorted(others, key=lambda each: "was here" in each.output()):
+            server._process.terminate()  # The new holder is last, and has no quorum.
+            assert server.wait() == 0
+
+
+@pytest.mark.skipif(sys.platform == "win32", reason="needs POSIX signals")
 def test_the_last_server_takes_the_lock_after_the_others_retire(tmp_path):
     seeds = [free_place() for _ in range(3)]
     with ExitStack() as stack:
