@@ -45,6 +45,13 @@ def check_not_coroutine(result: object, name: str) -> None:
         raise _not_plain(name)
 
 
+def check_finished(result: object, name: str) -> None:
+    """Refuse a coroutine, a task or a future from a write that must be durable when it returns."""
+    check_not_coroutine(result, name)
+    if hasattr(type(result), "add_done_callback"):
+        raise TypeError(f"`{name}` must finish before it returns: its future is never awaited")
+
+
 def is_true(result: object, name: str) -> bool:
     """Return the truth of a predicate's result, which must not be awaitable."""
     if type(result) is not bool and hasattr(type(result), "__await__"):

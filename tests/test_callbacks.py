@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+from concurrent.futures import Future
 from functools import partial, wraps
 from importlib import import_module
 from random import Random
@@ -12,7 +13,9 @@ import pytest
 import kvstore as kv
 from kvstore.dialects import zookeeper as zk
 from memberlist import Memberlist, SendMessage
+from raft import Entries, HardState, Persist
 from raft.discovery import server_id
+from raft.groups import Groups
 from raft.statemachine import InlineStateMachine, MemoryStorage
 from raft.testing import SimulatedDisk
 from raft.wal import GroupStorage, StreamingStorage, WalStorage
@@ -76,7 +79,7 @@ def test_a_proxy_may_run_the_async_function_that_it_wraps(checks):
 
 
 @pytest.mark.parametrize("checks", COPIES)
-def test_a_plain_function_may_return_a_task_unless_it_is_a_predicate(checks):
+def test_a_plain_function_may_return_a_task_unless_it_is_a_predicate_or_a_write(checks):
     @wraps(deny)
     def spawn():
         return asyncio.create_task(deny())
@@ -85,6 +88,9 @@ def test_a_plain_function_may_return_a_task_unless_it_is_a_predicate(checks):
         checks.check_not_coroutine(task := spawn(), "f")
         with refused("f"):
             checks.is_true(task, "f")
+        with refused("f"):
+            checks.check_finished(task, "f")
+        checks.check_finished(Mock(), "f")
         assert await task is False
 
     for form in None, print, spawn, partial(spawn), Deny, Mock(), Mock(spec=refused):
@@ -137,9 +143,31 @@ def test_async_storage_is_refused():
     for wrapper in StreamingStorage, GroupStorage:
         with refused("write"):
             wrapper(Mock(write=deny), SimulatedDisk(Random(1)))
-    for save in deny, lambda *_: deny():
+    for save in deny, lambda *_: deny(), lambda *_: Future():
         with refused("save_discovery"):
             server_id("a", type("Log", (MemoryStorage,), {"save_discovery": save})(), Random(1))
+
+
+@pytest.mark.parametrize("write", [lambda *_: deny(), lambda *_: Future()])
+def test_an_unfinished_write_of_a_wrapped_log_is_refused(write):
+    def make(_, server, stored, now):
+        return InlineStateMachine(kv.Replica(), server, rng=Random(1), now=now, stored=stored)
+
+    log = type("Log", (MemoryStorage,), {"write": write})
+    persist = Persist(1, HardState(1, "a"), Entries(1, ((1, 1),), (b"x",)))
+    with refused("log.write"):
+        StreamingStorage(log(), SimulatedDisk(Random(1))).write([persist])
+    groups = Groups(host="a", storage=GroupStorage(log()), make=make, now=0.0, idle_timeout=None)
+    groups.create("group", ["a"], 0.0)
+    with refused("log.write"):
+        groups.pump(0.0, print)
+
+
+@pytest.mark.parametrize("name", ["sync", "sync_directory"])
+def test_a_log_does_not_open_on_a_disk_that_syncs_in_the_background(name):
+    disk = type("Disk", (SimulatedDisk,), {name: lambda *_: Future()})(Random(1))
+    with refused(name):
+        WalStorage(disk, log_id=bytes(16))
 
 
 @pytest.mark.parametrize("package", ["memberlist", "serfevents", "raft"])

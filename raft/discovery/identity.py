@@ -7,7 +7,7 @@ from random import Random
 from typing import Final, NamedTuple, Protocol, runtime_checkable
 
 from raft.arguments import check_type
-from raft.callbacks import check_not_coroutine, check_plain_methods
+from raft.callbacks import check_finished, check_plain_methods
 from raft.discovery.bootstrap import BootstrapState, Promise
 from raft.discovery.peers import BACKUP_DIGITS, server_name
 from raft.membership.changes import ID_BYTES_MAX, MEMBERS_MAX
@@ -37,7 +37,7 @@ class Identity(NamedTuple):
 
     def save(self, storage: DiscoveryStorage) -> None:
         result = storage.save_discovery(bytes([self.has_log]) + self.state.encode())
-        check_not_coroutine(result, "save_discovery")
+        check_finished(result, "save_discovery")
 
 
 def check_storage(storage: object) -> DiscoveryStorage:

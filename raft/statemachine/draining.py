@@ -7,7 +7,7 @@ from math import inf
 from typing import Any, Final, Protocol, Self
 from warnings import warn
 
-from raft.callbacks import check_not_coroutine, check_plain, check_plain_methods
+from raft.callbacks import check_finished, check_not_coroutine, check_plain, check_plain_methods
 from raft.codec import encode
 from raft.outputs import EntriesCommitted, Persist, SendMessage, SnapshotInstalled
 from raft.statemachine.errors import ServerFailed
@@ -161,7 +161,7 @@ class Pump:
         try:
             while not self._has_requeued and (persists := self._poll(server, send, handle)):
                 if storage is not None:
-                    check_not_coroutine(storage.write(persists), "storage.write")
+                    check_finished(storage.write(persists), "storage.write")
                 server.persisted(persists[-1].seq, now)
         except Exception as error:
             self.fail(error)

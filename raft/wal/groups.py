@@ -26,7 +26,7 @@ from typing import Final
 
 import msgpack
 
-from raft.callbacks import check_plain_methods
+from raft.callbacks import check_finished, check_plain_methods
 from raft.entries import NO_ENTRIES, Entries
 from raft.errors import StoredInvalid
 from raft.membership.configuration import Configuration
@@ -284,7 +284,8 @@ class GroupStorage:
             records += self._apply(write, unused)
         records += self._rewrite(budget=2 * (self._position - position))
         entries = Entries(first, ((first, 1),), tuple(records))
-        self._log.write([Persist(0, _SHARED_STATE, entries), *self._release()])
+        result = self._log.write([Persist(0, _SHARED_STATE, entries), *self._release()])
+        check_finished(result, "log.write")
         for group, persist in with_files:
             self.snapshots(group).delete_obsolete([persist])
         if self._files is not None:

@@ -13,6 +13,7 @@ from typing import Final
 
 from attrs import evolve
 
+from raft.callbacks import check_finished
 from raft.entries import NO_ENTRIES
 from raft.outputs import Persist
 from raft.stored import SnapshotData, Stored
@@ -239,8 +240,8 @@ class WalStorage:
         if WATERMARK in disk.names():
             disk.delete(WATERMARK)
         disk.append(WATERMARK, self._writer.watermark())
-        disk.sync(WATERMARK)
-        disk.sync_directory()
+        check_finished(disk.sync(WATERMARK), "disk.sync")  # type: ignore[func-returns-value]
+        check_finished(disk.sync_directory(), "disk.sync_directory")  # type: ignore[func-returns-value]
         self._watermarks = 1
 
     def _keep(self, data: SnapshotData) -> None:

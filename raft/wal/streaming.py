@@ -17,7 +17,7 @@ from zlib import crc32
 
 from attrs import evolve
 
-from raft.callbacks import check_plain_methods
+from raft.callbacks import check_finished, check_plain_methods
 from raft.outputs import Persist, SnapshotChunkRequested
 from raft.stored import Snapshot, SnapshotData, SnapshotFile, Stored
 from raft.wal.errors import WalDamaged, WalFailed
@@ -283,7 +283,7 @@ class StreamingStorage:
         try:
             self.snapshots.store_chunks(persists)
             mark_referenced(self.snapshots, persists)
-            self._log.write(persists)
+            check_finished(self._log.write(persists), "log.write")
         except Exception:
             discard_unreferenced(self.snapshots)
             raise

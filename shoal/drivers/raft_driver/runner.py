@@ -26,6 +26,7 @@ from raft import (
     SendMessage,
     SnapshotChunkRequested,
 )
+from raft.callbacks import check_finished, check_not_coroutine
 from raft.codec import encode
 from raft.discovery import Announce, Discovery, DiscoveryProblem, server_name
 from raft.membership.changes import MEMBERS_MAX
@@ -42,7 +43,6 @@ from raft.statemachine import (
 )
 from raft.statemachine.reasons import Failure, shows_removal
 from shoal.drivers.raft_driver.calls import Call
-from shoal.drivers.raft_driver.checks import check_not_coroutine
 from shoal.drivers.raft_driver.commit_notices import CommitNotices
 from shoal.drivers.raft_driver.errors import RequestError, refusal
 from shoal.drivers.raft_driver.load import LoadMonitor
@@ -532,7 +532,7 @@ class Runner:
     def _write(self, batch: list[Persist]) -> int:
         """On the disk thread, as are the next two methods."""
         start = time.monotonic()
-        check_not_coroutine(self._storage.write(batch), "storage.write")
+        check_finished(self._storage.write(batch), "storage.write")
         self.syncs.observe(time.monotonic() - start)
         return batch[-1].seq
 

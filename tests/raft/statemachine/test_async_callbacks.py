@@ -1,6 +1,7 @@
 """A server refuses the async functions and methods that it would call without awaiting."""
 
 import asyncio
+from concurrent.futures import Future
 from random import Random
 
 import pytest
@@ -75,7 +76,7 @@ def test_pump_refuses_an_async_callback(name):
         run(server, **{name: lambda *_: never()})
 
 
-@pytest.mark.parametrize("write", [never, lambda *_: never()])
+@pytest.mark.parametrize("write", [never, lambda *_: never(), lambda *_: Future()])
 def test_an_async_write_does_not_count_as_durable(write):
     with pytest.raises(TypeError, match=r"write` must .* never awaited"):
         run(start(Echo(), storage=changed(MemoryStorage, write=write)))

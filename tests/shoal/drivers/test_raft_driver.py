@@ -5,6 +5,7 @@ import json
 import logging
 import threading
 import time
+from concurrent.futures import Future
 from contextlib import suppress
 from random import Random
 
@@ -637,6 +638,15 @@ async def test_what_would_corrupt_the_state_is_refused_at_the_start(cluster):
     ):
         with pytest.raises((TypeError, ValueError), match=message):
             await driver.__aenter__()
+
+
+@virtual
+async def test_a_write_that_returns_a_future_stops_the_server(cluster):
+    disk = Disk()
+    disk.write = lambda _: Future()
+    with pytest.raises(TypeError, match="must finish before it returns"):
+        async with alone(storage=disk):
+            await asyncio.sleep(5)
 
 
 @virtual
