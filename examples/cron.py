@@ -47,6 +47,7 @@ if __name__ == "__main__":
     parser.add_argument("address", help="HOST:PORT")
     parser.add_argument("others", nargs="*", default=[], help="the addresses to join")
     args = parser.parse_args()
-    for number in signal.SIGINT, signal.SIGTERM:
-        signal.signal(number, lambda *_: stopping.set())
-    asyncio.run(main(args.name, args.address, *args.others))
+    with asyncio.Runner() as runner:
+        for number in signal.SIGINT, signal.SIGTERM:
+            signal.signal(number, lambda *_: runner.get_loop().call_soon_threadsafe(stopping.set))
+        runner.run(main(args.name, args.address, *args.others))

@@ -140,15 +140,17 @@ def test_a_scheduler_campaigns_again_after_an_outage(example, tmp_path, monkeypa
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 @pytest.mark.parametrize(("page", "index"), [("3-leader", 0), ("4-testing", 0), ("4-testing", 2)])
 def test_a_tutorials_leader_finishes_its_job_after_a_signal(page, index, number, start, tmp_path):
-    job = f"signal.raise_signal({number}); await asyncio.sleep(0.1); print('finished')"
+    job = "print('began'); await stopping.wait(); await asyncio.sleep(0.1); print('finished')"
     program = blocks(f"tutorial/{page}.md", "python")[index].replace("expect=3", "expect=1")
     program = re.sub(r"print\(.*(does run|issues invoice).*", job, program)
     if "__main__" not in program:
         program += "asyncio.run(main(*sys.argv[1:]))"
+    process = start("-uc", f"import sys\n{program}", "n1", free_place())
+    wait_until(output := (tmp_path / "output").read_text)
 
-    process = start("-c", f"import signal, sys\n{program}", "n1", free_place())
+    process.send_signal(number)
 
-    assert (process.wait(60), (tmp_path / "output").read_text()) == (0, "finished\n")
+    assert (process.wait(60), output()) == (0, "began\nfinished\n")
 
 
 def test_the_cache_forwards_to_the_owner_and_moves_only_a_dead_owners_keys(start, http):
