@@ -128,7 +128,8 @@ class Memberlist:
         accept: Called with each alive record that would add or update another member. Return False
             to reject the record.
         accept_merge: Called with the peer's member records during a join, whichever side is
-            joining. Return False to reject the join.
+            joining. Return False to discard those records. To keep a member out, use `accept`,
+            which also sees gossip.
         stream_ping: Returns whether a member may be pinged over TCP; used only if
             `config.stream_pings` is set.
         known: Members to treat as alive at the start, for example from a snapshot. Records whose
