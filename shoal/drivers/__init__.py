@@ -7,7 +7,7 @@ cluster. `CallTransport` carries its messages, and `GossipDiscovery` finds its s
 """
 
 # The internal modules: `shared` binds the gossip drivers' sockets, `resolver` looks up host names,
-# and `retirement` completes `GossipDiscovery.retire`.
+# `retirement` completes `GossipDiscovery.retire`, and `raft_common` serves both Raft drivers.
 
 from importlib import import_module
 from typing import TYPE_CHECKING
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
     from shoal.drivers.groups_driver.driver import GroupsDriver
     from shoal.drivers.groups_driver.status import GroupStatus, HostStatus
     from shoal.drivers.raft_client import RaftClient
+    from shoal.drivers.raft_common.errors import RequestError
     from shoal.drivers.raft_driver.driver import RaftDriver
-    from shoal.drivers.raft_driver.errors import RequestError
     from shoal.drivers.raft_driver.status import ServerStatus
 
 __all__ = [
@@ -42,7 +42,7 @@ _HOMES = {
     "HostStatus": "groups_driver.status",
     "RaftClient": "raft_client",
     "RaftDriver": "raft_driver.driver",
-    "RequestError": "raft_driver.errors",
+    "RequestError": "raft_common.errors",
     "ServerStatus": "raft_driver.status",
 }
 

@@ -26,9 +26,9 @@ from serfevents import (
     encode_tags,
 )
 from shoal.drivers.asyncio_driver import Driver
-from shoal.drivers.raft_driver.checks import check_functions
+from shoal.drivers.raft_common.checks import check_functions
+from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_driver.driver import RaftDriver
-from shoal.drivers.raft_driver.log_messages import ServerLog
 from shoal.drivers.retirement import ensure_removal, is_member
 from shoal.errors import NameTaken, NotRunning
 from shoal.serf.agent import DEFAULT_CONFIG, SerfAgent, SnapshotFailed

@@ -10,9 +10,9 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, Final
 
+from shoal.drivers.raft_common.errors import RequestError
+from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_driver.driver import RaftDriver
-from shoal.drivers.raft_driver.errors import RequestError
-from shoal.drivers.raft_driver.log_messages import ServerLog
 
 #: Probe intervals in which the pool normally declares a silent member failed. Until then, discovery
 #: would undo the removal.

@@ -16,8 +16,8 @@ from raft.codec import split_urgent
 from shoal.drivers.call_transport.framing import SIZE_MIN, MalformedBody, Reassembler
 from shoal.drivers.call_transport.link import Link, LinkSettings
 from shoal.drivers.groups_driver.driver import GroupsDriver
+from shoal.drivers.raft_common.log_messages import ServerLog
 from shoal.drivers.raft_driver.driver import RaftDriver
-from shoal.drivers.raft_driver.log_messages import ServerLog
 
 #: Election timeouts after which an unused link or an incomplete message is dropped.
 _IDLE: Final = 20

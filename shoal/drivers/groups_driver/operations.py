@@ -16,7 +16,7 @@ from raft.statemachine.replicated.control import HOLD, control_entry
 from shoal.drivers.groups_driver.replica import ReplicaMachine
 from shoal.drivers.groups_driver.runner import Replica, Runner, lacks_quorum
 from shoal.drivers.groups_driver.status import group_problems, host_problems, why_not_ready
-from shoal.drivers.raft_driver.errors import RequestError
+from shoal.drivers.raft_common.errors import RequestError
 
 #: Election timeouts after which a host logs why it is not ready.
 _REPORT_AFTER: Final = 10

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 from raft.statemachine import InlineStateMachine, TakeSnapshot
 from raft.statemachine.replicated.state import ReplicaStatus
-from shoal.drivers.raft_driver.checks import check_application, check_not_coroutine, mark_used
+from shoal.drivers.raft_common.checks import check_application, check_not_coroutine, mark_used
 
 #: Election timeouts after which a snapshot that has raised is tried again.
 _RETRY_AFTER: Final = 10

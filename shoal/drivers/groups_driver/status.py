@@ -13,7 +13,7 @@ from raft.groups.identity import host_of, rank
 from raft.statemachine import FailureCode
 from raft.statemachine.reasons import AWAITS_COMPARISON, ROLL_BACK
 from shoal.drivers.groups_driver.runner import Replica, Runner, lacks_quorum
-from shoal.drivers.raft_driver.errors import RequestError
+from shoal.drivers.raft_common.errors import RequestError
 
 _STALLED_AFTER: Final = 5  # election timeouts
 

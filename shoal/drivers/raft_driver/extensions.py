@@ -10,7 +10,7 @@ import asyncio
 
 from raft.statemachine import FailureCode
 from raft.statemachine.extended import required_version
-from shoal.drivers.raft_driver.errors import RequestError
+from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_driver.runner import Runner
 
 

@@ -6,7 +6,7 @@ from typing import Final
 
 from raft import Raft
 from raft.statemachine import FailureCode
-from shoal.drivers.raft_driver.errors import RequestError
+from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_driver.runner import REMOVED, Runner
 
 #: Election timeouts of silence after which a voter has given up on its leader.

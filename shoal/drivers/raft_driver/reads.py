@@ -23,8 +23,8 @@ from raft.statemachine import Applier, FailureCode, Halted, ReplicatedStateMachi
 from raft.statemachine.overload.admission import BUSY, ReadWindow
 from raft.statemachine.overload.waiting import WaitQueue
 from raft.statemachine.reasons import Failure
-from shoal.drivers.raft_driver.calls import Call
-from shoal.drivers.raft_driver.workers import Worker
+from shoal.drivers.raft_common.calls import Call
+from shoal.drivers.raft_common.workers import Worker
 
 _TIMED_OUT: Final = Failure(
     FailureCode.TIMEOUT, "the read timed out, because the application is busy"

@@ -19,7 +19,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from raft.statemachine import Applier, FailureCode, ReplicatedStateMachine, TakeSnapshot
 from raft.statemachine.applying.chunks import OpenSnapshot, SnapshotCancelled
-from shoal.drivers.raft_driver.workers import Callback, Worker, ignore
+from shoal.drivers.raft_common.log_messages import SnapshotFailed
+from shoal.drivers.raft_common.workers import Callback, Worker, ignore
 
 if TYPE_CHECKING:
     from raft.wal.streaming import SnapshotFiles
@@ -45,13 +46,6 @@ class _Runner(Protocol):
     ) -> object: ...
 
     def wake(self) -> None: ...
-
-
-class SnapshotFailed:
-    """An event: the server could not take a snapshot, and keeps its log."""
-
-    def __init__(self, error: BaseException) -> None:
-        self.error = error
 
 
 def read_step(source: Iterator[bytes], asked_at: float) -> list[bytes | None]:

@@ -10,8 +10,8 @@ from attrs import frozen
 
 from raft.statemachine import FailureCode
 from raft.statemachine.reasons import ROLL_BACK
+from shoal.drivers.raft_common.workers import Worker
 from shoal.drivers.raft_driver.runner import REMOVED, Runner
-from shoal.drivers.raft_driver.workers import Worker
 from shoal.metrics.families import Family, counter, gauge
 
 _PROBLEM_AFTER: Final = 5  # election timeouts

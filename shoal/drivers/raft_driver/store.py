@@ -6,7 +6,7 @@ import sys
 from collections.abc import Iterator
 from typing import Any, Final, NamedTuple
 
-from shoal.drivers.raft_driver.workers import Worker
+from shoal.drivers.raft_common.workers import Worker
 from shoal.metrics.families import Family, gauge
 
 _HISTORY_MAX: Final = 256 << 20

@@ -8,8 +8,8 @@ import pytest
 from raft import SendMessage
 from raft.codec import decode
 from raft.messages import Heartbeat, TimeoutNow
+from shoal.drivers.raft_common.workers import Mailbox
 from shoal.drivers.raft_driver.commit_notices import CommitNotices
-from shoal.drivers.raft_driver.workers import Mailbox
 from tests.support.raft_drivers import Servers, virtual
 
 pytestmark = pytest.mark.slow

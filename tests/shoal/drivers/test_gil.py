@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from shoal.drivers.raft_driver import gil
+from shoal.drivers.raft_common import gil
 from tests.support.raft_drivers import Disk, alone, virtual
 
 pytestmark = pytest.mark.slow

@@ -78,7 +78,7 @@ class Pool(AsyncExitStack):
 def in_pool(test):
     async def main():
         async with Pool() as pool:
-            with mock.patch("shoal.drivers.raft_driver.log_messages.logger") as logger:
+            with mock.patch("shoal.drivers.raft_common.log_messages.logger") as logger:
                 pool.log = lambda: "\n".join(call.args[-1] for call in logger.log.call_args_list)
                 await test(pool)
 

@@ -7,7 +7,7 @@ import pytest
 import kvstore as kv
 from raft import Config, SnapshotDamaged
 from raft.statemachine import Extended, Settings
-from shoal.drivers.raft_driver.log_messages import ServerLog
+from shoal.drivers.raft_common.log_messages import ServerLog
 from tests.support.raft_drivers import NAMES, Servers, Total, Versioned, alone, virtual
 
 pytestmark = pytest.mark.slow

@@ -26,13 +26,25 @@ from raft import (
 from raft.discovery import DiscoveryProblem
 from raft.statemachine import DigestMismatch, Halted, VersionActivated
 from raft.statemachine.reasons import ROLL_BACK
-from shoal.drivers.raft_driver.runner import SendFailed
-from shoal.drivers.raft_driver.snapshots import SnapshotFailed
 
 logger: Final = logging.getLogger("shoal.raft")
 
 #: Minimum seconds between two warnings about the same recurring event.
 _REPEAT_INTERVAL: Final = 60.0
+
+
+class SendFailed:
+    """An event: `send` raised an error that counts as a lost message."""
+
+    def __init__(self, to: str, error: Exception) -> None:
+        self.to, self.error = to, error
+
+
+class SnapshotFailed:
+    """An event: the server could not take a snapshot, and keeps its log."""
+
+    def __init__(self, error: BaseException) -> None:
+        self.error = error
 
 
 class ServerLog:

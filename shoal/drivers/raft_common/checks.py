@@ -1,4 +1,4 @@
-"""Refuses the arguments of `RaftDriver` that would otherwise fail late or silently."""
+"""Refuses the arguments of a driver that would otherwise fail late or silently."""
 
 from __future__ import annotations
 

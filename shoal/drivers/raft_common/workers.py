@@ -14,7 +14,7 @@ from contextlib import suppress
 from threading import Thread
 from typing import Any, TypeAlias
 
-from shoal.drivers.raft_driver.gil import GilSharing
+from shoal.drivers.raft_common.gil import GilSharing
 
 Callback: TypeAlias = Callable[[Any], object]
 #: A function for the thread, and the callback for its result. The last job has no callback.
