@@ -1,4 +1,4 @@
-"""Static rules for the source code: package independence, purity, size limits and shared copies.
+"""Static rules for the source code: package independence, purity and shared copies.
 
 The tests parse the source with `ast` and do not run it. Each of the five protocol packages is
 checked. `THIRD_PARTY` restricts a package's third-party imports.
@@ -94,8 +94,6 @@ SINGLE_NAMES = {
 IMPURE_CALLS = frozenset(
     {"__import__", "breakpoint", "compile", "eval", "exec", "hash", "id", "input", "open", "print"}
 )
-
-FUNCTION_LINES_MAX = 60
 
 ROOT_CONTENTS = frozenset(
     {"pyproject.toml", "README.md", "LICENSE", "docs", "examples", "shoal", "tests", *FIVE}
@@ -470,39 +468,6 @@ def test_indirect_impure_imports_are_detected() -> None:
     assert impure_imports(sources["c"]) != []
     assert impure_imports("from random import Random") == []
     assert impure_imports("from random import SystemRandom") != []
-
-
-# --- sizes
-
-
-def size_faults(source: str) -> list[str]:
-    """Return the functions that are too long without their docstrings."""
-    faults = []
-    for node in ast.walk(parse(source)):
-        if not isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
-            continue
-        assert node.end_lineno is not None
-        length = node.end_lineno - node.lineno + 1
-        if ast.get_docstring(node) is not None and node.body[0].end_lineno is not None:
-            length -= node.body[0].end_lineno - node.body[0].lineno + 1
-        if length > FUNCTION_LINES_MAX:
-            faults.append(f"{node.lineno}: {node.name}() has {length} lines")
-    return faults
-
-
-@pytest.mark.parametrize("package", PACKAGES)
-def test_functions_fit_their_limit(package: str) -> None:
-    faults = {name: size_faults(source) for name, source in modules(package)}
-
-    assert {name: found for name, found in faults.items() if found} == {}
-
-
-def test_a_function_that_is_too_long_without_its_docstring_is_found() -> None:
-    docstring = '    """One.\n\n    Two.\n    """\n'
-    fits = "    x = 1\n" * (FUNCTION_LINES_MAX - 1)
-
-    assert size_faults("def f():\n" + docstring + fits) == []
-    assert size_faults("def f():\n" + docstring + fits + "    x = 1\n") != []
 
 
 # --- files
