@@ -1,5 +1,11 @@
-"""Locks, elections and shared state for Python processes.
+"""The glue of Shoal's five packages, and an optional runtime.
 
+The glue is part of the toolkit, and receives new features: `shoal.drivers`, `shoal.disk`,
+`shoal.metrics`, `SerfAgent`, `shoal.testing.check_determinism`, and `DriverCoordinator` with its
+`StoreLimits` and its blocking version in `shoal.sync`. A coordinator's recipes, such as `Lock` and
+`Queue`, and their errors are shared with the runtime.
+
+Everything else is the runtime, which is frozen: it receives fixes, but no new features.
 `Node` runs or uses the replicated store, `Member` provides gossip alone, and `connect` reaches an
 existing Shoal cluster, etcd or PostgreSQL. `shoal.sync` has blocking versions.
 
