@@ -27,12 +27,9 @@ def test_the_chart_shows_the_rates_of_the_table():
     assert drawn == expected, "run `python -m tests.benchmarks.chart`"
 
 
-def test_the_readme_quotes_the_rates_of_a_service():
-    table = page("concepts/performance.md").partition("## Raft")[2].split("\n\n")[2]
-    rows = re.findall(r"^\| write \| (1|512) (.*)", table, re.MULTILINE)
-    rates = {callers: re.findall(r"\| ([\d,]+)", row) for callers, row in rows}
+def test_the_readme_quotes_the_comparison_with_go_libraries():
+    section = page("concepts/performance.md").partition("## Compared with Go libraries")[2]
+    measured = re.findall(r"^\| write (\| (?:1|512) .*)", section, re.MULTILINE)
 
-    quoted = re.findall(
-        r"^\| (\d+) \| ([\d,]+) \| ([\d,]+) \|$", page("../README.md"), re.MULTILINE
-    )
-    assert quoted == [(each, rates[each][0], rates[each][-1]) for each in ("1", "512")]
+    assert len(measured) == 2
+    assert re.findall(r"^\| \d+ .*", page("../README.md"), re.MULTILINE) == measured

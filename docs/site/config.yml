@@ -8,7 +8,9 @@ use_directory_urls: false
 # A pattern stands for the matching pages that are neither listed by name nor matched before.
 nav:
   - Overview: index.md
+  - contents.md
   - The toolkit:
+      - how-to/install.md
       - tutorial/toolkit.md
       - how-to/asyncio-service.md
       - how-to/web-server.md
@@ -56,6 +58,7 @@ nav:
       - operations/*
       - reference/old-releases.md
   - The runtime:
+      - Overview: concepts/runtime.md
       - Tutorial: [tutorial/*]
       - How-to guides:
           - how-to/connect.md

@@ -5,7 +5,7 @@
 
 Each release runs three `shoal.Node` servers in three processes, with the callers in the leader's.
 A job is OPERATION:CALLERS, where `put` writes 100 bytes and `lock` acquires and releases a free
-lock. `example` runs the README's `Node` example in a new process, with compiled modules. The
+lock. `example` runs the manual's `Node` example in a new process, with compiled modules. The
 releases and the jobs alternate within each round. The table has the median CPU time of an
 operation, summed over the servers, and the median of the rounds' ratios. The baseline is the last
 release by default.
@@ -26,6 +26,8 @@ from contextlib import ExitStack
 from itertools import count
 from pathlib import Path
 from statistics import median
+
+from tests.manual import blocks
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -102,7 +104,7 @@ class Release:
         return used / operations, elapsed / operations
 
     def _run_example(self) -> float:
-        example = (ROOT / "README.md").read_text().split("```python")[-1].split("```")[0]
+        (example,) = blocks("concepts/runtime.md", "python")
         before = resource.getrusage(resource.RUSAGE_CHILDREN)
         with tempfile.TemporaryDirectory() as folder:
             command = [sys.executable, "-c", example]

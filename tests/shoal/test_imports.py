@@ -6,11 +6,11 @@ import sys
 
 import pytest
 
-from tests.manual import ROOT
+from tests.manual import ROOT, blocks
 
 pytestmark = [pytest.mark.slow, pytest.mark.smoke]
 
-#: Modules and packages that the README's `Node` example must not load.
+#: Modules and packages that the manual's `Node` example must not load.
 UNUSED = (
     *("cryptography", "email", "tempfile", "time_machine"),
     *(f"shoal.{name}" for name in ("command", "consul", "frontend", "remote", "sync", "testing")),
@@ -75,10 +75,10 @@ def finish(process):
     return output
 
 
-def test_the_readmes_node_imports_only_what_it_uses(tmp_path):
-    example = (ROOT / "README.md").read_text().split("```python")[-1].split("```")[0]
+def test_the_manuals_node_imports_only_what_it_uses(tmp_path):
+    (example,) = blocks("concepts/runtime.md", "python")
     example = example.replace('"data"', '"data", bind="127.0.0.1:0"')
-    program = f"import sys; start = set(sys.modules){example}print(*set(sys.modules) - start)"
+    program = f"import sys; start = set(sys.modules)\n{example}print(*set(sys.modules) - start)"
 
     loaded = set(finish(start(program, tmp_path)).splitlines()[-1].split())
 

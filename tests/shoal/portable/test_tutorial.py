@@ -3,6 +3,7 @@
 import re
 import sys
 from contextlib import ExitStack
+from itertools import dropwhile
 
 import pytest
 
@@ -25,6 +26,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.real_time]
     "path",
     [
         "../README.md",
+        "concepts/runtime.md",
         "tutorial/1-store.md",
         "tutorial/3-leader.md",
         "how-to/membership.md",
@@ -141,7 +143,7 @@ def test_the_property_test_gives_the_right_verdict(
     path, module, right, wrong, is_correct, tmp_path
 ):
     pytest.importorskip("hypothesis")
-    program, *rest = blocks(path, "python")
+    program, *rest = dropwhile(lambda text: "def apply" not in text, blocks(path, "python"))
     (tmp_path / f"{module}.py").write_text(program if is_correct else program.replace(right, wrong))
     (tmp_path / "test_it.py").write_text(next(text for text in rest if "@given" in text))
 
