@@ -4,8 +4,8 @@
 
 Each library runs in its own process, and they take turns. The table has the median operations
 per second, and the client's CPU time per operation. `etcd3` runs on protobuf's pure-Python
-implementation, because its generated code does not load otherwise. Its lock needs `tenacity` 6,
-which the `benchmarks` extra installs.
+implementation, because its generated code does not load otherwise. Its lock raises `TypeError`
+with current releases of `tenacity`, so first run `pip install 'tenacity<7'`.
 """
 
 import asyncio
