@@ -91,7 +91,10 @@ def read_file(path: Path, format_: str = "") -> dict[str, Any]:
     try:
         return read_hcl(text) if is_hcl else read_json(text)
     except (ValueError, RecursionError) as error:
-        raise ConfigurationError(f"failed to parse {path}: {error}") from None
+        reason = str(error)
+        if not format_ and path.suffix not in {".hcl", ".json"}:
+            reason += " (read as JSON, because the extension is not .hcl; see -config-format)"
+        raise ConfigurationError(f"failed to parse {path}: {reason}") from None
 
 
 def read_json(text: str) -> dict[str, Any]:

@@ -200,6 +200,15 @@ def test_errors_use_consuls_messages(tmp_path: Path, text: str, complaint: str) 
     assert complaint in str(refusal.value)
 
 
+def test_an_error_names_the_format_that_was_assumed(tmp_path: Path) -> None:
+    (path := tmp_path / "consul.HCL").write_text('node_name = "n"')
+    line = ["-data-dir", "d", "-config-file", str(path)]
+
+    with pytest.raises(ConfigurationError, match=r"read as JSON.*-config-format"):
+        read_command_line(line)
+    assert read_command_line([*line, "-config-format", "hcl"]).node_name == "n"
+
+
 @pytest.mark.parametrize(
     ("line", "complaint"),
     [
