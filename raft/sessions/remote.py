@@ -113,6 +113,7 @@ class Attempt:
     timeout: float
     _number: int = field(repr=False)
     _command: _Command | None = field(repr=False, eq=False)
+    _is_retry: bool = field(default=False, repr=False)
 
 
 class RemoteClient(NoShallowCopy):
@@ -278,8 +279,8 @@ class RemoteClient(NoShallowCopy):
     def _send_next(self) -> bool:
         if (server := self._choose_server()) is None:
             return False
-        session, command = self._session, None
-        if self._retries:
+        session, command, is_retry = self._session, None, bool(self._retries)
+        if is_retry:
             _, command = self._retries.popitem(last=False)
             assert command.session is not None
             data = command.session.again(command.serial)
@@ -303,7 +304,7 @@ class RemoteClient(NoShallowCopy):
         if not self._in_flight:
             self._due = self._now + self._reply_timeout
         self._in_flight[number] = command
-        self._outputs.append(Attempt(server, data, timeout, number, command))
+        self._outputs.append(Attempt(server, data, timeout, number, command, is_retry))
         return True
 
     @property

@@ -9,11 +9,17 @@ from math import inf
 from random import Random
 from typing import Final, Self
 
+from raft.arguments import check_type
 from raft.sessions import Attempt, CommandFailed, CommandFinished, RemoteClient
+from raft.sessions.batches import Batcher, Call
 
 _LOGGER: Final = logging.getLogger("shoal.raft")
 #: Minimum seconds between two warnings about a change of cluster.
 _REPEAT_INTERVAL: Final = 60.0
+_NO_BATCHES: Final = (
+    "%r does not accept batches, which need a `RaftDriver` of Shoal 1.3 or later: the client sends"
+    " each command in its own call, and tries batches again each minute"
+)
 
 
 class RaftClient:
@@ -43,6 +49,9 @@ class RaftClient:
             lost reply; one caused by `ConnectionRefusedError`, as an undelivered request.
         request_timeout: Seconds after which a command fails.
         retry_timeout: Seconds without a reply after which the client tries another server.
+        batch: Whether commands that are submitted in one turn of the loop share a call. That raises
+            the rate of many concurrent callers, but a call waits for its slowest command. The
+            channel must carry requests of 64 KiB and replies of 1,000,000 bytes.
     """
 
     def __init__(
@@ -52,10 +61,15 @@ class RaftClient:
         *,
         request_timeout: float = 10.0,
         retry_timeout: float = 1.0,
+        batch: bool = False,
     ) -> None:
         if not callable(call):
             raise TypeError(f"`call` must be an async function, not {type(call).__name__}")
+        check_type(batch, bool, "batch")
         self._call = call
+        self._batch = batch
+        self._batcher = Batcher()
+        self._unsent: list[Attempt] = []  # of this turn of the loop
         self._client = RemoteClient(
             servers, rng=Random(), request_timeout=request_timeout, retry_timeout=retry_timeout
         )
@@ -108,6 +122,7 @@ class RaftClient:
         for request in reversed(self._pending):  # newest first, so that none leaves the queue
             self._client.cancel(request, now)
         self._pump()
+        self._unsent.clear()
         for call in self._calls:
             call.cancel()
         await asyncio.gather(*self._calls, return_exceptions=True)
@@ -123,35 +138,64 @@ class RaftClient:
         loop = self._own_loop()
         while (output := self._client.poll()) is not None:
             if isinstance(output, Attempt):
-                self._calls.add(call := loop.create_task(self._attempt(output)))
-                call.add_done_callback(self._calls.discard)
+                self._send(output, loop)
             elif not (future := self._pending.pop(output.request)).done():
                 future.set_result(output)
-        if self._timer is not None:
+        due = self._client.next_timeout()
+        if self._timer is not None and self._timer.when() != due:
             self._timer.cancel()
-        if (due := self._client.next_timeout()) is not None:
+            self._timer = None
+        if self._timer is None and due is not None:
             self._timer = loop.call_at(due, self._on_timer)
 
     def _on_timer(self) -> None:
+        self._timer = None
         self._client.handle_timeout(self._own_loop().time())
         self._pump()
 
-    async def _attempt(self, attempt: Attempt) -> None:
+    def _send(self, attempt: Attempt, loop: asyncio.AbstractEventLoop) -> None:
+        if not self._batch:
+            self._start([Call([attempt])], loop)
+            return
+        if not self._unsent:
+            loop.call_soon(self._send_batches, loop)
+        self._unsent.append(attempt)
+
+    def _send_batches(self, loop: asyncio.AbstractEventLoop) -> None:
+        attempts, self._unsent = self._unsent, []
+        self._start(self._batcher.group(attempts, loop.time()), loop)
+
+    def _start(self, calls: list[Call], loop: asyncio.AbstractEventLoop) -> None:
+        for call in calls:
+            self._calls.add(task := loop.create_task(self._make(call)))
+            task.add_done_callback(self._calls.discard)
+
+    async def _make(self, call: Call) -> None:
         reply: bytes | Exception
         try:
-            async with asyncio.timeout(attempt.timeout):
-                reply = bytes(memoryview(await self._call(attempt.server, attempt.data)))
+            async with asyncio.timeout(call.timeout):
+                reply = bytes(memoryview(await self._call(call.server, call.encode())))
             self._last_error = None
         except Exception as error:  # noqa: BLE001  # Each transport has its own exceptions.
             self._last_error, cause = error, error.__cause__
             reply = cause if isinstance(cause, ConnectionRefusedError) else error
-        now = self._own_loop().time()
-        changes = self._client.cluster_changes
-        self._client.receive(attempt, reply, now)
+        loop = self._own_loop()
+        now, changes, refused_by = (
+            loop.time(),
+            self._client.cluster_changes,
+            self._batcher.refused_by,
+        )
+        replies, calls = self._batcher.receive(call, reply, now)
+        if self._batcher.refused_by != refused_by:
+            _LOGGER.warning(_NO_BATCHES, call.server)
+        if not self._is_closed:  # `call` may have swallowed the cancellation.
+            self._start(calls, loop)
+        for attempt, each in replies:
+            self._client.receive(attempt, each, now)
         if self._client.cluster_changes > changes and now >= self._quiet_until:
             self._quiet_until = now + _REPEAT_INTERVAL
             _LOGGER.warning(
                 "the client has moved to an unrelated cluster through %r: check its addresses",
-                attempt.server,
+                call.server,
             )
         self._pump()
