@@ -27,6 +27,7 @@ STDLIB = frozenset(
         "__future__",
         "abc",
         "array",
+        "binascii",
         "bisect",
         "collections",
         "contextlib",
