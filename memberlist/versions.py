@@ -47,7 +47,13 @@ def verify_protocol(alive: Iterable[bytes], everyone: Iterable[bytes]) -> str | 
     """
     ranges = [versions for versions in alive if len(versions) >= _SIZE]
     currents = [versions for versions in everyone if len(versions) >= _SIZE]
-    return _verify("protocol", ranges, currents, 0) or _verify("application", ranges, currents, 3)
+    if problem := _verify("protocol", ranges, currents, 0):
+        return problem
+    if not (problem := _verify("application", ranges, currents, 3)):
+        return None
+    if all(any(versions[3:_SIZE]) for versions in currents):
+        return f"{problem}: check each member's app_versions"
+    return f"{problem}: a member's Config has no app_versions; in a Serf pool, set (2, 5, 5)"
 
 
 def _verify(

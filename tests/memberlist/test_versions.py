@@ -57,8 +57,15 @@ def test_application_versions_are_distinguished_from_the_protocol_s() -> None:
     mine, other = bytes((1, 5, 2, 2, 5, 4)), bytes((1, 5, 2, 0, 3, 0))
 
     assert verify_protocol([mine, other], [mine, other]) == (
-        "a member's application version 4 is outside the range of all alive members (2 to 3)"
+        "a member's application version 4 is outside the range of all alive members (2 to 3):"
+        " check each member's app_versions"
     )
+
+
+def test_a_member_without_app_versions_is_named_as_the_cause() -> None:
+    both = [bytes((1, 5, 2, 2, 5, 5)), bytes((1, 5, 2, *NOTHING))]
+
+    assert "has no app_versions; in a Serf pool, set (2, 5, 5)" in verify_protocol(both, both)
 
 
 def test_missing_versions_impose_no_constraint() -> None:
