@@ -30,15 +30,17 @@ from memberlist import (
     SendStream,
     parse_address,
 )
+from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
     CHUNK,
     LINGER,
     Destination,
     Machine,
+    Tried,
     bind,
     local_address,
-    look_up,
     seen_from,
+    unsent_datagrams,
 )
 
 #: The number of queued writes on a stream above which the driver throttles reading from the stream.
@@ -98,18 +100,24 @@ class Driver(Generic[_M]):
         self._on_event = on_event
         self._is_notifying = False
         self._streams: dict[int, Stream] = {}
+        self._resolver = Resolver()
+        self._tried: Tried = {}
         self._alarm = trio.CancelScope()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run until cancelled."""
         listener = trio.SocketListener(trio.socket.from_stdlib_socket(self._tcp))
         with trio.socket.from_stdlib_socket(self._udp) as packets:
-            async with listener, trio.open_nursery() as self._nursery:
-                self._nursery.start_soon(self._receive, packets)
-                self._nursery.start_soon(trio.serve_listeners, self._accept, [listener])
-                self._nursery.start_soon(self._keep_time)
-                self._pump()
-                task_status.started()
+            try:
+                async with listener, trio.open_nursery() as self._nursery:
+                    self._nursery.start_soon(self._receive, packets)
+                    self._nursery.start_soon(trio.serve_listeners, self._accept, [listener])
+                    self._nursery.start_soon(self._keep_time)
+                    self._pump()
+                    task_status.started()
+            finally:  # `on_event` may have responded to a query, and then raised.
+                for packet in unsent_datagrams(self.machine):
+                    self._send(packet.to, packet.data)
 
     def call(self, method: Callable[..., _T], *args: Any, **options: Any) -> _T:
         """Call a method of the state machine with the current time, then handle all outputs."""
@@ -124,8 +132,7 @@ class Driver(Generic[_M]):
         while (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
-                    with suppress(OSError):  # the protocol tolerates lost packets
-                        self._udp.sendto(data, seen_from(self.address, to))
+                    self._send(to, data)
                 case OpenStream(number, to, timeout):
                     self._streams[number] = Stream()
                     self._nursery.start_soon(self._open, number, to, timeout)
@@ -140,6 +147,10 @@ class Driver(Generic[_M]):
                     self._notify(event)
         due = self.machine.next_timeout()
         self._alarm.deadline = inf if due is None else due
+
+    def _send(self, to: Address, data: bytes) -> None:
+        with suppress(OSError):  # the protocol tolerates lost packets
+            self._udp.sendto(data, seen_from(self.address, to))
 
     def _notify(self, event: object) -> None:
         self._is_notifying = True
@@ -176,17 +187,25 @@ class Driver(Generic[_M]):
             self._forget(number)
 
     async def _open(self, number: int, to: Address, limit: float) -> None:
-        with self._streams[number].life, suppress(OSError, trio.TooSlowError):
+        stream = self._streams[number]
+        with stream.life, suppress(OSError, trio.TooSlowError):
             with trio.fail_after(limit):
-                connection = await self._connect(Destination(to, limit, self.machine, self.address))
+                connection = await self._connect(
+                    Destination(to, limit, self.machine, self.address, self._tried)
+                )
             await self._talk(
                 number, connection, lambda: self.call(self.machine.stream_opened, number)
             )
+        if not stream.is_open:
+            stream.has_ended = True
+            self.call(self._resolver.report_failure, self.machine, number, to)
         self._forget(number)
 
-    @staticmethod
-    async def _connect(to: Destination) -> trio.SocketStream:
-        addresses = await trio.to_thread.run_sync(look_up, to.address, abandon_on_cancel=True)
+    async def _connect(self, to: Destination) -> trio.SocketStream:
+        found = self._resolver.start(to.address)
+        while not found.done():  # noqa: ASYNC110 - another thread completes it
+            await trio.sleep(0.01)
+        addresses = found.result()
         for address, timeout in to.attempts(addresses):
             with suppress(OSError), trio.move_on_after(timeout):
                 return await trio.open_tcp_stream(*address)

@@ -563,7 +563,7 @@ class Exchanges:
             )
         return message
 
-    def closed(self, number: int) -> None:
+    def closed(self, number: int, error: str = "") -> None:
         """Handle the end of a stream.
 
         If this member opened the stream to send a reliable user message, and the connection was
@@ -578,7 +578,7 @@ class Exchanges:
         if stream is None:
             return
         if stream.purpose is not USER or not stream.opened:
-            self._fail(stream, "closed" if stream.opened or number % 2 else "unreachable")
+            self._fail(stream, "closed" if stream.opened or number % 2 else "unreachable", error)
         elif not stream.within_limits and isinstance(self._transport, Sockets):
             self._fail(stream, "too-large")
         else:

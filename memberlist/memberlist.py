@@ -469,10 +469,15 @@ class Memberlist:
         self._advance(now)
         self._exchanges.received(stream, data)
 
-    def stream_closed(self, stream: int, now: float) -> None:
-        """Record that a stream ended: the peer's EOF, a reset, or a failed connect."""
+    def stream_closed(self, stream: int, now: float, *, error: str = "") -> None:
+        """Record that a stream ended: the peer's EOF, a reset, or a failed connect.
+
+        `error` may say why, for example that the host name does not resolve. It becomes the
+        `detail` of `StreamRejected`, and the seed's `reason` in `JoinFinished`.
+        """
+        check_type(error, str, "error")
         self._advance(now)
-        self._exchanges.closed(stream)
+        self._exchanges.closed(stream, error)
 
     # --- inputs from the application ---------------------------------------------------------
 

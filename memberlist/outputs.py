@@ -182,7 +182,7 @@ class SeedOutcome:
             name was passed.
         joined: Whether a full state exchange with the seed succeeded.
         reason: Empty if `joined`; otherwise the reason for the failure (`unreachable`, `timeout`,
-            `closed`, the peer's error message, ...).
+            `closed`, the error message of the peer or of the resolver, ...).
     """
 
     seed: Address

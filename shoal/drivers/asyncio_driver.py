@@ -19,9 +19,11 @@ from shoal.drivers.shared import (
     LINGER,
     Destination,
     Machine,
+    Tried,
     bind,
     local_address,
     seen_from,
+    unsent_datagrams,
 )
 from shoal.net.listeners import close_listener
 
@@ -57,6 +59,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         self._on_event = on_event
         self._loop = asyncio.get_running_loop()
         self._resolver = Resolver()
+        self._tried: Tried = {}
         self._timer: asyncio.TimerHandle | None = None
         self._armed_for: float | None = None
         self._packets: asyncio.DatagramTransport | None = None
@@ -124,7 +127,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         return result
 
     async def close(self) -> None:
-        """Close all sockets immediately.
+        """Send the pending packets, and close all sockets.
 
         Leave the cluster first, or the other members will report this member as failed.
         """
@@ -133,6 +136,9 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
             self._timer.cancel()
         assert self._packets is not None
         assert self._server is not None
+        if not self._is_over:
+            for packet in unsent_datagrams(self.machine):
+                self._send(packet.to, packet.data)
         self._is_over = True
         self._packets.abort()
         for task in self._tasks.values():
@@ -170,6 +176,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         """Pass a packet to the state machine (asyncio calls this)."""
         self._input(self.machine.receive_datagram, data, addr[:2])  # IPv6 gives 4-tuples
 
+    def _send(self, to: Address, data: bytes) -> None:
+        if self._packets is not None and not self._congested:
+            self._packets.sendto(data, seen_from(self.address, to))
+
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - asyncio's API
         """Record that the UDP socket has finished closing (asyncio calls this)."""
         self._freed.set()
@@ -197,8 +207,7 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         while not self._is_over and (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
-                    if self._packets is not None and not self._congested:
-                        self._packets.sendto(data, seen_from(self.address, to))
+                    self._send(to, data)
                 case OpenStream(stream, to, timeout):
                     self._spawn(stream, self._open(stream, to, timeout))
                 case SendStream(stream, data, eof):
@@ -291,10 +300,10 @@ class Driver(asyncio.DatagramProtocol, Generic[_M]):
         try:
             async with asyncio.timeout(limit):
                 reader, writer = await self._connect(
-                    Destination(to, limit, self.machine, self.address)
+                    Destination(to, limit, self.machine, self.address, self._tried)
                 )
         except OSError:
-            self._input(self.machine.stream_closed, stream)
+            self._input(self._resolver.report_failure, self.machine, stream, to)
             return
         self._writers[stream] = writer
         try:

@@ -287,6 +287,8 @@ class GossipDiscovery:
                 self._log.write(WARNING, f"found no gossip seed, and keeps trying: {reasons}")
             case memberlist.JoinFinished():
                 self._log.write(INFO, "joined the gossip pool")
+            case memberlist.StreamRejected(reason="unreachable"):
+                pass  # The driver logs a name that does not resolve.
             case memberlist.PacketRejected() | memberlist.StreamRejected() if event.detail:
                 key = event.reason  # Without a detail, the peer is only down.
                 warning = f"gossip with {event.source[0]} failed: {event.detail[:200]}"

@@ -1,44 +1,72 @@
-"""Resolves host names for asyncio, outside the event loop's executor.
+"""Resolves the host names of seeds for a gossip driver, without blocking the driver.
 
-A timeout does not end a look-up. During a DNS outage, retries through `loop.getaddrinfo` would fill
-the default executor, and delay the program's own jobs and its exit.
+A timeout does not end a look-up. During a DNS outage, retries in an event loop's executor would
+fill it, and delay the program's own jobs and its exit.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import threading
-from contextlib import suppress
+from concurrent.futures import Future
+from inspect import signature
 
 from memberlist import Address
 from memberlist.node import is_ip
-from shoal.drivers.shared import look_up
+from shoal.drivers.shared import Machine, look_up
+
+_LOGGER = logging.getLogger("shoal.drivers")
 
 
 class Resolver:
-    """Runs at most one look-up for each address at a time, on a daemon thread."""
+    """Runs at most one look-up for each address at a time, on a daemon thread.
+
+    A failure is logged once, until the name resolves again or the error changes. Call the methods
+    on the state machine's thread.
+    """
 
     def __init__(self) -> None:
-        self._loop = asyncio.get_running_loop()
-        self._running: dict[Address, asyncio.Future[list[Address]]] = {}
+        self._running: dict[Address, Future[list[Address]]] = {}
+        self._errors: dict[Address, str] = {}
 
-    async def resolve(self, address: Address) -> list[Address]:
-        """Return the host's IP addresses with the port; an empty list if the look-up fails."""
+    def start(self, address: Address) -> Future[list[Address]]:
+        """Return a future of the host's IP addresses with the port, or of `[]` after a failure."""
+        if (found := self._running.get(address)) is not None:
+            return found
+        found = Future()
+        found.set_running_or_notify_cancel()  # Callers share it, so none may cancel it.
         if is_ip(address[0]):
-            return [address]
-        if address not in self._running:
+            found.set_result([address])
+        else:
+            self._running[address] = found
             name = f"resolve {address[0]}"
             threading.Thread(target=self._look_up, args=(address,), name=name, daemon=True).start()
-            self._running[address] = self._loop.create_future()
-        return await asyncio.shield(self._running[address])
+        return found
+
+    async def resolve(self, address: Address) -> list[Address]:
+        """Wait for the result of `start` on asyncio."""
+        found = self.start(address)
+        return found.result() if found.done() else await asyncio.wrap_future(found)
+
+    def report_failure(self, machine: Machine, stream: int, to: Address, now: float) -> None:
+        """Tell `machine` that `stream` did not open, and why if the name `to` does not resolve."""
+        error = self._errors.get(to)
+        if error and "error" in signature(machine.stream_closed).parameters:
+            machine.stream_closed(stream, now, error=error)  # type: ignore[call-arg]
+        else:
+            machine.stream_closed(stream, now)
 
     def _look_up(self, address: Address) -> None:
+        def failed(cause: Exception) -> None:
+            previous = self._errors.get(address)
+            error = self._errors[address] = f"cannot resolve {address[0]!r}: {cause}"
+            if error != previous:
+                _LOGGER.warning("gossip: %s", error)
+
         found = []
         try:
-            found = look_up(address)
+            if found := look_up(address, failed):
+                self._errors.pop(address, None)
         finally:
-            with suppress(RuntimeError):  # the loop has closed
-                self._loop.call_soon_threadsafe(self._finish, address, found)
-
-    def _finish(self, address: Address, found: list[Address]) -> None:
-        self._running.pop(address).set_result(found)
+            self._running.pop(address).set_result(found)

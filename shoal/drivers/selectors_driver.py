@@ -1,7 +1,7 @@
-"""Run a state machine on `selectors`: one thread, no framework, non-blocking sockets.
+"""Run a state machine on `selectors`: one loop, no framework, non-blocking sockets.
 
 Copy this driver into a program that has its own loop, and call `step` from that loop. Host names of
-seeds are resolved by a blocking call, so use IP addresses if the loop must not block.
+seeds are resolved on temporary threads, so `step` does not wait for DNS.
 """
 
 from __future__ import annotations
@@ -10,28 +10,34 @@ import selectors
 import socket
 import threading
 import time
-from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from contextlib import suppress
 from math import inf
 from typing import Any, Generic, TypeVar
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from memberlist.callbacks import check_not_coroutine, check_plain, is_true
+from memberlist.node import is_ip
+from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
     CHUNK,
     LINGER,
     Destination,
     Machine,
+    Tried,
     bind,
     local_address,
-    look_up,
     seen_from,
+    unsent_datagrams,
 )
 from shoal.net.sockets import tcp_socket
 
 #: The maximum number of packets to read before serving the other sockets.
 BURST = 64
+
+#: The interval in seconds at which `step` checks whether a host name has been resolved.
+LOOK_UP_TICK = 0.01
 
 _M = TypeVar("_M", bound=Machine)
 _T = TypeVar("_T")
@@ -44,7 +50,7 @@ class Stream:
         self.number = number
         self.connection = connection
         self.opening = opening
-        self.attempts: deque[tuple[Address, float]] = deque()  # the addresses still to try
+        self.attempts: Iterator[tuple[Address, float]] = iter(())  # the addresses still to try
         self.connect_by = inf
         self.unsent = bytearray()
         self.eof = False  # half-close when `unsent` is empty
@@ -120,6 +126,10 @@ class Driver(Generic[_M]):
         self._is_closed = self._is_notifying = False
         self._in_use = threading.RLock()
         self._streams: dict[int, Stream] = {}
+        self._resolver = Resolver()
+        self._tried: Tried = {}
+        # The streams that have no connection yet, each with its look-up and its deadline.
+        self._waiting: dict[int, tuple[Destination, Future[list[Address]], float]] = {}
         self._selector = selectors.DefaultSelector()
         for listener in (self._udp, self._tcp):
             listener.setblocking(False)
@@ -150,13 +160,13 @@ class Driver(Generic[_M]):
             self._in_use.release()
         return result
 
-    def run(self, until: Callable[[], bool], timeout: float) -> bool:
+    def run(self, until: Callable[[], _T], timeout: float) -> _T:
         """Call `step` until `until()` is true or `timeout` seconds have elapsed.
 
         Return the last result of `until()`.
         """
         deadline = time.monotonic() + timeout
-        while not (held := is_true(until(), "until")) and (left := deadline - time.monotonic()) > 0:
+        while not is_true(held := until(), "until") and (left := deadline - time.monotonic()) > 0:
             self.step(left)
         return held
 
@@ -174,6 +184,8 @@ class Driver(Generic[_M]):
     def _step(self, timeout: float) -> None:
         if self._pump():  # outputs that an exception in `on_event` left behind
             timeout = 0.0
+        if self._waiting:
+            timeout = min(timeout, LOOK_UP_TICK)
         at = self.machine.next_timeout()
         deadlines = [stream.expires_at for stream in self._streams.values()]
         now = time.monotonic()
@@ -185,6 +197,8 @@ class Driver(Generic[_M]):
                 self._accept()
             elif self._is_current(key.data):  # an earlier input may have closed the stream
                 self._ready(key.data)
+        for number in list(self._waiting):
+            self._open_if_resolved(number)
         now = time.monotonic()
         for stream in [s for s in self._streams.values() if s.expires_at < now]:
             self._drop(stream)
@@ -192,15 +206,15 @@ class Driver(Generic[_M]):
             self.call(self.machine.handle_timeout)
 
     def close(self) -> None:
-        """Close all sockets immediately.
+        """Send the pending packets, and close all sockets.
 
         This method does not leave the cluster. If the member has not left beforehand, the other
         members will report it as failed.
         """
-        while self._is_notifying and (output := self.machine.poll()) is not None:
-            if isinstance(output, SendDatagram):  # such as the response to a last query
-                self._send(output.to, output.data)
+        for packet in () if self._is_closed else unsent_datagrams(self.machine):
+            self._send(packet.to, packet.data)
         self._is_closed = True
+        self._waiting.clear()
         for stream in list(self._streams.values()):
             stream.ended = True
             self._drop(stream)
@@ -223,12 +237,11 @@ class Driver(Generic[_M]):
                 case SendDatagram(to, data):
                     self._send(to, data)
                 case OpenStream(stream, to, timeout):
-                    destination = Destination(to, timeout, self.machine, self.address)
-                    if not self._open(stream, deque(destination.attempts(look_up(to)))):
-                        self.machine.stream_closed(stream, time.monotonic())
+                    self._begin(stream, to, timeout)
                 case SendStream(stream, data, eof):
                     self._write(stream, data, eof=eof)
                 case CloseStream(stream):
+                    self._waiting.pop(stream, None)
                     self._finish(stream)
                 case event:
                     self._notify(event)
@@ -271,10 +284,28 @@ class Driver(Generic[_M]):
         self._add(Stream(number, connection, opening=False))
         self._pump()
 
-    def _open(self, number: int, attempts: deque[tuple[Address, float]]) -> bool:
+    def _begin(self, number: int, address: Address, timeout: float) -> None:
+        """Start opening a stream. Only a later `step` reports a failure.
+
+        Otherwise, an `on_event` that repeats a failed join would keep `_pump` from returning.
+        """
+        to = Destination(address, timeout, self.machine, self.address, self._tried)
+        found = self._resolver.start(address)
+        if not (is_ip(address[0]) and self._open(number, to.attempts(found.result()))):
+            self._waiting[number] = to, found, time.monotonic() + timeout
+
+    def _open_if_resolved(self, number: int) -> None:
+        if number not in self._waiting:  # an earlier input has closed the stream
+            return
+        to, found, deadline = self._waiting[number]
+        if found.done() or time.monotonic() > deadline:
+            del self._waiting[number]
+            if not (found.done() and self._open(number, to.attempts(found.result()))):
+                self.call(self._resolver.report_failure, self.machine, number, to.address)
+
+    def _open(self, number: int, attempts: Iterator[tuple[Address, float]]) -> bool:
         """Start connecting to the next address; return False if none is left."""
-        while attempts:
-            address, timeout = attempts.popleft()
+        for address, timeout in attempts:
             with suppress(OSError):
                 stream = Stream(number, _start_connecting(address), opening=True)
                 stream.attempts, stream.connect_by = attempts, time.monotonic() + timeout

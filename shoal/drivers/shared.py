@@ -1,19 +1,19 @@
 """Code that the socket drivers share: the `Machine` protocol, binding, and choosing addresses.
 
 A driver connects a sans-I/O state machine to sockets and timers. This module is independent of any
-event loop. If you copy a driver into your own project, copy this module too. This module and some
-drivers also import socket helpers from `shoal.net.sockets` and `shoal.platforms`.
+event loop. If you copy a driver into your own project, copy this module and `resolver` too. This
+module and some drivers also import socket helpers from `shoal.net.sockets` and `shoal.platforms`.
 """
 
 from __future__ import annotations
 
 import errno
 import socket
-from contextlib import suppress
+from collections.abc import Callable, Iterator
 from random import Random
 from typing import Any, Protocol
 
-from memberlist import Address, Memberlist
+from memberlist import Address, Memberlist, SendDatagram
 from memberlist.node import is_ip
 from shoal.net.sockets import tcp_socket
 from shoal.platforms import accept_ipv4, enlarge_receive_buffer, reuse_address, udp_socket
@@ -117,55 +117,93 @@ def find_own(host: str, port: int) -> tuple[socket.AddressFamily, tuple[Any, ...
     return family, target
 
 
-def look_up(address: Address) -> list[Address]:
+def look_up(address: Address, on_error: Callable[[Exception], object] = id) -> list[Address]:
     """Return the host's IP addresses with the port; an empty list if the blocking look-up fails."""
     found = []
-    with suppress(OSError, UnicodeError):  # UnicodeError: not a valid host name
+    try:
         for *_, (host, _, *ipv6) in socket.getaddrinfo(*address, type=socket.SOCK_STREAM):
             scope = f"%{ipv6[1]}" if ipv6 and ipv6[1] else ""
             found.append((f"{host}{scope}", address[1]))
+    except (OSError, UnicodeError) as error:  # UnicodeError: not a valid host name
+        on_error(error)
     return found
+
+
+#: For each host name, the IP addresses that a driver has tried since it last reached a member
+#: through that name, oldest first.
+Tried = dict[Address, list[Address]]
 
 
 class Destination:
     """Chooses among the IP addresses of an `OpenStream`. Create it on the state machine's thread.
 
-    One name may stand for all members, and glibc lists the caller's own address first.
+    One name may stand for all members, and glibc lists the caller's own address first. Pass the
+    same `tried` to all of a driver's destinations.
     """
 
-    def __init__(self, to: Address, timeout: float, machine: object, bound: Address) -> None:
+    def __init__(
+        self,
+        to: Address,
+        timeout: float,
+        machine: object,
+        bound: Address,
+        tried: Tried | None = None,
+    ) -> None:
         self.address, self.timeout = to, timeout
         self._bound = self._advertised = bound
         self._members: set[Address] = set()
+        self._tried = {} if tried is None or is_ip(to[0]) else tried
         membership = getattr(machine, "membership", machine)
         if isinstance(membership, Memberlist) and not is_ip(to[0]):
             self._advertised = membership.node.address
             self._members = {each.address for each in membership.members}
 
-    def attempts(self, addresses: list[Address]) -> list[tuple[Address, float]]:
-        """Return the addresses to try in turn, each with a timeout.
+    def attempts(self, addresses: list[Address]) -> Iterator[tuple[Address, float]]:
+        """Yield the addresses to try in turn, each with a timeout. Take one only to try it.
 
-        The order is random, but prefers this member's IP version, and then addresses that are not
-        yet members. This member's own address is used only if it is the only one of that version.
+        This member's own address is used only if it is the only one of its IP version. The order
+        of the others is random, with these preferences, strongest first:
 
-        A member that the name lists then prefers addresses below its own, so that simultaneous
-        joins form one tree. Purely random choices often form several pools.
+        1. This member's IP version.
+        2. Addresses that have not failed, and then the one that failed longest ago. A process that
+           accepts connections and hangs thus costs one join, not all of them.
+        3. Addresses that are not yet members.
+        4. Of those, addresses below this member's own, if the name lists it. Simultaneous joins
+           then form one tree, whereas random choices often form several pools.
         """
         own = [it for it in addresses if it in (self._bound, self._advertised)]
         others = [it for it in addresses if it not in own]
         if not all(map(self._has_other_version, others)):
             addresses = others
         if len(addresses) > 1:
+            tried = self._tried.get(self.address, [])
+            if tried and tried[-1] in self._members:  # The last attempt succeeded.
+                tried = self._tried[self.address] = []
+            ranks = {it: rank for rank, it in enumerate(tried)}
             addresses = Random().sample(addresses, len(addresses))
             if own:
-                addresses.sort(key=lambda it: it > min(own))
-            addresses.sort(key=lambda it: (self._has_other_version(it), it in self._members))
-        return [
-            (it, self.timeout * (1 if it == addresses[-1] else ATTEMPT_SHARE)) for it in addresses
-        ]
+                addresses.sort(key=lambda it: it in self._members or it > min(own))
+            addresses.sort(
+                key=lambda it: (self._has_other_version(it), ranks.get(it, -1), it in self._members)
+            )
+        for address in addresses:
+            earlier = self._tried.get(self.address, [])
+            kept = [it for it in earlier if it != address and it in addresses]
+            self._tried[self.address] = [*kept, address]
+            yield address, self.timeout * (1 if address == addresses[-1] else ATTEMPT_SHARE)
 
     def _has_other_version(self, address: Address) -> bool:
         return (":" in address[0]) != (":" in self._advertised[0])
+
+
+def unsent_datagrams(machine: Machine) -> Iterator[SendDatagram]:
+    """Remove all pending outputs, and yield the packets, for a driver that is closing.
+
+    One of them may be the response to the query that has ended the program.
+    """
+    while (output := machine.poll()) is not None:
+        if isinstance(output, SendDatagram):
+            yield output
 
 
 def seen_from(bound: Address, to: Address) -> Address:

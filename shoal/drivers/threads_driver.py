@@ -21,15 +21,17 @@ from typing import Any, Generic, TypeVar
 
 from memberlist import Address, CloseStream, OpenStream, SendDatagram, SendStream
 from memberlist.callbacks import check_not_coroutine, check_plain
+from shoal.drivers.resolver import Resolver
 from shoal.drivers.shared import (
     CHUNK,
     LINGER,
     Destination,
     Machine,
+    Tried,
     bind,
     local_address,
-    look_up,
     seen_from,
+    unsent_datagrams,
 )
 from shoal.net.sockets import tcp_connection
 
@@ -134,6 +136,8 @@ class Driver(Generic[_M]):
         self._on_event = on_event  # called on the owner thread
         self._inbox: queue.Queue[Callable[[], object]] = queue.Queue(INBOX)
         self._streams: dict[int, Stream] = {}
+        self._resolver = Resolver()
+        self._tried: Tried = {}
         self._stopped = threading.Event()
         self._closed_message = "the driver is closed"
         self._owner = threading.Thread(target=self._own, daemon=True)
@@ -177,12 +181,14 @@ class Driver(Generic[_M]):
         return self.ask(lambda _: method(*args, time.monotonic(), **options))
 
     def close(self) -> None:
-        """Close all sockets immediately.
+        """Send the pending packets, and close all sockets.
 
         Leave the cluster first, or the other members will report this member as failed.
         """
         self._stopped.set()
-        if threading.current_thread() is not self._owner:  # `on_event` may close the driver
+        if threading.current_thread() is self._owner:  # called from `on_event`
+            self._flush()
+        else:
             self._owner.join()
         for stream in list(self._streams.values()):
             stream.finish()
@@ -216,6 +222,15 @@ class Driver(Generic[_M]):
             raise
         finally:
             self._stopped.set()  # If the state machine raised, callers must not wait for the inbox.
+            self._flush()
+
+    def _flush(self) -> None:
+        for packet in unsent_datagrams(self.machine):
+            self._send(packet.to, packet.data)
+
+    def _send(self, to: Address, data: bytes) -> None:
+        with suppress(OSError):  # The protocol tolerates packet loss.
+            self._udp.sendto(data, seen_from(self.address, to))
 
     def _pump(self) -> None:
         """Perform the I/O that the state machine requests, and pass its events to `on_event`.
@@ -225,13 +240,12 @@ class Driver(Generic[_M]):
         while not self._stopped.is_set() and (output := self.machine.poll()) is not None:
             match output:
                 case SendDatagram(to, data):
-                    # Treat a send error as packet loss, which the protocol tolerates.
-                    with suppress(OSError):
-                        self._udp.sendto(data, seen_from(self.address, to))
+                    self._send(to, data)
                 case OpenStream(stream, to, timeout):
                     self._streams[stream] = Stream()
-                    destination = Destination(to, timeout, self.machine, self.address)
-                    self._begin(self._open, stream, self._streams[stream], destination)
+                    destination = Destination(to, timeout, self.machine, self.address, self._tried)
+                    found = self._resolver.start(to)
+                    self._begin(self._open, stream, self._streams[stream], destination, found)
                 case SendStream(stream, data, eof) if stream in self._streams:
                     self._streams[stream].write(data, eof=eof)
                 case CloseStream(stream) if stream in self._streams:
@@ -301,19 +315,26 @@ class Driver(Generic[_M]):
         self._streams[number] = Stream()
         self._begin(self._serve, number, self._streams[number], connection)
 
-    def _open(self, number: int, stream: Stream, to: Destination) -> None:
+    def _open(
+        self, number: int, stream: Stream, to: Destination, found: Future[list[Address]]
+    ) -> None:
+        def left() -> float:
+            return 0.0 if stream.finished else max(0.0, deadline - time.monotonic())
+
         deadline = time.monotonic() + to.timeout
-        for address, timeout in to.attempts(look_up(to.address)):
-            if stream.finished or (left := deadline - time.monotonic()) <= 0:
-                break
+        while left() and not wait([found], TICK).done:
+            pass
+        attempts = to.attempts(found.result() if found.done() else [])
+        while (limit := left()) and (attempt := next(attempts, None)):
+            address, timeout = attempt
             try:
-                connection = tcp_connection(address, min(timeout, left))
+                connection = tcp_connection(address, min(timeout, limit))
             except OSError:
                 continue
             self._input(self.machine.stream_opened, number)
             self._serve(number, stream, connection)
             return
-        self._put(partial(self._ended, number))
+        self._put(partial(self._failed, number, to.address))
 
     def _serve(self, number: int, stream: Stream, connection: socket.socket) -> None:
         connection.settimeout(LINGER)
@@ -333,3 +354,7 @@ class Driver(Generic[_M]):
         """
         self._run_input(self.machine.stream_closed, number)
         self._streams.pop(number).finish()
+
+    def _failed(self, number: int, to: Address) -> None:
+        self._run_input(self._resolver.report_failure, self.machine, number, to)
+        del self._streams[number]

@@ -336,10 +336,10 @@ class SerfAgent(Routing):
             self.membership.stream_received(stream, data, self._now)
             self._route()
 
-    def stream_closed(self, stream: int, now: float) -> None:
-        """Handle the closing of the TCP connection with the ID `stream`."""
+    def stream_closed(self, stream: int, now: float, *, error: str = "") -> None:
+        """Handle the closing of the TCP connection `stream`; see `Memberlist.stream_closed`."""
         if self._advance(now):
-            self.membership.stream_closed(stream, self._now)
+            self.membership.stream_closed(stream, self._now, error=error)
             self._route()
 
     # --- inputs from the application ---------------------------------------------------------

@@ -2,6 +2,7 @@
 
 import asyncio
 import socket
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -10,6 +11,7 @@ from random import Random
 from unittest.mock import Mock
 
 import pytest
+import trio
 
 import kvstore as kv
 from examples import trio_driver
@@ -98,6 +100,76 @@ def test_selectors_can_run_send_and_close_within_on_event():
         driver = selectors_driver.Driver(Toy, on_event)
         driver.call(driver.machine.tell, ["stop"])
         peer.wait_for("datagram", b"bye")
+
+
+def end_asyncio(on_event):
+    with asyncio.Runner() as runner:
+        driver = runner.run(asyncio_driver.Driver.start(Toy, lambda _: on_event(driver)))
+        with pytest.raises(SystemExit):
+            driver.call(driver.machine.tell, ["stop"])
+        for _ in range(2):
+            runner.run(driver.close())
+
+
+def end_selectors(on_event):
+    driver = selectors_driver.Driver(Toy, lambda _: on_event(driver))
+    with pytest.raises(SystemExit), closing(driver):
+        driver.call(driver.machine.tell, ["stop"])
+
+
+def end_threads(on_event):
+    def stop(_):
+        with suppress(SystemExit):
+            on_event(driver)
+        driver.close()
+
+    driver = threads_driver.Driver(Toy, stop)
+    driver.call(driver.machine.tell, ["stop"])
+    driver._owner.join()
+
+
+def end_threads_from_outside(on_event):
+    def stop(_):
+        with suppress(SystemExit):
+            on_event(driver)
+        entered.set()
+        driver._stopped.wait(TIMEOUT)
+
+    entered = threading.Event()
+    with closing(threads_driver.Driver(Toy, stop)) as driver:
+        driver.call(driver.machine.tell, ["stop"])
+        entered.wait(TIMEOUT)
+
+
+def end_trio(on_event):
+    async def main():
+        driver = trio_driver.Driver(Toy, lambda _: on_event(driver))
+        driver.machine.outputs.append("stop")
+        await driver.run()
+
+    with pytest.raises(BaseExceptionGroup):
+        trio.run(main)
+
+
+@pytest.mark.parametrize(
+    "end", [end_asyncio, end_selectors, end_threads, end_threads_from_outside, end_trio]
+)
+def test_a_response_is_sent_although_on_event_ends_the_program(end):
+    def on_event(driver):
+        driver.call(driver.machine.tell, ["late", SendDatagram(peer.getsockname(), b"bye")])
+        raise SystemExit
+
+    with socket.socket(type=socket.SOCK_DGRAM) as peer:
+        peer.bind(("127.0.0.1", 0))
+        peer.settimeout(TIMEOUT)
+        end(on_event)
+        assert peer.recv(16) == b"bye"
+
+
+def test_selectors_run_returns_the_result_of_until():
+    with closing(selectors_driver.Driver(Toy, id)) as driver:
+        assert driver.run(Mock(side_effect=["", "found"]), 0.01) == "found"
+        assert driver.run(lambda: None, 0) is None
 
 
 def test_an_async_callback_is_refused():

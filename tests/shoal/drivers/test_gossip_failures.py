@@ -204,7 +204,7 @@ def test_selectors_frees_the_port_if_the_first_event_raises(monkeypatch):
     monkeypatch.setattr(selectors_driver, "bind", lambda *_: sockets)
 
     with pytest.raises(LookupError):
-        selectors_driver.Driver(Mock(), fail)
+        selectors_driver.Driver(lambda *_: Mock(poll=Mock(side_effect=["event", None])), fail)
 
     assert [each.fileno() for each in sockets] == [-1, -1]
 
@@ -263,14 +263,15 @@ def test_threads_logs_an_exception_in_on_event_and_keeps_its_timer(caplog):
 
 
 def test_threads_can_be_closed_from_on_event(caplog):
-    driver = threads_driver.Driver(Toy, lambda _: driver.close())
+    events = []
+    driver = threads_driver.Driver(Toy, lambda event: (events.append(event), driver.close()))
 
     driver.call(driver.machine.tell, ["close", "next"])
     driver._owner.join(TIMEOUT)
 
     with pytest.raises(RuntimeError, match="closed"):
         driver.call(driver.machine.tell, ["call"])
-    assert (driver._tcp.fileno(), list(driver.machine.outputs), caplog.text) == (-1, ["next"], "")
+    assert (driver._tcp.fileno(), events, caplog.text) == (-1, ["close"], "")
 
 
 def test_threads_fails_a_waiting_call_if_the_state_machine_raises(monkeypatch):
