@@ -16,6 +16,8 @@ can start an initial replica's ID on an empty disk, so this module keeps these i
    contrary record, or its doubt, causes only a `Probe`.
 5. A managed replica fails once a peer has recorded another ID for it, or once it lacks the
    committed configuration in which it was the only voter.
+6. Such a replica cannot drop its group. Once it has failed, it announces no drop. Before that, its
+   peers refuse the drop, and its host withdraws it.
 
 No IDs are compared for a frame without one, or for a peer without a record. Unmanaged hosts and
 groups with `reuse_ids` record nothing.
@@ -28,14 +30,13 @@ from typing import Final, Generic
 
 from attrs import evolve
 
-from raft.errors import StoredInvalid
 from raft.groups.batches import Batches
 from raft.groups.group import HAS_FAILED, Group, M, Stopped
-from raft.groups.identity import View, host_of, rank
-from raft.groups.mover import INITIAL, JOINING, marked
-from raft.groups.notices import NAMES_MAX, Disks, Missing, Probe
+from raft.groups.identity import DROPPED, View, host_of, rank
+from raft.groups.mover import INITIAL, JOINING, marked, member_on
+from raft.groups.notices import NAMES_MAX, Disks, Members, Missing, Probe
 from raft.groups.outputs import ReplicaMissing
-from raft.groups.replicas import Replicas
+from raft.groups.replicas import DiskLost, Replicas
 
 _LOST: Final = "its host has lost its disk"
 #: Takes the place of an ID in a `Disks` notice, and asks the receiver to probe that server.
@@ -71,9 +72,32 @@ class DiskChecks(Generic[M]):
         if not disk or group.record.disks.get(source, disk) == disk:
             return True
         if isinstance(group, Group):
+            if group.view.excludes(source, group.cluster_id):  # Its tombstone was lost too.
+                notice = Members(group.name, source, group.id, group.cluster_id, group.view)
+                self._batches.notify(notice)
             group.share_disks([source], {source: group.record.disks[source]})
             self._report(group, source, _LOST, disk, now)
         return False
+
+    def admits_drop(
+        self, group: Group[M] | Stopped, notice: Members, disk: str, now: float
+    ) -> bool:
+        """Return False for a drop by an initial replica on a new disk (invariant 6)."""
+        sender = member_on(notice.view.configuration, host_of(notice.source))
+        return notice.view.has_formed or self.is_known(group, sender, disk, now)
+
+    def on_disks_after_removal(self, notice: Disks) -> None:
+        """Withdraw a drop that a peer has refused (invariant 6)."""
+        tombstones, own = self._replicas.tombstones, self._batches.disk
+        old = tombstones.of(notice.group, notice.to, notice.cluster_id)
+        if old is None or old.view.index != DROPPED or old.view.has_formed:
+            return
+        if dict(zip(notice.servers, notice.disks, strict=False)).get(old.replica, own) not in (
+            own,
+            _DOUBTED,
+        ):
+            tombstones.withdraw_drop(notice.group, old)
+            self._replicas.save(notice.group)
 
     def on_missing(self, group: Group[M], notice: Missing, disk: str, now: float) -> None:
         """Report an absent replica, unless it may still be waiting for its invitation.
@@ -97,9 +121,9 @@ class DiskChecks(Generic[M]):
         """Merge a peer's records with this replica's (invariants 2, 4 and 5)."""
         disks, own = dict(zip(notice.servers, notice.disks, strict=False)), self._batches.disk
         if disks.pop(group.id, own) != own and self._replicas.is_managed:
-            error = StoredInvalid(
-                f"the peers recorded another disk ID for {group.id}: call `remove_replica` and then"
-                " `add_replica` on one of them"
+            error = DiskLost(
+                f"the peers recorded another disk ID for {group.id}: call `repair` for this host on"
+                " one of them or, if they no longer list it, `drop` on this host"
             )
             self._replicas.fail(group, error, now)
             return
@@ -116,9 +140,9 @@ class DiskChecks(Generic[M]):
         configuration, raft = view.configuration, group.raft
         is_sole = {*configuration.voters, *configuration.voters_outgoing} == {group.id}
         if is_sole and raft.last_index < view.index and self._is_checked(group):
-            error = StoredInvalid(
-                f"{group.id} was the only voter, and has lost its log: call `remove`, and restore a"
-                " backup unless the group runs on other hosts"
+            error = DiskLost(
+                f"{group.id} was the only voter, and has lost its log: call `drop` on this host,"
+                " and restore a backup unless the group runs on other hosts"
             )
             self._replicas.fail(group, error, now)
         else:

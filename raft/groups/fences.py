@@ -29,7 +29,10 @@ class Fenced(RaftError):
     @classmethod
     def by(cls, fence: Fence) -> Fenced:
         if not fence.successor:
-            return cls("hosts with empty disks have created this group again: `remove` the replica")
+            return cls(
+                "hosts with empty disks have created this group again: `drop` it on this host,"
+                " which spares the original group"
+            )
         return cls(
             f"generation {fence.generation} on the hosts {list(fence.successor_hosts)} has replaced"
             " this group: `drop` it, or create a higher generation"

@@ -13,7 +13,7 @@ index or later that lacks the replica proves its removal.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from functools import lru_cache
 from typing import Final
 
@@ -80,6 +80,12 @@ def rank(server: str) -> tuple[int, int]:
     """Return a key that orders one host's replicas of a group from oldest to newest."""
     replica = _parse(server)
     return replica.generation, replica.number
+
+
+def was_removed(server: str, members: Sequence[str]) -> bool:
+    """Return whether the members of a committed configuration prove that `server` was removed."""
+    is_older = any(rank(server) <= rank(member) for member in members)
+    return is_older and host_of(server) != server and server not in members
 
 
 def check_host(host: str) -> str:
@@ -195,7 +201,8 @@ class Tombstone:
     Attributes:
         contacts: The replicas to tell that the group was dropped.
         is_announced: Whether all of them have confirmed it.
-        was_hosted: Whether the replica ever existed. If not, it only refuses a late invitation.
+        was_hosted: Whether the replica ever took part in its group on this disk. If not, the
+            tombstone only refuses a late invitation or a repeated `create`.
     """
 
     replica: str

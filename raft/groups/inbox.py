@@ -8,7 +8,7 @@ from raft.groups.batches import Batches
 from raft.groups.disks import DiskChecks
 from raft.groups.fences import Fenced
 from raft.groups.group import FAILED, HAS_FAILED, Group, M, Stopped
-from raft.groups.identity import DROPPED, Fence, Replica, View, host_of, rank
+from raft.groups.identity import DROPPED, Fence, Replica, Tombstone, View, host_of, rank
 from raft.groups.notices import (
     Disks,
     FenceRequest,
@@ -19,6 +19,7 @@ from raft.groups.notices import (
     Missing,
     MoveRefused,
     MoveRequest,
+    Names,
     Notice,
     Probe,
 )
@@ -56,12 +57,17 @@ class Inbox(Generic[M]):
         elif type(notice) is Disks and (view := self._second_history(notice)) is not None:
             self._fence_history(name, view, now)
         elif group is None or (group.id, group.cluster_id) != (notice.to, notice.cluster_id):
-            if isinstance(notice, (Invite, Probe, MoveRequest)):
-                self.answer_for_absent(name, notice, disk, now)
+            self._on_absent(notice, disk, now)
         elif type(notice) is Missing:
             self.disks.on_missing(group, notice, disk, now)
         elif self.disks.is_known(group, notice.source, disk, now):
             self._on_request(group, notice, now)
+
+    def _on_absent(self, notice: Notice, disk: str, now: float) -> None:
+        if isinstance(notice, (Invite, Probe, MoveRequest)):
+            self.answer_for_absent(notice.group, notice, disk, now)
+        elif type(notice) is Disks:
+            self.disks.on_disks_after_removal(notice)
 
     def _on_request(self, group: Group[M], notice: Notice, now: float) -> None:
         self._replicas.touch(group)
@@ -143,6 +149,8 @@ class Inbox(Generic[M]):
                 self._on_other_history(replica, source, disk, now)
             elif view.index != DROPPED and not self.disks.is_known(replica, source, disk, now):
                 continue  # A second history may have no origin.
+            elif view.index == DROPPED and not self.disks.admits_drop(replica, notice, disk, now):
+                return
             elif view.excludes(replica.id, replica.cluster_id):
                 replicas.on_excluded(replica, view, now)
             elif isinstance(replica, Group) and view.index > replica.view.index:
@@ -151,8 +159,8 @@ class Inbox(Generic[M]):
             self._update_tombstone(notice, now)
         if is_excluded:
             last = tombstones.of(name, server, view.cluster_id)
-            contacts = () if last is None else last.contacts
-            replicas.when_saved(name, Gone(name, source, server, view.cluster_id, contacts))
+            known = () if last is None else _known_replicas(last, view)
+            replicas.when_saved(name, Gone(name, source, server, view.cluster_id, *known))
 
     def _update_tombstone(self, notice: Members, now: float) -> None:
         replicas, tombstones = self._replicas, self._replicas.tombstones
@@ -165,8 +173,10 @@ class Inbox(Generic[M]):
                 answer = Members(name, notice.source, last.replica, cluster_id, last.view)
                 self._batches.notify(answer)
         elif last is not None and last.view.index < view.index == DROPPED:
-            tombstones.add_dropped(name, last.replica, view, (), now)
-            replicas.save(name)
+            # A tombstone has no disk IDs, so the members must check a sender that has no state.
+            if view.has_formed or not last.view.has_formed:
+                tombstones.add_dropped(name, last.replica, view, (), now)
+                replicas.save(name)
         elif last is None or not last.covers(notice.to, cluster_id):
             tombstones.add(name, notice.to, view, was_hosted=False)
             replicas.save(name)
@@ -252,3 +262,11 @@ class Inbox(Generic[M]):
         elif self.disks.is_known(current, invite.source, disk, now):
             # A leader adds a replica only if the host has none, so the old one is no member.
             replicas.remove(current, current.view, now)
+
+
+def _known_replicas(last: Tombstone, view: View) -> tuple[Names, ...]:
+    """Return the `contacts` and the `members` of the `Gone` that answers a notice with `view`."""
+    members = last.view.configuration.members
+    if view.index != DROPPED or last.view.is_foreign(view.origin):
+        return (last.contacts,)
+    return last.contacts if last.view.index == DROPPED else members, members

@@ -65,9 +65,11 @@ class Gone(_Notice):
 
     Attributes:
         contacts: The other replicas of a dropped group that the host knows.
+        members: The members in the host's last view, which may prove that a contact was removed.
     """
 
     contacts: Names = ()
+    members: Names = ()
 
 
 @frozen

@@ -39,7 +39,7 @@ from attrs import evolve
 
 from raft.arguments import check_type
 from raft.entries import NO_ENTRIES
-from raft.errors import RaftError
+from raft.errors import RaftError, StoredInvalid
 from raft.groups.batches import Batches
 from raft.groups.bootstrap import Bootstrap
 from raft.groups.budget import LogBudget
@@ -75,6 +75,10 @@ from raft.wal.groups import DISK, GroupStorage, all_records, group_of, suspended
 Make: TypeAlias = Callable[[str, str, Stored, float], M]
 
 _EMPTY = Record()
+
+
+class DiskLost(StoredInvalid):
+    """The error with which a replica stops if `create` has started it again on an empty disk."""
 
 
 class Replicas(Generic[M]):
@@ -576,10 +580,14 @@ class Replicas(Generic[M]):
         if own.has_formed and not view.has_formed:
             view = evolve(view, commit=own.commit, commit_term=own.commit_term)
         if view.index == DROPPED and self.is_managed:
+            if any(own.excludes(each, replica.cluster_id) for each in view.configuration.members):
+                view = evolve(view, configuration=own.configuration)  # the newer one
             contacts = (*own.configuration.members, replica.record.inviter or replica.id)
             self.tombstones.add_dropped(name, replica.id, view, contacts, now)
         else:
-            self.tombstones.add(name, replica.id, view)
+            is_stray = rank(replica.id)[1] == 1 and view.has_formed and not own.has_formed
+            was_hosted = not (is_stray or _has_lost_disk(replica))
+            self.tombstones.add(name, replica.id, view, was_hosted=was_hosted)
         if isinstance(replica, Stopped) and replica.phase is SUSPENDED:
             self._unsuspend(replica)
             self.save(name)
@@ -597,12 +605,19 @@ class Replicas(Generic[M]):
     def drop(self, name: str, generation: int, request: Request, now: float) -> None:
         """End a generation of a group on this host, and tell the other members."""
         replicas = {each.view.generation: each for each in self.all_of(name)}
-        tombstones = {each.view.generation: each for each in reversed(self.tombstones[name])}
+        tombstones = {
+            each.view.generation: each
+            for each in reversed(self.tombstones[name])
+            if each.was_hosted or each.view.index == DROPPED
+        }
         if generation > max([-1, *replicas, *tombstones]):
             raise KeyError(f"this host has had no replica of generation {generation} of {name!r}")
         if (replica := replicas.get(generation)) is not None:
             self.tombstones.await_drop(name, replica.id, replica.cluster_id, request)
-            self.remove(replica, evolve(replica.view, index=DROPPED), now)
+            view = replica.view  # The group of a replica that has lost its disk runs elsewhere.
+            self.remove(
+                replica, view if _has_lost_disk(replica) else evolve(view, index=DROPPED), now
+            )
         elif (old := tombstones.get(generation)) is not None:
             self.tombstones.await_drop(name, old.replica, old.view.cluster_id, request)
             self.tombstones.add_dropped(name, old.replica, old.view, (), now)
@@ -648,6 +663,10 @@ class Replicas(Generic[M]):
         for host in self.down:
             for server in group.peers_on(host):
                 group.machine.unreachable(server, now)
+
+
+def _has_lost_disk(replica: Group[M] | Stopped) -> bool:
+    return isinstance(replica, Stopped) and isinstance(replica.error, DiskLost)
 
 
 def _stored_name(replica: Stopped) -> str:

@@ -1,7 +1,8 @@
 """A host's tombstones, and the drops that it has yet to announce.
 
 Each host that had a replica of a dropped group tells all replicas that it knows, until they confirm
-that their own tombstones are durable. A confirmation names further replicas.
+that their own tombstones are durable. A confirmation names further replicas. No host waits for a
+replica that is known to have been removed earlier, because its host may have been retired.
 """
 
 from __future__ import annotations
@@ -13,7 +14,7 @@ from attrs import evolve
 
 from raft.groups.announcements import Announcements
 from raft.groups.batches import Batches
-from raft.groups.identity import DROPPED, Tombstone, View, host_of, with_tombstone
+from raft.groups.identity import DROPPED, Tombstone, View, host_of, was_removed, with_tombstone
 from raft.groups.notices import NAMES_MAX, Gone, Members
 from raft.groups.outputs import GroupOutput
 from raft.groups.requests import Request
@@ -70,7 +71,7 @@ class Tombstones:
         known = [*view.configuration.members, *contacts]
         if (old := self.of(name, server, cluster_id)) is not None:
             known += (*old.view.configuration.members, *old.contacts)
-        others = self._others(server, dict.fromkeys(known), view)[:NAMES_MAX]
+        others = self._to_await(server, dict.fromkeys(known), view)[:NAMES_MAX]
         was_hosted = old is None or old.was_hosted or old.replica != server
         new = Tombstone(server, view, others, not others, was_hosted)
         self._all[name] = with_tombstone(self[name], new)
@@ -88,6 +89,17 @@ class Tombstones:
         others = [server for server in servers if host_of(server) != host_of(source)]
         return tuple(server for server in others if view.excludes(server, view.cluster_id))
 
+    def _to_await(self, source: str, servers: Iterable[str], view: View) -> tuple[str, ...]:
+        others, members = self._others(source, servers, view), view.configuration.members
+        return tuple(server for server in others if not was_removed(server, members))
+
+    def withdraw_drop(self, name: str, old: Tombstone) -> None:
+        """Stop announcing the drop of a replica that `create` has started on an empty disk."""
+        for server in old.contacts:
+            self.announcements.acknowledged(name, old.view.cluster_id, server)
+        new = Tombstone(old.replica, evolve(old.view, index=0), was_hosted=False)
+        self._all[name] = tuple(new if each is old else each for each in self[name])
+
     def on_gone(self, gone: Gone, now: float) -> bool:
         """Handle a confirmation; return whether a tombstone has changed."""
         name, cluster_id = gone.group, gone.cluster_id
@@ -96,9 +108,14 @@ class Tombstones:
         if old is None or old.is_announced:
             return False
         unknown = [server for server in gone.contacts if server not in old.contacts]
-        added = self._others(old.replica, unknown, old.view)[: NAMES_MAX - len(old.contacts)]
-        self.announce(name, old.replica, added, old.view, now)
+        added = self._to_await(old.replica, unknown, old.view)[: NAMES_MAX - len(old.contacts)]
         contacts = old.contacts + added
+        if added:  # A host that has already confirmed may know that they were removed.
+            others = [server for server in contacts if server != gone.source]
+            self.announce(name, old.replica, others, old.view, now)
+        for server in contacts:
+            if was_removed(server, gone.members):
+                self.announcements.acknowledged(name, cluster_id, server)
         is_pending = any(self.announcements.is_pending(name, cluster_id, each) for each in contacts)
         new = evolve(old, contacts=contacts, is_announced=not is_pending)
         self._all[name] = tuple(new if each is old else each for each in self[name])

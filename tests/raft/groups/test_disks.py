@@ -147,6 +147,96 @@ def test_a_former_sole_voter_that_is_created_again_fails(has_moved):
 
     assert list(hosts.machines["c"].failed) == ["g"]
     if has_moved:
-        hosts.give("c", "remove", ("g",))
+        hosts.do("c", "drop", generation=1)
         hosts.do("e", "add_replica", "c")
         assert hosts.do("c", "query", b"") == [b"first"]
+
+
+def emptied(*moves):
+    """Return hosts of which a has lost its disk after these moves."""
+    hosts = led_by_a()
+    hosts.restart("f")
+    for source, target in moves:
+        hosts.do("a", "move", source, target)
+    hosts.run(10.0)
+    hosts.lose_disk("a")
+    return hosts
+
+
+def test_an_emptied_former_host_learns_of_its_removal_and_cannot_drop_the_group():
+    hosts = emptied("ad")
+
+    hosts.do("a", "create", ABC)
+
+    assert hosts.settles_on("bcd")
+    assert not hosts.machines["a"].failed
+    hosts.restart("a")
+    with pytest.raises(KeyError, match="has had no replica"):
+        hosts.request("a", "drop", "g", generation=1)
+    hosts.do("a", "create", ABC)
+    hosts.do("b", "move", "d", "a")
+    assert hosts.do("a", "query", b"") == [b"first"]
+
+
+@pytest.mark.parametrize("moves", [[], ["ad"], ["bd", "ce", "af"]])
+@pytest.mark.parametrize("is_cut_off", [False, True])
+def test_a_drop_on_an_emptied_host_spares_the_group(moves, is_cut_off):
+    hosts = emptied(*moves)
+    hosts.partition(["a"] if is_cut_off else [])
+    hosts.request("a", "create", "g", ABC)
+    hosts.run(5.0)
+
+    if is_cut_off or not moves:  # Otherwise, it has already deleted its replica.
+        drop = hosts.request("a", "drop", "g", generation=1)
+        hosts.heal()
+        assert hosts.wait(drop).succeeded
+
+    assert hosts.is_silent()
+    assert ("a" in hosts.replicas("g"), hosts.machines["a"].failed) == (False, {})
+    if not moves:
+        hosts.do(hosts.leader, "remove_replica", "a")
+    hosts.do(hosts.leader, "add_replica", "a")
+    assert hosts.do("a", "query", b"") == [b"first"]
+
+
+def test_a_replica_that_has_missed_the_whole_life_of_its_group_can_drop_it():
+    hosts = Hosts("")
+    hosts.partition(["a"])
+    hosts.request("a", "create", "g", ABC)
+    hosts.do("b", "create", ABC)
+    hosts.do("b", "move", "b", "d")
+    hosts.do("c", "move", "c", "e")
+    drop = hosts.request("a", "drop", "g", generation=1)
+
+    hosts.heal()
+
+    assert hosts.wait(drop).succeeded
+    assert not hosts.replicas("g")
+
+
+def retire(hosts, source, target):
+    hosts.do(source, "move", source, target)
+    hosts.run(5.0)
+    hosts.crash(source)
+
+
+@pytest.mark.parametrize("caller", "bd")
+def test_a_drop_does_not_wait_for_a_retired_inviter(caller):
+    hosts = led_by_a(detector=False)
+    retire(hosts, "a", "d")
+
+    hosts.do(caller, "drop", generation=1)
+
+    assert not hosts.replicas("g")
+    assert hosts.is_silent()
+
+
+def test_a_drop_on_a_former_host_does_not_wait_for_a_host_that_was_retired_since():
+    hosts = led_by_a(detector=False)
+    hosts.do("a", "move", "a", "d")
+    retire(hosts, "b", "e")
+
+    hosts.do("a", "drop", generation=1)
+
+    assert not hosts.replicas("g")
+    assert hosts.is_silent()
