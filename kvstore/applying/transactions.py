@@ -68,7 +68,9 @@ _ON_ONE_KEY: Final = (
 _NOT_COLLECTED: Final = Ok()
 _NO_CHECK: Final = Malformed("when", "takes checks only")
 
-MAY_CHANGE: Final = Malformed("command", "may change something")
+MAY_CHANGE: Final = Malformed(
+    "command", "can write, but `query` only reads: pass it to `submit`, or to `Store.apply`"
+)
 """The refusal that `Store.query`, which is read-only, returns for a command that may write."""
 
 

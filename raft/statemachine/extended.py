@@ -53,7 +53,8 @@ class Extended(NoShallowCopy, Generic[_B, _E]):
     attributes, such as a replica's `watches`, are those of the base.
 
     Until `from_version` is active, the base receives the extension's commands and queries too.
-    `shoal.drivers.RaftDriver` fails them instead, with `FailureCode.VERSION_INACTIVE`.
+    `shoal.drivers.RaftDriver` and `GroupsDriver` fail them instead, with
+    `FailureCode.VERSION_INACTIVE`.
 
     Only the server calls the methods.
 

@@ -245,3 +245,11 @@ def test_a_watch_that_resumes_beyond_a_backup_is_lost_at_the_first_write(ahead, 
     new.index += 2**32
     new.write(kv.Put("w/b", b""))
     assert [batch.kind for batch in new.watches.drain(0.0)] == [kind]
+
+
+@pytest.mark.parametrize("command", [kv.Put("a", b"1"), kv.Txn(then=(kv.Put("a", b"1"),))])
+def test_a_write_that_is_passed_to_query_is_told_to_use_submit(command):
+    replica = Driven()
+
+    assert "`query` only reads: pass it to `submit`" in str(replica.read(command))
+    assert replica.store.get("a") is None
