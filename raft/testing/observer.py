@@ -74,6 +74,7 @@ class Observer:
 
     def fail(self, difference: str) -> None:
         """Raise the first difference, again if the driver has caught it."""
+        __tracebackhide__ = True
         if difference and self._failure is None:
             self._failure = InvariantBroken("state-machine-safety", difference)
         if self._failure is not None:

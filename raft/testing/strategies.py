@@ -39,6 +39,7 @@ from raft.errors import RaftError
 from raft.outputs import Role, RoleChanged
 from raft.testing.clients import CallFailed, Client
 from raft.testing.cluster import Cluster
+from raft.testing.invariants import InvariantBroken
 from raft.testing.progress import check_agreement, check_rest, check_serving
 from raft.testing.steps import (
     PACE,
@@ -122,6 +123,8 @@ __all__ = [
     "redeploys",
     "scenarios",
 ]
+
+__tracebackhide__ = True  # pytest shows the test's frames, not the simulator's
 
 #: Default number of servers in a scenario.
 SERVERS = 3
@@ -704,12 +707,25 @@ def play(
         cluster.withheld_versions += scenario.count(Upgrade())
     first = scenario[0] if isinstance(scenario, Sequence) and scenario else None
     run = _Run(cluster, refusals=[RaftError, *refusals], include_refused=include_refused)
-    with _reported(run):
-        _start(cluster, servers, first if isinstance(first, Start) else Start())
-        for step in scenario:
-            run.take(step)
-        run.finish(heals=heals)
+    try:
+        with _reported(run):
+            _start(cluster, servers, first if isinstance(first, Start) else Start())
+            for step in scenario:
+                run.take(step)
+            run.finish(heals=heals)
+    except InvariantBroken as error:
+        # The timeline explains this failure, and the simulator's frames do not. Shrinking tells
+        # failures apart by the last frame.
+        error.__traceback__ = _last_frame(error)
+        raise
     return run.asked
+
+
+def _last_frame(error: Exception) -> Any:
+    last: Any = error.__traceback__
+    while last.tb_next:
+        last = last.tb_next
+    return last
 
 
 def _start(cluster: Cluster, servers: int, start: Start) -> None:

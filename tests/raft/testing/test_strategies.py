@@ -199,3 +199,18 @@ def test_teardown_of_an_uninitialised_machine_does_nothing() -> None:
 @given(scenarios(steps_max=5) | scenarios(USES[0], servers=1, steps_max=5))
 def test_a_scenario_keeps_its_limit(scenario):
     assert len(scenario) <= 5
+
+
+def test_the_report_of_a_broken_invariant_shows_only_the_tests_frames() -> None:
+    class Divergent(Counter):
+        def apply(self, _: int, payload: bytes) -> int:
+            return id(self)
+
+    with pytest.raises(InvariantBroken) as caught:
+        play([Propose(b"guest")], Cluster(seed=1, application=Divergent))
+
+    *callers, origin = caught.traceback
+    assert [each.path.name for each in callers if not each.ishidden(caught)] == [
+        "test_strategies.py"
+    ]
+    assert origin.name != "play"  # Shrinking tells failures apart by this frame.
