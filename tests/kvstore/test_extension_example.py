@@ -36,7 +36,7 @@ async def test_a_locks_token_is_the_lock_revision_of_its_name(cluster):
 
 
 def test_an_early_request_has_the_documented_result():
-    expected = eval(re.search(r"its result equals `(.*?)`", page(GUIDE))[1])
+    expected = eval(re.search(r"its result equals `(.*?)`", page("reference/kvstore.md"))[1])
     both = Extended(kv.Replica(), kv.Replica(), from_version=2)
 
     assert both.apply(1, for_extension(b"x"), 1) == both.query(for_extension(b""), 1) == expected

@@ -91,12 +91,14 @@ def check_follower(seed, make):
 
     async def follow(client):
         """Poll small batches, move between the servers, and sometimes fall behind."""
-        is_valid = False
+        follower, is_valid = make("k/"), False
         while cluster.now < 25:
             if not is_valid:
-                follower = make("k/", await call(client, kv.Range("k/"), "query"))
+                await call(client, follower.put_id())
+                follower.load(await call(client, follower.listing, "query"))
+            spec = follower.resume(await call(client, follower.get_id, "query"))
             watches = cluster.application(rng.choice([*cluster.machines])).watches
-            watch, is_valid = watches.watch(follower.resume(), client.now), True
+            watch, is_valid = watches.watch(spec, client.now), True
             for _ in range(rng.randint(1, 40)):
                 await client.sleep(0.02)
                 if batch := watches.poll(watch, events_max=3):
@@ -115,6 +117,54 @@ def check_follower(seed, make):
         assert values == states[max(it for it in states if it <= revision)], "a wrong copy"
     assert all(one[0] <= other[0] for one, other in pairwise(copies))
     assert copies[-1][0] >= max(states) > 50, "no progress"
+
+
+def check_a_new_cluster(seed, make, has_id):
+    """Follow one cluster, and then another whose revisions have started over."""
+
+    async def write(client, values):
+        for value in values:
+            await call(client, kv.Put("k/db", value))
+
+    async def follow(client, is_listed, writes):
+        get_id, watches = follower.get_id, cluster.application(client.name).watches
+        while not is_listed or not (spec := follower.resume(await call(client, get_id, "query"))):
+            await call(client, follower.put_id())
+            follower.load(await call(client, follower.listing, "query"))
+            is_listed = True
+        watch = watches.watch(spec, client.now)
+        await write(client, writes)
+        while batch := watches.poll(watch):
+            assert follower.handle(batch)
+
+    async def first(client):
+        await follow(client, False, [b"old %d" % number for number in range(50)])
+
+    async def second(client):
+        if has_id:  # from another follower
+            assert await call(client, make("k/").put_id())
+        await call(client, kv.Put("k/other", b"new"))
+        await follow(client, True, [b"newer"])
+
+    follower = make("k/")
+    for client, expected in (
+        (first, {"k/db": b"old 49"}),
+        (second, {"k/db": b"newer", "k/other": b"new"}),
+    ):
+        cluster = Cluster(kv.Replica, seed=seed)
+        play([StartClient("n1", client), Wait(5)], cluster, heals=False)
+        assert follower.values == expected, "a wrong copy"
+
+
+@pytest.mark.parametrize("has_id", [False, True])
+def test_the_follower_lists_again_in_a_cluster_that_was_created_again(seed, has_id):
+    check_a_new_cluster(seed, example("Follower"), has_id)
+
+
+def test_a_follower_that_ignores_the_stores_id_is_found():
+    careless = example("Follower", " or found.entry.value != self.store_id", "")
+    with pytest.raises(AssertionError, match="a wrong copy"):
+        check_a_new_cluster(1, careless, has_id=True)
 
 
 def test_one_holder_at_a_time_has_a_token(seed):
