@@ -122,8 +122,10 @@ def test_the_toolkits_service_runs_alone_and_recovers_on_udp(tmp_path):
         )
         with ExitStack() as stack:
             for id_ in map(str, ports):
-                stack.enter_context(Background(tmp_path, "-c", server, id_)).wait_for("listening")
+                process = stack.enter_context(Background(tmp_path, "-c", server, id_))
+                process.wait_for("listening")
             assert python(tmp_path, "-c", caller) == expected
+            process.wait_for(r"leader: 700\d")
 
 
 @pytest.mark.parametrize("is_correct", [False, True])
