@@ -7,6 +7,7 @@ from collections import Counter
 from heapq import heappop, heappush
 from itertools import count
 from random import Random
+from types import SimpleNamespace
 
 import pytest
 
@@ -26,6 +27,7 @@ from raft.sessions import (
     encode_reply,
     encode_request,
 )
+from raft.sessions.batches import Batcher, join_replies, split_requests
 from raft.statemachine import InlineStateMachine, MemoryStorage, RequestCompleted, RequestFailed
 from tests.raft.statemachine.support import Ledger
 
@@ -356,28 +358,113 @@ class World:
             if (due := client.next_timeout()) is not None and due <= self.now:
                 client.handle_timeout(self.now)
                 assert (client.next_timeout() or self.now + 1) > self.now
-            for output in drain(client):
-                if isinstance(output, Attempt):
-                    self.later(self.execute, client, output)
-                else:
+            outputs = drain(client)
+            self.send(client, [each for each in outputs if isinstance(each, Attempt)])
+            for output in outputs:
+                if isinstance(output, CommandFinished):
                     assert output.context not in self.finished
                     self.finished[output.context] = output.outcome
+
+    def send(self, client, attempts):
+        for attempt in attempts:
+            self.later(self.execute, client, attempt)
+
+
+class BatchWorld(World):
+    """The clients submit bursts, which share calls. Until `UPGRADED`, "c" refuses one's batches."""
+
+    UPGRADED = 10.0
+
+    def __init__(self, seed):
+        super().__init__(seed)
+        self.batchers = {client: Batcher() for client in self.clients}
+        self.repeats = 0
+
+    def step(self):
+        if self.now < self.CALM + 8 and self.rng.random() < 0.05:
+            client = self.rng.choice(self.clients)
+            for _ in range(self.rng.randint(2, 6)):
+                command = b"%d" % len(self.submitted)
+                client.submit(command, self.now, context=command)
+                self.submitted[command] = self.now
+        super().step()
+
+    def send(self, client, attempts):
+        for call in self.batchers[client].group(attempts, self.now):
+            self.later(self.serve, client, call)
+
+    def serve(self, client, call):
+        data = call.encode()
+        is_old = call.server == "c" and client is self.clients[0] and self.now < self.UPGRADED
+        parts = [] if is_old else split_requests(data)
+        pending = SimpleNamespace(
+            call=call, is_batch=bool(parts), data=parts or [data], outcomes={}
+        )
+        for position, request in enumerate(pending.data):
+            part = SimpleNamespace(server=call.server, data=request, of=pending, position=position)
+            self.execute(client, part)
+
+    def reply(self, client, part, outcome):
+        if isinstance(getattr(outcome, "result", None), SessionRegistered):
+            self.sessions.append(outcome.result.session)
+        pending, leader = part.of, self.servers[part.server].raft.leader
+        pending.outcomes[part.position] = outcome
+        if len(pending.outcomes) == len(pending.data):
+            outcomes = self.in_order(pending.outcomes)
+            replies = [
+                encode_reply(*each, leader) for each in zip(pending.data, outcomes, strict=True)
+            ]
+            if pending.is_batch:  # Some replies stand for results that do not fit.
+                replies = [join_replies(b"" if self.rng.random() < 0.2 else r for r in replies)]
+            self.later(self.receive, client, pending.call, *replies)
+
+    def in_order(self, outcomes):
+        return [outcomes[position] for position in sorted(outcomes)]
+
+    def receive(self, client, call, reply):
+        replies, calls = self.batchers[client].receive(call, reply, self.now)
+        for attempt, each in replies:
+            client.receive(attempt, each, self.now)
+        for each in calls:
+            self.repeats += each.is_repeat
+            self.later(self.serve, client, each)
 
 
 @pytest.mark.simulation
 def test_commands_are_executed_exactly_once_despite_faults(seed):
-    world = World(seed)
+    check(World(seed))
 
+
+@pytest.mark.simulation
+def test_batched_commands_are_executed_exactly_once_despite_faults(seed):
+    check(world := BatchWorld(seed))
+
+    assert world.repeats
+
+
+@pytest.mark.simulation
+def test_the_simulation_finds_a_mix_up_of_two_results_in_a_batch(seed):
+    class Planted(BatchWorld):
+        def in_order(self, outcomes):
+            ordered = super().in_order(outcomes)
+            return ordered[1::-1] + ordered[2:]
+
+    with pytest.raises(AssertionError, match="the result of another command"):
+        check(Planted(seed))
+
+
+def check(world):
     while world.now < World.CALM + 12:
         world.step()
 
     ledger = world.servers["a"].application.commands
+    for command, outcome in world.finished.items():
+        if isinstance(outcome, bytes):
+            assert ledger[int(outcome) - 1] == command, "the result of another command"
     assert max(Counter(ledger).values()) == 1
     assert world.finished.keys() == world.submitted.keys()
     for command, outcome in world.finished.items():
-        if isinstance(outcome, bytes):
-            assert ledger[int(outcome) - 1] == command
-        else:
+        if not isinstance(outcome, bytes):
             assert outcome.indeterminate or command not in ledger
             assert world.submitted[command] < World.CALM + 4
 
