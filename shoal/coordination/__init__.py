@@ -9,7 +9,7 @@
 | `kvstore_backend` | the part of a backend that `Node` and `DriverCoordinator` share |
 | `driver_coordinator`, `driver_backend` | `DriverCoordinator`, and its backend on a `RaftDriver` |
 | `driver_limits` | setting the limits of its store |
-| `drain`, `driver_drain` | the grace period of its stop |
+| `drain`, `driver_drain`, `signals` | its stop, and whether an interrupted hold is released |
 | `lease` | sessions, their renewal, and the removal of their keys |
 | `claim` | the wait queue that locks, semaphores and elections use |
 | `key_lock` | the lock algorithm: a place in the wait queue, and a locked key |

@@ -54,7 +54,8 @@ class CoordinationAPI(KeyValueAPI):
         The lock is reusable, and tasks or threads may share it, but it is not reentrant. If the
         lock is lost, an `async with` block is cancelled and raises `LockLost`. With the blocking
         API (`shoal.sync`), a `with` block cannot be interrupted. Instead, `is_held` becomes false,
-        and a normal exit from the block raises `LockLost`.
+        and a normal exit from the block raises `LockLost`. "What a lock protects" in the manual
+        explains how to choose `ttl`, and when the work needs the fencing token.
 
         On a Shoal store, holding the lock means that a store session has acquired the key `name`,
         as in Consul. On etcd and PostgreSQL, each contender instead writes `value` to its own key,
@@ -247,6 +248,7 @@ class CoordinationAPI(KeyValueAPI):
         """Return a context manager for a read-only, cached mapping of the keys with a prefix.
 
         The mapping is fully loaded when the block is entered, and is updated in the background.
+        Without a majority of the servers, entering the block raises `NoAnswer`.
 
         Example:
             ```python

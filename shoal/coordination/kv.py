@@ -201,7 +201,7 @@ class KeyValueAPI:
         Unless `after` (a revision) is given, the iterator first yields an event for each existing
         key, in the order of the keys' `mod_revision`. Every later change is delivered once and in
         order, even if servers fail. If a change can no longer be delivered, the iterator raises
-        `WatchLost`.
+        `WatchLost`. Without a majority of the servers, the first event raises `NoAnswer`.
         """
         return Watch(self._backend, under(check_text("prefix", prefix)), after)
 

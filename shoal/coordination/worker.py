@@ -124,6 +124,8 @@ class Worker(Generic[_J]):
             except Exception as error:
                 if task not in self._idle:  # a failed or lost job, which is already logged
                     continue
+                if isinstance(error, NotRunning) and self._is_stopped:
+                    return
                 if not isinstance(error, ShoalError) or isinstance(error, NotRunning | Refused):
                     raise
                 await self._outlast(error)

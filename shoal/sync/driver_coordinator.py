@@ -37,6 +37,10 @@ class DriverCoordinator(Coordinator[Any]):
     Calls raise `NotRunning` after the stop, after a failure and in a forked child. On the loop's
     own thread, they raise `RuntimeError`.
 
+    If `KeyboardInterrupt` or `SystemExit` ends a block, its hold is released after 5 seconds plus
+    `ttl`, or expires if the coordinator stops first. To hand over at once, leave the block before
+    you call `sys.exit`.
+
     Examples:
         >>> import contextlib, kvstore as kv, shoal.drivers
         >>> from raft.statemachine import MemoryStorage

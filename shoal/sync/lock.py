@@ -5,6 +5,7 @@ A `with` block is not interrupted when its lock or semaphore permit is lost.
 
 from __future__ import annotations
 
+import sys
 import threading
 from collections.abc import Callable
 from typing import Any, Generic, TypeVar
@@ -65,6 +66,7 @@ class Acquirable(PublicObject, Generic[_Handle]):
         acquisition = self._resource.remove(threading.get_ident(), is_block=True)
         is_interrupted = kind is not None and not issubclass(kind, Exception)
         timeout = RELEASE_TIMEOUT if is_interrupted else self._resource.ttl
+        acquisition.record_exit(error)
         self._release(acquisition, timeout, has_succeeded=kind is None, error=error)
         if acquisition.loss and kind is None:
             raise acquisition.error()
@@ -158,6 +160,7 @@ class Lock(Acquirable[Hold]):
         """
         timeout = check_timeout(timeout)
         acquisition = self._resource.remove(threading.get_ident(), is_block=False)
+        acquisition.record_exit(sys.exception())
         self._release(acquisition, self._resource.ttl if timeout is None else timeout)
         if acquisition.loss:
             raise acquisition.error()

@@ -16,6 +16,7 @@ from shoal.coordination.election import Leader
 from shoal.coordination.worker import GRACE
 from shoal.engine.latch import Latch
 from shoal.engine.public import PublicObject
+from shoal.errors import NotRunning
 from shoal.member.options import check_count
 from shoal.sync.blocking import BlockingWrapper, Items
 from shoal.sync.lock import Acquirable, Hold, Lock
@@ -176,7 +177,7 @@ class Queue(_Blocking[queue.Queue]):
 
         Raises:
             Refused: The store rejects the worker's requests, for example for lack of permission.
-            NotRunning: The node or client has stopped.
+            NotRunning: The node, client or coordinator has stopped, and `stop` is not set.
         """
         check_blocking(handler)
         if stop is None:
@@ -185,7 +186,11 @@ class Queue(_Blocking[queue.Queue]):
             raise TypeError(f"stop must be a threading.Event or None, not {stop!r}")
         worker = self._original._worker(concurrency, grace, stop.is_set)
         threads = HandlerThreads(worker, lambda job: handler(Job(self._wrapper, job._acquisition)))
-        threads.work(self._wrapper, stop)
+        try:
+            threads.work(self._wrapper, stop)
+        except NotRunning:  # The client can stop before the worker has noticed `stop`.
+            if not stop.is_set():
+                raise
 
     def take(self, *, timeout: float | None = None) -> Acquirable[Job]:
         """Return a context manager that waits for a job, and claims the oldest available one.

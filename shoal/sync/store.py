@@ -157,6 +157,8 @@ class Coordinator(BlockingWrapper[_Original]):
         Unless `after` is given, the iterator first yields an event for each existing key, in the
         order of the keys' `mod_revision`. Every later change is delivered once and in order, even
         if servers fail, unless the iterator raises `WatchLost`.
+
+        Without a majority of the servers, the first event raises `NoAnswer`.
         """
         return Watch(self, self._original.watch_all(prefix, after=after))
 
@@ -324,6 +326,7 @@ class Coordinator(BlockingWrapper[_Original]):
         """Return a context manager for a read-only, cached mapping of the keys with a prefix.
 
         The mapping is fully loaded when the block is entered, and is updated in the background.
+        Without a majority of the servers, entering the block raises `NoAnswer`.
 
         Args:
             prefix: The key prefix to mirror. The mapping's keys are full keys, including the

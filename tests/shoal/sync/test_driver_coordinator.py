@@ -152,6 +152,24 @@ def test_a_workers_handler_can_take_a_lock_during_the_stop(server, other, pool):
     assert other.queue("it").size() == 0
 
 
+@pytest.mark.parametrize("is_shared", [False, True], ids=["own server", "shared server"])
+def test_a_worker_whose_event_is_set_returns_when_the_coordinator_stops(
+    other, server, pool, is_shared
+):
+    for _ in range(3):
+        stop, handled = threading.Event(), threading.Event()
+        service = shoal.DriverCoordinator(server, grace=60) if is_shared else serve(lone())
+        with DriverCoordinator(service) as store:
+            (jobs := store.queue("q")).put(b"")
+            worker = pool.submit(
+                jobs.work, lambda _, it=handled: it.set(), concurrency=2, stop=stop
+            )
+            assert handled.wait(30)
+            stop.set()
+        assert worker.result(30) is None
+    jobs.work(print, stop=stop)
+
+
 def test_a_stop_ends_every_blocked_call(pool):
     entered, finish = threading.Semaphore(0), threading.Event()
     with DriverCoordinator(serve(lone(), grace=0)) as store:

@@ -1,0 +1,66 @@
+"""Recognises the two ways in which a signal interrupts a holder.
+
+A signal handler either raises `KeyboardInterrupt` or `SystemExit`, or cancels the main task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+from typing import Any
+
+
+def find_exit(error: BaseException | None) -> BaseException | None:
+    """Return the `KeyboardInterrupt` or `SystemExit` that `error` is, contains or has replaced."""
+    pending, seen = [error], set[int]()
+    while pending:
+        if isinstance(each := pending.pop(), KeyboardInterrupt | SystemExit):
+            return each
+        if each is not None and id(each) not in seen:
+            seen.add(id(each))
+            pending.append(each.__context__)
+            if isinstance(each, BaseExceptionGroup):
+                pending += each.exceptions
+    return None
+
+
+class MainTasks:
+    """The calling task, and the task that the event loop runs until it completes.
+
+    Create it in the task that starts the coordinator. That is usually the same task.
+    """
+
+    def __init__(self) -> None:
+        current = asyncio.current_task()
+        self._tasks = [each for each in asyncio.all_tasks() if each is current or _is_main(each)]
+
+    def cancellations(self) -> int:
+        """Return the number of cancellations that have not been withdrawn."""
+        return sum(task.cancelling() for task in self._tasks)
+
+    def past_cancellations(self) -> int:
+        """Return the number of those that the tasks have suppressed, and so are no shutdown.
+
+        Before Python 3.13, each `TaskGroup` whose task has failed can leave one behind.
+        """
+        cancelled = [task for task in self._tasks if task.cancelling()]
+        return sum(task.cancelling() - _is_unwinding(task) for task in cancelled)
+
+
+def _is_main(task: asyncio.Task[Any]) -> bool:
+    """Look for the callback that stops asyncio's or uvloop's loop; no public function tells."""
+    callbacks = getattr(task, "_callbacks", None) or ()
+    return any("run_until_complete" in getattr(it, "__qualname__", "") for it, _ in callbacks)
+
+
+def _is_unwinding(task: asyncio.Task[Any]) -> bool:
+    """Return whether a suspended task is in a `finally`, `except` or `__aexit__` of a cancellation.
+
+    Only the garbage collector shows the exception that a suspended coroutine is handling.
+    """
+    coroutine: object = task.get_coro()
+    while coroutine is not None:
+        if any(isinstance(each, asyncio.CancelledError) for each in gc.get_referents(coroutine)):
+            return True
+        coroutine = getattr(coroutine, "cr_await", None)
+    return False
