@@ -28,9 +28,10 @@ async def lead(node: shoal.Node, stopping: asyncio.Event) -> None:
 
     async def job() -> None:
         async with running:
-            await report(node.name, hold.fencing)
+            await report(node.name, token)
 
     async with node.election("scheduler").lead(node.name.encode(), timeout=1) as hold:
+        token = hold.fencing  # It is 0 once the leadership is lost.
         scheduler = AsyncIOScheduler()
         scheduler.add_job(job, "interval", seconds=1)
         scheduler.start()

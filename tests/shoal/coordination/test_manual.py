@@ -1,14 +1,23 @@
-"""The examples of the recipes page print what the page shows."""
+"""The examples of the pages about recipes do what the pages show."""
 
 import ast
 import asyncio
 import json
+import logging
 import re
+import threading
+import time
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
 
 import pytest
 
-import shoal
+import kvstore as kv
+import shoal.sync
+from raft.statemachine import MemoryStorage
+from shoal.drivers import RaftDriver
+from tests.manual import blocks
+from tests.support.driver_recipes import on_followers, run_virtually
 from tests.support.nodes import node, play
 
 PAGE = (Path(__file__).parents[3] / "docs" / "how-to" / "recipes.md").read_text()
@@ -38,3 +47,57 @@ def test_the_surrounding_program_runs(tmp_path, monkeypatch):
     exec(source.replace('"n1",', '"n1", bind="127.0.0.1:0",'), {})
 
     assert (tmp_path / "data").is_dir()
+
+
+def test_the_references_table_refuses_a_late_write(tmp_path, monkeypatch, capsys):
+    monkeypatch.chdir(tmp_path)
+    table, holders = blocks("reference/locks.md", "python")
+    exec(table, names := {})
+
+    @on_followers()
+    async def test(one):
+        code = compile(holders, "locks.md", "exec", ast.PyCF_ALLOW_TOP_LEVEL_AWAIT)
+        names["store"] = one
+        await eval(code, names)
+
+    with closing(names["db"]) as db:
+        assert not names["add"](1, 0)  # the token of a lost hold
+        test()
+        assert [capsys.readouterr().out] == blocks("reference/locks.md", "text")
+        assert names["add"](5, names["token_b"])
+        assert db.execute("SELECT balance FROM account").fetchall() == [(105,)]
+
+
+def test_the_threaded_guides_cache_loads_if_its_server_starts_first(caplog):
+    servers = {}
+    names = {"shoal": shoal, "Event": threading.Event, "LOGGER": logging.getLogger(__name__)}
+
+    @asynccontextmanager
+    async def serve(name):
+        def send(to, data):
+            if to in servers:
+                servers[to].receive(data)
+
+        disk, cluster = MemoryStorage(), ["a", "b"]
+        async with RaftDriver(kv.Replica(), name, disk, send=send, initial=cluster) as server:
+            servers[name] = server
+            async with shoal.DriverCoordinator(server, grace=25) as store:
+                yield store
+
+    def program():
+        stopping = threading.Event()
+        with shoal.sync.DriverCoordinator(serve("a")) as names["store"]:
+            thread = threading.Thread(target=names["follow_flags"], args=[stopping])
+            thread.start()
+            time.sleep(14)
+            with shoal.sync.DriverCoordinator(serve("b")) as other:
+                other.put("flags/beta", b"on")
+                time.sleep(3)
+                stopping.set()
+                thread.join()
+
+    exec(blocks("how-to/threaded-service.md", "python")[1], names)
+    run_virtually(lambda: asyncio.to_thread(program))
+
+    assert "cannot load the flags yet" in caplog.text
+    assert names["flags"].get("flags/beta", b"off") == b"on"

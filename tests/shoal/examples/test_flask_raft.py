@@ -20,7 +20,7 @@ from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.real_time]
 SOURCE = (ROOT / "examples/flask_raft.py").read_text()
-RUNNING, LOCK, SCHEDULE, CONFIG = blocks("how-to/threaded-service.md", "python")
+RUNNING, _, LOCK, SCHEDULE, CONFIG = blocks("how-to/threaded-service.md", "python")
 
 # Files let a test keep a handler under its lock, and make a disk write fail.
 HOOKS = """
