@@ -840,6 +840,11 @@ class ReplicatedStateMachine(NoShallowCopy):
         return self._monitor.problem
 
     @property
+    def application_name(self) -> str:
+        """The name under which `control` records the application's versions and digests."""
+        return self._monitor.status.name
+
+    @property
     def digest_comparison(self) -> Comparison:
         """The comparison that `readiness_problem` reports. Do not change it."""
         return self._monitor.comparison

@@ -4,17 +4,15 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import Final
 
 from attrs import frozen
 
 from raft.statemachine import FailureCode
-from raft.statemachine.reasons import ROLL_BACK
+from raft.statemachine.health import PROBLEM_AFTER
+from shoal.drivers.raft_common.errors import RequestError
 from shoal.drivers.raft_common.workers import Worker
 from shoal.drivers.raft_driver.runner import REMOVED, Runner
 from shoal.metrics.families import Family, counter, gauge
-
-_PROBLEM_AFTER: Final = 5  # election timeouts
 
 
 @frozen(kw_only=True)
@@ -110,66 +108,28 @@ def _problems(runner: Runner) -> tuple[str, ...]:
 def unreported_problems(runner: Runner) -> Iterator[str]:
     """Yield the problems that no event keeps reporting. Each text lasts as long as its cause."""
     yield from own_problems(runner)
-    yield from _cluster_problems(runner)
-    yield from runner.load.problems()
-    yield from runner.store.problems()
-    machine, name = runner.machine, runner.applier.name
-    raft, control = machine.raft, machine.control
-    limit = problem_after(runner)
-    yield from runner.snapshots.problems(limit)
-    for peer in raft.status().peers:
-        if peer.id in control.diverged.get(name, ()):
-            yield (
-                f"{peer.id!r} has diverged: {ROLL_BACK}; if it still differs and the majority is"
-                " right, empty its storage"
-            )
-        elif peer.id in control.ranges and not machine.may_promote(peer.id):
-            version, cure = control.version(name), "upgrade it"
-            if version < control.range_of(peer.id, name)[0]:
-                cure = f"roll it back, or start its `supported_versions` at {version}"
-            yield f"{peer.id!r} does not support version {version}: {cure}"
-        elif peer.regressed:
-            yield f"{peer.id!r} has lost entries, and does not vote"
-        elif peer.silent_for > limit and not (runner.discovery or raft.is_quiescent):
-            yield f"{peer.id!r} has not responded for over {limit:g} s"  # Discovery says more.
-        elif peer.stalled_for > limit and peer.snapshot_rejected:
-            yield f"{peer.id!r} cannot catch up: {peer.waiting_for}"
-
-
-def _cluster_problems(runner: Runner) -> Iterator[str]:
-    control, name = runner.machine.control, runner.applier.name
-    if index := control.disputed.get(name):
-        yield (
-            f"the servers differ at index {index}, and no state has a majority: {ROLL_BACK};"
-            " otherwise, make the application deterministic, and restore one server's backup"
-        )
-    elif runner.machine.digest_comparison.has_failed and not runner.machine.problem:
-        yield runner.machine.digest_comparison.problem
+    members = runner.machine.raft.configuration.members
+    for problem in runner.health.problems(members if runner.discovery else ()):  # It says more.
+        yield problem.text
     if held := _held_version(runner):
         yield held
+    yield from runner.load.problems()
+    yield from runner.store.problems()
+    yield from runner.snapshots.problems(problem_after(runner))
 
 
 def _held_version(runner: Runner) -> str:
-    """Return the problem of a version that all replicas support but that is held back, or ""."""
-    control, name = runner.machine.control, runner.applier.name
-    if not control.is_held:
-        return ""
-    members = runner.machine.raft.configuration
-    replicas = set(members.members).difference(members.witnesses)
-    common = min((control.range_of(each, name)[1] for each in replicas), default=0)
-    if common <= control.version(name):
-        return ""
-    return f"version {common} is held back: call `hold_versions(False)` on the leader"
+    if version := runner.health.held_version:
+        return f"version {version} is held back: call `hold_versions(False)` on the leader"
+    return ""
 
 
 def own_problems(runner: Runner) -> Iterator[str]:
     """Yield the problems that keep this server from being ready."""
-    raft = runner.machine.raft
     if runner.is_removed:
         yield REMOVED
-    if raft.regressed:
-        remedy = "" if runner.discovery else ": remove it, and add it under a new name"
-        yield f"this server has lost entries, and does not vote{remedy}"
+    if lost := runner.health.lost_entries:
+        yield lost if runner.discovery else f"{lost}: remove it, and add it under a new name"
     for worker, what in (runner.disk, "storage"), (runner.worker, "application"):
         if is_stalled(runner, worker):
             limit = problem_after(runner)
@@ -178,9 +138,16 @@ def own_problems(runner: Runner) -> Iterator[str]:
         yield runner.load.lag_problem
 
 
+def state_error(runner: Runner) -> RequestError | None:
+    """Return the error of a server that has halted or diverged, or was removed."""
+    if failure := runner.machine.failure:
+        return RequestError(failure.reason, failure.code)
+    return RequestError(REMOVED, FailureCode.REMOVED) if runner.is_removed else None
+
+
 def problem_after(runner: Runner) -> float:
     """Return the seconds after which a silent peer or a running job is a problem."""
-    return _PROBLEM_AFTER * runner.machine.raft.config.election_timeout
+    return PROBLEM_AFTER * runner.machine.raft.config.election_timeout
 
 
 def is_stalled(runner: Runner, worker: Worker) -> bool:

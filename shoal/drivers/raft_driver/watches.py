@@ -12,10 +12,10 @@ from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
+from raft.statemachine.health import has_leader
 from shoal.drivers.raft_common.workers import ignore
-from shoal.drivers.raft_driver.health import has_leader, state_error
 from shoal.drivers.raft_driver.runner import Runner
-from shoal.drivers.raft_driver.status import own_problems
+from shoal.drivers.raft_driver.status import own_problems, state_error
 
 if TYPE_CHECKING:
     from kvstore import WatchBatch, Watches, WatchSpec
