@@ -7,6 +7,14 @@ the oldest attempt and restarts when that is answered, so a long queue causes no
 A window limits the attempts in flight. It shrinks when a server refuses one. While callers give
 up, it also keeps the round trip short, and commands that have waited long yield to newer ones.
 
+Three rules keep one slow or silent server from stalling the client:
+
+1. After a timeout, the calls are given up, because the retries may need their connections. The
+   oldest continues: if the whole cluster is slow, its result lengthens the timer.
+2. The client moves to a server that wins one of its `races`.
+3. A slow server may redirect a command. The client repeats it under the same name, which may be a
+   balancer's. If that finds no other server, the client forbids such redirects for a while.
+
 Source: Raft dissertation 6.1 to 6.3.
 """
 
@@ -25,8 +33,9 @@ from raft.copying import NoShallowCopy
 from raft.errors import Drop, RaftError
 from raft.sessions.client import ClientSession
 from raft.sessions.lineage import Cluster, Lineage, continues, is_among
-from raft.sessions.replies import Reply, Status, decode_reply
-from raft.sessions.requests import Register, encode_request
+from raft.sessions.races import Races
+from raft.sessions.replies import SLOW_SERVER, Reply, Status, decode_reply
+from raft.sessions.requests import Register, encode_request, redirectable
 
 _Code: TypeAlias = Literal["timeout", "session_expired", "rejected", "cancelled"]
 
@@ -42,6 +51,8 @@ _BACKOFF = (0.0, 0.0, 0.01, 0.02, 0.04, 0.08, 0.16)
 _WINDOW_STEP = 0.5
 #: Many commands may time out together, which must not close the window entirely.
 _WINDOW_AFTER_LOSS = 4
+#: The redirects that one command follows. A balancer rarely picks a slow server so often in a row.
+_REDIRECTS_MAX = 6
 
 
 class CommandFailed(RaftError):
@@ -94,6 +105,7 @@ class _Command:
     session: ClientSession | None = None
     lineage: Lineage = ()  # of the session's cluster
     serial: int = 0
+    redirects: int = 0  # by slow servers
     # The attempts that may have been executed, or may still be.
     unresolved: set[int] = field(factory=set)
 
@@ -114,6 +126,8 @@ class Attempt:
     _number: int = field(repr=False)
     _command: _Command | None = field(repr=False, eq=False)
     _is_retry: bool = field(default=False, repr=False)
+    _sent_at: float = field(default=0.0, repr=False)
+    _is_copy: bool = field(default=False, repr=False)  # for a race
 
 
 class RemoteClient(NoShallowCopy):
@@ -123,7 +137,8 @@ class RemoteClient(NoShallowCopy):
     send, and one `CommandFinished` for each command. A server passes the attempt's data to
     `execute`, and responds with `encode_reply`. The transport may lose, delay and reorder attempts
     and replies, but must not retry by itself. Concurrent commands are executed in any order.
-    The client sends fewer at a time to an overloaded server.
+    The client sends fewer at a time to an overloaded server, and leaves one that is much slower
+    than the others. If the transport has a limited number of connections, use `abandon`.
 
     Once it has used a restored cluster, the client refuses the cluster that the backup came from.
 
@@ -139,6 +154,7 @@ class RemoteClient(NoShallowCopy):
     Attributes:
         cluster_changes: How often the client has moved to a cluster that is not a restore of its
             previous one. That usually means that a server's address is wrong.
+        timeouts: How often the client has retried because no reply came.
     """
 
     def __init__(
@@ -155,7 +171,7 @@ class RemoteClient(NoShallowCopy):
         for name, value in ("request_timeout", request_timeout), ("retry_timeout", retry_timeout):
             if not 0 < value < inf:
                 raise ValueError(f"{name} must be positive and finite, not {value!r}")
-        self.cluster_changes = 0
+        self.cluster_changes = self.timeouts = 0
         self._servers = servers
         self._rng = rng
         self._request_timeout = request_timeout
@@ -185,6 +201,13 @@ class RemoteClient(NoShallowCopy):
         self._last_failure = ""
         # With attempts in flight, when the oldest is lost. Otherwise, when the back-off ends.
         self._due = -inf
+        # The attempts up to this number were overdue at the last timeout. One call is kept.
+        self._overdue = 0
+        self._kept: tuple[int, _Command | None] | None = None
+        self._has_abandoned = False  # since the last result
+        self._races = Races(retry_timeout)
+        self._redirects = 0  # by slow servers, since the last result
+        self._redirectable_from = -inf
 
     def submit(self, command: bytes, now: float, *, context: Any = None) -> int:
         """Start a command, and return its request number. `context` is returned with the result."""
@@ -211,36 +234,57 @@ class RemoteClient(NoShallowCopy):
         a lost reply.
         """
         check_type(attempt, Attempt, "attempt")
-        if isinstance(reply, Exception):
-            status = Status.DROPPED if isinstance(reply, ConnectionRefusedError) else Status.UNKNOWN
-            # The `repr` of an HTTP error can include the credentials in its request.
-            decoded = Reply(status, reason=f"{type(reply).__name__}: {reply}".removesuffix(": "))
-        else:
-            check_type(reply, bytes, "reply")
-            decoded = decode_reply(attempt.data, reply)
-            if decoded.lineage and is_among(decoded.lineage, self._replaced):
-                decoded = _REPLACED
+        decoded = self._decode(attempt, reply)
         self._clock(now)
+        self._follow_race()
         number, command = attempt._number, attempt._command  # noqa: SLF001
+        is_kept = self._kept is not None and self._kept[0] == number
+        was_awaited = self._is_awaited(command)
         if command is None:
             is_served = decoded.status is Status.REGISTERED
             # A duplicate of an old reply must not restart the serial numbers of its session.
             if is_served and number > self._registration and self._session is None:
                 self._on_registered(decoded)
+                if is_kept:
+                    self._adapt_timer(self._now - attempt._sent_at, is_late=True)  # noqa: SLF001
         else:
             is_served = decoded.status in (Status.COMPLETED, Status.EXPIRED, Status.REJECTED)
             if decoded.status is Status.COMPLETED:
-                self._measure(number, self._now + attempt.timeout - command.deadline)
-            if command.number in self._pending and number in command.unresolved:
+                self._on_result(attempt)
+            if was_awaited and number in command.unresolved:
                 self._on_reply(command, number, decoded)
-        if number in self._in_flight:
-            if is_served:
-                self._on_served(number)
-            elif self._is_busy(attempt.server, decoded):
-                self._on_busy(number, decoded)
-            else:
-                self._try_another(decoded.reason, decoded.leader)
+        if is_kept:
+            self._kept = None
+            if was_awaited and is_served and self._has_abandoned:
+                self._return_to(attempt.server)
+        elif number in self._in_flight:
+            self._on_answer(attempt, decoded, is_served=is_served)
         self._step()
+
+    def _decode(self, attempt: Attempt, reply: bytes | Exception) -> Reply:
+        if isinstance(reply, Exception):
+            status = Status.DROPPED if isinstance(reply, ConnectionRefusedError) else Status.UNKNOWN
+            # The `repr` of an HTTP error can include the credentials in its request.
+            return Reply(status, reason=f"{type(reply).__name__}: {reply}".removesuffix(": "))
+        check_type(reply, bytes, "reply")
+        decoded = decode_reply(attempt.data, reply)
+        if decoded.lineage and is_among(decoded.lineage, self._replaced):
+            return _REPLACED
+        if attempt._is_copy and decoded.status in (Status.EXPIRED, Status.REJECTED):  # noqa: SLF001
+            return Reply(Status.DROPPED)  # The rival may belong to another cluster.
+        return decoded
+
+    def abandon(self, attempts: Collection[Attempt]) -> bool:
+        """Return whether to cancel the call that carries `attempts`, to free its connection.
+
+        Ask for each unfinished call whenever `timeouts` has grown. A cancelled call needs no
+        `receive`. It may have been delivered, so its commands stay indeterminate.
+        """
+        kept = self._kept[0] if self._kept else 0
+        if not all(kept != each._number <= self._overdue for each in attempts):  # noqa: SLF001
+            return False
+        self._has_abandoned = True
+        return True
 
     def poll(self) -> Attempt | CommandFinished | None:
         """Remove and return the oldest output; return None if there is none."""
@@ -263,8 +307,9 @@ class RemoteClient(NoShallowCopy):
 
     def _step(self) -> None:
         now = self._now
+        self._follow_race()
         if self._in_flight and self._due <= now:
-            self._try_another("no reply", None)
+            self._on_timeout()
         while self._pending and (oldest := next(iter(self._pending.values()))).deadline <= now:
             cause = self._last_failure or "no reply"
             self._give_up(
@@ -296,16 +341,42 @@ class RemoteClient(NoShallowCopy):
             command = self._dequeue()
             command.session, command.lineage = session, self._lineage
             command.serial, data = session.command(command.payload)
+        if not self._in_flight:
+            self._due = self._now + self._reply_timeout
+        is_redirectable = (
+            command is not None
+            and command.redirects < _REDIRECTS_MAX
+            and self._now >= self._redirectable_from
+        )
+        self._emit(server, redirectable(data) if is_redirectable else data, command, is_retry)
+        self._in_flight[self._number] = command
+        if command is not None and self._races.is_due(self._now):
+            self._race(data, command)
+        return True
+
+    def _emit(
+        self,
+        server: str,
+        data: bytes,
+        command: _Command | None,
+        is_retry: bool,
+        is_copy: bool = False,
+    ) -> None:
         self._number = number = self._number + 1
         timeout = self._request_timeout
         if command is not None:
             command.unresolved.add(number)
             timeout = command.deadline - self._now
-        if not self._in_flight:
-            self._due = self._now + self._reply_timeout
-        self._in_flight[number] = command
-        self._outputs.append(Attempt(server, data, timeout, number, command, is_retry))
-        return True
+        self._outputs.append(
+            Attempt(server, data, timeout, number, command, is_retry, self._now, is_copy)
+        )
+
+    def _race(self, data: bytes, command: _Command) -> None:
+        """Send a copy of the last attempt to another server, unless the window limits the load."""
+        if len(self._servers) > 1 and self._is_confirmed and len(self._pending) < self._window:
+            others = [each for each in self._servers if each != self._server]
+            rival = self._races.start(self._number, self._number + 1, others, self._now)
+            self._emit(rival, redirectable(data), command, is_retry=True, is_copy=True)
 
     @property
     def _is_impatient(self) -> bool:
@@ -399,16 +470,43 @@ class RemoteClient(NoShallowCopy):
         names = () if leader is None else (leader, leader.rpartition(".")[0])
         return next((name for name in names if name in self._servers), None)
 
-    def _measure(self, attempt: int, round_trip: float) -> None:
-        """Adapt the window and the timer to the round trip of a result."""
+    def _follow_race(self) -> None:
+        if self._races.won_at <= self._now:
+            self._server, self._redirectable_from = self._races.take_winner(), -inf
+
+    def _on_result(self, attempt: Attempt) -> None:
+        number, round_trip = attempt._number, self._now - attempt._sent_at  # noqa: SLF001
+        self._races.on_result(number, self._now)
+        if not attempt._is_copy:  # noqa: SLF001
+            self._measure(round_trip)
+            self._adapt_timer(round_trip, is_late=number not in self._in_flight)
+            if attempt.server == self._server:
+                self._races.measure(round_trip, self._now)
+
+    def _measure(self, round_trip: float) -> None:
+        """Adapt the window to the round trip of a result."""
         self._round_trip_min = min(1.01 * self._round_trip_min + 1e-4, round_trip)
         if self._is_impatient and round_trip > max(self._patience / 4, 1.5 * self._round_trip_min):
             self._window = max(1, min(self._window, len(self._pending)) - _WINDOW_STEP)
         else:
             self._window += _WINDOW_STEP
+
+    def _adapt_timer(self, round_trip: float, *, is_late: bool) -> None:
         # A result that arrives after its retry shows that the timer is too short.
-        limit = self._reply_timeout if attempt in self._in_flight else self._request_timeout / 2
+        limit = self._request_timeout / 2 if is_late else self._reply_timeout
         self._reply_timeout = max(self._retry_timeout, min(3 * round_trip, limit))
+
+    def _on_answer(self, attempt: Attempt, reply: Reply, *, is_served: bool) -> None:
+        """Handle the reply to an attempt in flight."""
+        number, command = attempt._number, attempt._command  # noqa: SLF001
+        if is_served:
+            self._on_served(number)
+        elif command is not None and reply.reason.startswith(SLOW_SERVER):
+            self._on_slow_server(attempt, command, reply)
+        elif self._is_busy(attempt.server, reply):
+            self._on_busy(number, reply)
+        else:
+            self._try_another(reply.reason, reply.leader)
 
     def _is_busy(self, server: str, reply: Reply) -> bool:
         """Return whether a refusal names no better server. A balancer's servers are unlisted."""
@@ -421,7 +519,22 @@ class RemoteClient(NoShallowCopy):
         if len(self._in_flight) == 1:
             self._try_another(reply.reason, reply.leader)
             return
-        self._last_failure = f"{self._server}: {reply.reason}"
+        self._races.cancel()
+        self._repeat(attempt, f"{self._server}: {reply.reason}")
+
+    def _on_slow_server(self, attempt: Attempt, command: _Command, reply: Reply) -> None:
+        self._redirects += 1
+        command.redirects += 1
+        if attempt.server == self._server:
+            self._races.measure(inf, self._now)
+        if min(self._redirects, command.redirects) >= _REDIRECTS_MAX:
+            self._redirectable_from = self._now + self._request_timeout / 2
+        self._repeat(attempt._number, f"{attempt.server}: {reply.reason}")  # noqa: SLF001
+        if not self._in_flight:
+            self._due = self._now
+
+    def _repeat(self, attempt: int, failure: str) -> None:
+        self._last_failure = failure
         if (command := self._answered(attempt)) is not None and command.session is not None:
             self._retries[command.number] = command
 
@@ -435,12 +548,37 @@ class RemoteClient(NoShallowCopy):
         if not self._in_flight:
             self._due = self._now
         self._is_confirmed, self._failures, self._last_failure = True, 0, ""
+        self._redirects, self._has_abandoned = 0, False
 
-    def _try_another(self, reason: str, leader: str | None) -> None:
+    def _is_awaited(self, command: _Command | None) -> bool:
+        """Return whether a command, or else a `Register`, still lacks its result."""
+        return self._session is None if command is None else command.number in self._pending
+
+    def _on_timeout(self) -> None:
+        self.timeouts += 1
+        # Once the timer can grow no further, results are expected after their retries.
+        timer = self._reply_timeout
+        if timer == self._retry_timeout or timer < self._request_timeout / 2:
+            self._overdue = self._number
+            if self._kept is None or not self._is_awaited(self._kept[1]):
+                self._kept = next(iter(self._in_flight.items()))
+        self._try_another("no reply", None)
+
+    def _return_to(self, server: str) -> None:
+        """No retry was faster than the kept call, so repeat the abandoned ones at its server."""
+        self._forget_in_flight()
+        self._server, self._due = server, self._now
+        self._is_confirmed, self._has_abandoned = True, False
+
+    def _forget_in_flight(self) -> None:
         for command in self._in_flight.values():
             if command is not None and command.session is not None:
                 self._retries[command.number] = command
         self._in_flight.clear()
+        self._races.cancel()
+
+    def _try_another(self, reason: str, leader: str | None) -> None:
+        self._forget_in_flight()
         self._last_failure = f"{self._server}: {reason}"
         listed = self._listed(leader)
         if leader is not None and listed is None and reason.startswith(Drop.NOT_LEADER.value):

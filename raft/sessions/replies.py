@@ -29,6 +29,8 @@ from raft.sessions.outcomes import (
 
 _VERSION = 1
 _REASON_MAX = 500
+#: Begins the reason with which a slow server drops a `redirectable` request. Clients depend on it.
+SLOW_SERVER = "this server is much slower than the others"
 
 
 class Status(IntEnum):

@@ -27,6 +27,8 @@ _REGISTER, _CLOSE, _COMMAND = 0, 1, 2
 _COMMAND_LENGTH = 6
 _SERIAL_MAX = 2**63 - 1
 _MALFORMED = f"not a request of version {_VERSION}"
+#: Two msgpack headers for the array of a command. Every release reads both as the same request.
+_SHORT_HEADER, _LONG_HEADER = b"\x96", b"\xdc\x00\x06"
 
 
 class _Request:
@@ -143,6 +145,21 @@ def encode_command(session: int, serial: int, acknowledged: int, payload: bytes)
         (_VERSION, _COMMAND, session, serial, acknowledged, payload)
     )
     return data
+
+
+def redirectable(command: bytes) -> bytes:
+    """Mark an encoded `Command`, so that a slow server may redirect it instead of serving it.
+
+    A further element would make the request malformed, so the mark is the array's longer header.
+    """
+    return _LONG_HEADER + command[1:]
+
+
+def without_mark(request: bytes) -> tuple[bytes, bool]:
+    """Undo `redirectable`, and also return whether the request had the mark."""
+    if request.startswith(_LONG_HEADER):
+        return _SHORT_HEADER + request[len(_LONG_HEADER) :], True
+    return request, False
 
 
 def encode_run(

@@ -45,8 +45,9 @@ class RaftClient:
         servers: The names to pass to `call`: those of the servers, or any one name for a load
             balancer. It may be a `dict` that you keep up to date.
         call: An async function that carries bytes to the named server's `RaftDriver.execute`, and
-            returns the result. It must not retry, and needs no timeout. An exception counts as a
-            lost reply; one caused by `ConnectionRefusedError`, as an undelivered request.
+            returns the result. It must not retry. It needs no timeout, because the client cancels
+            an overdue call. An exception counts as a lost reply; one caused by
+            `ConnectionRefusedError`, as an undelivered request. Allow at least two connections.
         request_timeout: Seconds after which a command fails.
         retry_timeout: Seconds without a reply after which the client tries another server.
         batch: Whether commands that are submitted in one turn of the loop share a call. That raises
@@ -76,7 +77,8 @@ class RaftClient:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._pending: dict[int, asyncio.Future[CommandFinished]] = {}
-        self._calls: set[asyncio.Task[None]] = set()
+        self._calls: dict[asyncio.Task[None], Call] = {}
+        self._timeouts = 0
         self._last_error: Exception | None = None
         self._quiet_until = -inf
         self._is_closed = False
@@ -136,6 +138,11 @@ class RaftClient:
 
     def _pump(self) -> None:
         loop = self._own_loop()
+        if self._timeouts != self._client.timeouts:
+            self._timeouts = self._client.timeouts
+            for task, call in self._calls.items():
+                if self._client.abandon(call.attempts):
+                    task.cancel()
         while (output := self._client.poll()) is not None:
             if isinstance(output, Attempt):
                 self._send(output, loop)
@@ -167,8 +174,8 @@ class RaftClient:
 
     def _start(self, calls: list[Call], loop: asyncio.AbstractEventLoop) -> None:
         for call in calls:
-            self._calls.add(task := loop.create_task(self._make(call)))
-            task.add_done_callback(self._calls.discard)
+            self._calls[task := loop.create_task(self._make(call))] = call
+            task.add_done_callback(self._calls.pop)
 
     async def _make(self, call: Call) -> None:
         reply: bytes | Exception

@@ -549,7 +549,7 @@ def test_repeated_refusals_cause_a_pause():
 
 
 def test_the_timer_follows_late_and_quick_results():
-    client, (first,) = started(b"1")
+    client, (first,) = started(b"1", servers=["a"])
     _, (retry,) = wait(client)
     answer(client, first, b"", 1.5)
     answer(client, retry, b"", 2.5)
