@@ -10,8 +10,8 @@ Events: random members fire ten events, two seconds apart. The number of rounds 
 until the last member received an event. The formula for push gossip with fan-out f is log(n) /
 log(f + 1) + ln(n) / f (Pittel 1987, generalised to a fan-out). The first term covers the growth of
 the informed group, and the second covers reaching the last members. The formula assumes synchronous
-rounds. Here each member has an independent timer, so an event waits half a round on average at each
-hop. The column `Serf` is the number of rounds to reach 99 % in the model of Serf's convergence
+rounds. Here an idle member forwards an event after `first_round_delay_max` at the
+latest. The column `Serf` is the number of rounds to reach 99 % in the model of Serf's convergence
 simulator, where a fraction 1 / (1 + (n + 1) e^(-f x / 2)) is informed after x rounds.
 
 Each member sends a payload at most k = 4 ceil(log10(n + 1)) times, so gossip misses a fraction of

@@ -138,7 +138,7 @@ def test_a_broadcast_reaches_every_member_and_its_outcome_is_reported() -> None:
             MessageReceived(address("a"), b"hello", reliable=False)
         }
     assert wire.heard("a", (BroadcastFinished, MessageReceived)) == [
-        BroadcastFinished(number, BroadcastOutcome.SENT, 10)
+        BroadcastFinished(number, BroadcastOutcome.SENT, 8)
     ]
 
 

@@ -75,12 +75,38 @@ def test_updates_go_to_random_members_each_round_until_the_retransmit_limit() ->
         (alive("a", 1),)
     ] * 6
     assert len(rounds) == 2
-    assert 0.0 < rounds[0] <= 0.2
+    assert 0.0 < rounds[0] <= 0.02
     assert rounds[1] - rounds[0] == pytest.approx(0.2)
     for at in rounds:
         targets = [output.to for then, output in line if then == at and isinstance(output, Sent)]
         assert len(set(targets)) == len(targets)
         assert address("a") not in targets
+
+
+def test_news_goes_out_at_once_unless_the_last_round_was_within_an_interval() -> None:
+    def round_after(now):
+        a.broadcast(b"news", now)
+        [at] = {at for at, _ in timeline(a, a.next_timeout())}
+        return at
+
+    a = machine("a", knows="bcd", **TALKING, retransmit_mult=1)
+    run(a, 0.5)
+
+    assert 1.0 < (first := round_after(1.0)) <= 1.02
+    assert round_after(first + 0.01) == pytest.approx(first + 0.2)
+    assert 2.0 < round_after(2.0) <= 2.02
+
+
+def test_a_large_cluster_spreads_its_first_rounds_over_a_whole_interval() -> None:
+    a = machine("a", knows=[f"n{number}" for number in range(999)], **TALKING)
+    delays = []
+    for now in range(1, 20):
+        number = a.broadcast(b"news", now)
+        delays.append(a.next_timeout() - now)
+        a.cancel_broadcast(number, now)
+        run(a, now + 0.5)
+
+    assert 0.15 < max(delays) <= 0.2
 
 
 def test_all_members_of_a_round_get_the_same_least_sent_updates() -> None:
