@@ -20,7 +20,7 @@ from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
 GUIDE = "how-to/gossip.md"
-SOCKETS, DRIVER, HTTP, DISCOVER = blocks(GUIDE, "python")
+SOCKETS, ROUTE, DRIVER, HTTP, DISCOVER = blocks(GUIDE, "python")
 PORTS = {"a": 8001, "b": 8002, "c": 8003}
 URLS = {name: f"http://127.0.0.1:{port}" for name, port in PORTS.items()}
 
@@ -52,6 +52,79 @@ def test_the_first_program_prints_its_output(capsys):
     ports = {port: str(free_port()) for port in ("7946", "7947")}
     load(re.sub("794[67]", lambda found: ports[found[0]], SOCKETS))
     assert [capsys.readouterr().out] == blocks(GUIDE, "text")
+
+
+CACHE = SOCKETS.partition("async def main")[0]
+SEED, SECRET = ("127.0.0.1", 7946), bytes(32)
+
+
+@asynccontextmanager
+async def caches(count, read):
+    found = [load(CACHE)["Cache"](read) for _ in range(count)]
+    async with AsyncExitStack() as stack:
+        for number, cache in enumerate(found):
+            await cache.start(f"n{number}", (SEED[0], SEED[1] + number), SECRET)
+            stack.push_async_callback(cache.driver.close)
+            if number:
+                await cache.join([SEED])
+        await asyncio.sleep(3)
+        yield found
+
+
+@virtual
+async def test_no_cache_stays_stale_after_two_writes_a_slow_read_or_a_burst(cluster):
+    async def read(key):
+        value = database[key]
+        await asyncio.sleep(delay)
+        return value
+
+    database, delay = {"k": 0}, 0
+    async with caches(3, read) as (a, b, c):
+        for writer in a, b:  # at one Lamport time
+            await writer.invalidate("k")
+        await asyncio.sleep(3)
+        assert c.drops == 2
+
+        delay, slow = 2, asyncio.create_task(c.get("k"))
+        await asyncio.sleep(0.1)
+        database["k"] = 1
+        await a.invalidate("k")
+        assert (await slow, await c.get("k")) == (0, 1)
+
+        database["k"] = 2  # Its event is missed.
+        assert await c.get("k") == 1
+        await asyncio.sleep(60)
+        assert await c.get("k") == 2
+
+        for _ in range(60):
+            await a.invalidate("k" * 400)
+        await until(lambda: c.drops == 63, timeout=60)
+
+
+@virtual
+async def test_the_join_is_repeated_until_a_seed_answers(cluster):
+    early = load(CACHE)["Cache"](None)
+    await early.start("early", (SEED[0], 8000), SECRET)
+    join = asyncio.create_task(early.join([SEED]))
+    await asyncio.sleep(3)
+    assert not join.done()
+    async with caches(1, None):
+        assert (join.done(), len(early.agent.members)) == (True, 2)
+        await early.stop()
+
+
+@virtual
+async def test_a_read_falls_back_to_the_next_peer_and_then_to_the_database(cluster):
+    async def fetch(member, key):
+        await asyncio.sleep(10 if member.name in hanging else 0)
+        return member.name
+
+    async with caches(3, None) as (a, *_):
+        read = partial(load(CACHE + ROUTE)["read"], a.agent, "k", fetch, partial(asyncio.sleep, 0))
+        hanging = set()
+        for _ in range(2):
+            hanging.add(await read())
+        assert (hanging, await read()) == ({"n1", "n2"}, "k")
 
 
 @virtual
