@@ -15,6 +15,9 @@ import raft.errors
 import raft.membership.changes
 import raft.sessions
 import raft.wal
+from raft.statemachine import InlineStateMachine
+from raft.testing import Cluster, InvariantBroken
+from raft.testing.strategies import Call, Isolate, Recover, Redeploy, SendSnapshot, Wait, play
 
 FOLDER = Path(raft.errors.__file__).parent
 PAGE = "".join(
@@ -76,6 +79,34 @@ def test_no_bytes_make_the_application_with_fields_raise():
     assert results == {b"ok", b"exhausted", b"bad command"}
     assert restored.left == quotas.left
     assert quotas.apply(0, extra % b"[[]]") == b"bad command"  # as at any other depth
+
+
+def deploy_the_new_field(old="", new=""):
+    """Upgrade three servers, with commands and snapshots before and after the activation."""
+    sources = SCRIPT.search(PAGE)[1], SCRIPT.search(SECTIONS["Example: a new field"])[1]
+    classes = "".join(re.search(r"(?ms)^class .*?\n\n\n", each)[0] for each in sources)
+    names, servers = run(classes.replace(old, new)), ["n1", "n2", "n3"]
+
+    def make(birth):
+        application = names["CountedTotal" if birth.upgraded else "Total"]()
+        options = {"storage": birth.storage, "rng": birth.rng, "now": birth.now}
+        return InlineStateMachine(application, birth.name, initial=servers, **options)
+
+    add = Call("leader", "submit", (b"5",))
+    use = [Wait(3), add, Isolate("n3"), Wait(3), add, SendSnapshot(), Recover()]
+    cluster = Cluster(make, seed=1)
+    play([step for name in servers for step in (Redeploy(name), *use)], cluster)
+    return {cluster.application(name).commands for name in servers}
+
+
+@pytest.mark.slow
+@pytest.mark.filterwarnings("ignore:the application.s initial state")
+def test_the_new_field_survives_a_rolling_upgrade_and_needs_its_version():
+    assert deploy_the_new_field() == {2}
+    with pytest.raises(InvariantBroken):
+        deploy_the_new_field(
+            'version >= 2:\n            return b"%d %d"', 'True:\n            return b"%d %d"'
+        )
 
 
 def test_every_error_is_in_the_table() -> None:
