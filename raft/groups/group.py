@@ -115,6 +115,8 @@ class Group(Generic[M]):
         self.machine = machine
         self.raft: Raft = getattr(machine, "raft", machine)  # type: ignore[arg-type]
         self.id = self.raft.id
+        self.elections = self.raft._server.elections  # noqa: SLF001
+        self.elections.is_paced = True  # see `pacing`
         self.record = record
         self.requests: list[Request] = []
         self.due = inf  # the deadline that is valid in the timer heap

@@ -21,6 +21,7 @@ from raft.groups.identity import check_host, host_of
 from raft.groups.inbox import Inbox
 from raft.groups.notices import decode_notices, disk_id_of
 from raft.groups.outputs import FrameRejected, GroupOutput, Output, UnknownGroup
+from raft.groups.pacing import Pacer
 from raft.groups.replicas import Replicas
 from raft.groups.requests import Move, Request
 from raft.groups.transfers import MoveQueue, SnapshotQueue
@@ -125,6 +126,7 @@ class Groups(NoShallowCopy, Generic[M]):
         )
         self._groups = self._replicas.groups
         self._inbox = Inbox(self._replicas, self._batches)
+        self._pacer = Pacer(self._replicas)
         self._moves = MoveQueue()
         self._outgoing, self._incoming = SnapshotQueue(), SnapshotQueue()
         # A heap of deadlines. An entry is outdated unless it equals its group's `due`.
@@ -461,6 +463,8 @@ class Groups(NoShallowCopy, Generic[M]):
             replicas.on_configuration(group, self._now)  # The group is then polled again.
             return
         del replicas.unpolled[group.name]
+        if self._pacer.turns or group.elections.is_waiting:
+            self._pacer.on_polled(group)
         if group.needs_measuring and self._budget is not None:
             for each in self._budget.update(group, self._now):
                 replicas.touch(each)
@@ -486,7 +490,7 @@ class Groups(NoShallowCopy, Generic[M]):
             return max(self._now, self.pump_state.not_before)
         snapshots = min(self._outgoing.due, self._incoming.due)
         due = min(self._next_group_due(), self._replicas.tombstones.due, snapshots)
-        due = min(due, self._replicas.fences.announcements.due)
+        due = min(due, self._replicas.fences.announcements.due, max(self._now, self._pacer.due))
         return None if due == math.inf else due
 
     def _next_group_due(self) -> float:
@@ -516,6 +520,10 @@ class Groups(NoShallowCopy, Generic[M]):
             group.due = math.inf
             self._replicas.touch(group)
             group.handle_timeout(now, self._idle_timeout)
+            if group.elections.is_waiting:
+                self._pacer.on_polled(group)
+        if self._pacer.due <= now:
+            self._pacer.run(now)
         for queue in (self._outgoing, self._incoming):
             if queue.due <= now:
                 self._start_snapshots(queue, now)
@@ -542,6 +550,8 @@ class Groups(NoShallowCopy, Generic[M]):
             self._batches.outputs.append(FrameRejected(error.reason))
             return
         inbox, disk = self._inbox, disk_id_of(data)
+        if self._pacer.unheard and (messages or notices):
+            self._pacer.on_frame(host_of((messages[0][1] if messages else notices[0]).source))
         for notice in notices:
             self.reachable(host_of(notice.source), now)
             inbox.on_notice(notice, disk, now)
@@ -570,6 +580,8 @@ class Groups(NoShallowCopy, Generic[M]):
         if message.source not in group.raft.configuration.voters:
             self._inbox.on_stranger(group, message)
         self._replicas.touch(group).receive(self._filter(self._incoming, group, message), now)
+        if self._pacer.turns:
+            self._pacer.on_message(group, message.source, now)
 
     def persisted(self, seq: int, now: float) -> None:
         """Report that every `PersistGroups` write up to and including number `seq` is durable.
@@ -612,6 +624,10 @@ class Groups(NoShallowCopy, Generic[M]):
         now = self._clock(now)
         if peer in self._replicas.down:
             del self._replicas.down[peer]
+            self._pacer.on_frame(peer)
             for group in self._groups.values():
                 for server in group.peers_on(peer):
-                    self._replicas.touch(group).reachable(server, now)
+                    if group.raft.is_quiescent and group.raft.leader == group.id:
+                        self._pacer.on_reachable(group, server)
+                    else:
+                        self._replicas.touch(group).reachable(server, now)

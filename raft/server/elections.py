@@ -52,6 +52,8 @@ class Elections:
     Attributes:
         peer_commit: The highest commit index in a voter's response. That voter has stored the
             configurations up to this index as committed.
+        is_paced: Whether a campaign that the timer starts must wait for `take_turn`.
+        is_waiting: Whether the timer has expired, and the campaign waits for `take_turn`.
     """
 
     def __init__(
@@ -74,6 +76,7 @@ class Elections:
         # The first response of each voter: whether it granted the vote, and why not.
         self._votes: dict[str, tuple[bool, Refusal]] = {}
         self.peer_commit = 0
+        self.is_paced = self.is_waiting = False
         config = core.config
         # Before its restart, this server may have responded to a leader's heartbeat. The leader's
         # lease relies on this server not voting for one election timeout after that.
@@ -152,7 +155,7 @@ class Elections:
         core = self._core
         low, high = core.config.election_timeout, core.config.election_timeout_limit
         self._timeout = low + (high - low) * core.rng.random()
-        self._waiting_since = core.now
+        self.rearm()
 
     def on_reload(self, before: Config) -> None:
         """Choose a new random election timeout if the new `Config` changes the timeout's range.
@@ -171,6 +174,7 @@ class Elections:
         core = self._core
         if leader is not None:
             core.leader_heard_at = core.now
+            self.is_waiting = False
         core.follow(leader)
 
     def heard(self, leader: str) -> None:
@@ -184,6 +188,7 @@ class Elections:
     def rearm(self) -> None:
         """Restart the election timer, keeping the current randomized election timeout."""
         self._waiting_since = self._core.now
+        self.is_waiting = False
 
     @property
     def is_promotable(self) -> bool:
@@ -205,10 +210,10 @@ class Elections:
     def next_timeout(self) -> float | None:
         """Return the time at which the election timeout expires.
 
-        Return None if this server is quiescent or may not start an election.
+        Return None if this server is quiescent, waits for its turn, or may not start an election.
         """
         core = self._core
-        if core.quiescent or not self.is_promotable:
+        if core.quiescent or self.is_waiting or not self.is_promotable:
             return None
         # Use `leader_heard_at` even if the leader is now unknown, so that the deadline never moves
         # backwards.
@@ -218,15 +223,25 @@ class Elections:
         return since + self._timeout
 
     def handle_timeout(self) -> None:
-        """Campaign if the election timeout has elapsed.
+        """Campaign if the election timeout has elapsed, or begin to wait for a turn."""
+        core, due = self._core, self.next_timeout()
+        if due is None or due > core.now:
+            return
+        if self.is_paced:
+            self.is_waiting = True
+            core.follow(None)
+        else:
+            self.take_turn(core.now)
+
+    def take_turn(self, now: float) -> None:
+        """Campaign after an election timeout.
 
         If this server has not yet applied a committed configuration change, restart the timer
         instead. Otherwise the server could be elected under an outdated configuration.
         """
-        core, due = self._core, self.next_timeout()
-        if due is None or due > core.now:
-            return
-        if self._has_unapplied_configuration():
+        core = self._core
+        core.clock(now)
+        if not self.may_take_over():
             self.rearm()
             return
         if core.role is not FOLLOWER:
@@ -422,6 +437,8 @@ class Elections:
             if core.voted_for is None:
                 core.voted_for = message.source
                 self._durability.changed()
+            self.rearm()
+        elif self.is_waiting:  # A turn would now split the vote.
             self.rearm()
         self.answer(message, refusal)
 

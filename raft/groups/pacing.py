@@ -1,0 +1,183 @@
+"""Paces the work that many groups of a host begin at the same time.
+
+After a restart, every group holds an election. When a peer returns, every quiescent leader wakes to
+update it. A group sends heartbeats until that work is done, so groups that all begin at once can
+saturate a host, time out, and begin again without end. They therefore take turns.
+
+A turn lasts until the group's live peers have responded and its election has ended. The window, the
+number of turns at a time, follows the time that the slowest peer takes to respond. It shrinks when
+frames queue at any of the hosts, but not because a link is long or a disk is slow.
+
+A campaign that lacks a live quorum waits in a queue of its own, where it delays no other.
+
+Source: RFC 6817 (LEDBAT) for the delay target.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from math import inf
+from typing import Any, Final
+
+from attrs import define
+
+from raft.groups.group import Group
+from raft.groups.identity import host_of
+from raft.groups.replicas import Replicas
+from raft.outputs import Role
+
+_WINDOW_MIN: Final = 1
+_WINDOW_FIRST: Final = 8
+_WINDOW_MAX: Final = 128
+#: The factor by which a turn without delay raises the window.
+_GROWTH: Final = 2.0
+#: The time that frames may spend in queues during a round trip, in election timeouts.
+_DELAY_TARGET: Final = 0.125
+
+
+@define
+class _Turn:
+    """A group's turn.
+
+    Attributes:
+        window: The window when the turn began.
+        awaited: The peers that have not responded.
+    """
+
+    began: float
+    deadline: float
+    window: float
+    awaited: set[str]
+
+
+class Pacer:
+    """Decides when a group campaigns, and when a quiescent leader wakes for a peer that is back.
+
+    Attributes:
+        turns: The turns in progress, oldest first.
+        unheard: The hosts that have sent no frame since a turn awaited them, with that time.
+    """
+
+    def __init__(self, replicas: Replicas[Any]) -> None:
+        self._replicas = replicas
+        self.turns: dict[Group[Any], _Turn] = {}
+        self.unheard: dict[str, float] = {}
+        self._queue: OrderedDict[str, None] = OrderedDict()
+        self._without_quorum: OrderedDict[str, None] = OrderedDict()
+        self._retry_at = -inf  # of the campaigns without a quorum
+        self._returned: dict[str, dict[str, None]] = {}  # the peers to report, by group
+        self._window: float = _WINDOW_FIRST
+        self._round_trip = inf  # the shortest since the host was last without turns
+
+    @property
+    def due(self) -> float:
+        """When `run` must be called, unless a group is polled earlier."""
+        due = self._retry_at if self._without_quorum else inf
+        if self._queue and len(self.turns) < self._window:
+            return -inf
+        return min(due, next(iter(self.turns.values())).deadline) if self.turns else due
+
+    # --- inputs
+
+    def on_polled(self, group: Group[Any]) -> None:
+        """End a group's turn if its work is done, and queue it if its election timer has fired."""
+        if (turn := self.turns.get(group)) and not turn.awaited and _has_settled(group):
+            del self.turns[group]
+            self._reset_if_idle()
+        if group.elections.is_waiting and group.name not in self._without_quorum:
+            self._queue[group.name] = None
+
+    def on_reachable(self, group: Group[Any], server: str) -> None:
+        """Report to a quiescent leader, in its turn, that `server` is back."""
+        self._returned.setdefault(group.name, {})[server] = None
+        self._queue[group.name] = None
+
+    def on_frame(self, host: str) -> None:
+        """Record that a host is alive, which may give campaigns a quorum."""
+        if self.unheard.pop(host, None) is not None:
+            self._queue.update(self._without_quorum)
+            self._without_quorum.clear()
+
+    def on_message(self, group: Group[Any], source: str, now: float) -> None:
+        """Resize the window if this is the last response that the group's turn awaits."""
+        if (turn := self.turns.get(group)) is None or source not in turn.awaited:
+            return
+        turn.awaited.remove(source)
+        if not turn.awaited:
+            self._round_trip = min(self._round_trip, now - turn.began)
+            self._resize(group, turn, now - turn.began - self._round_trip)
+
+    def _resize(self, group: Group[Any], turn: _Turn, delay: float) -> None:
+        target = _DELAY_TARGET * group.raft.config.election_timeout
+        if delay > target:
+            self._window = max(_WINDOW_MIN, min(self._window, turn.window * target / delay))
+        elif self._queue:
+            growth = _GROWTH - (_GROWTH - 1) * delay / target
+            self._window = min(_WINDOW_MAX, max(self._window, turn.window * growth))
+
+    # --- turns
+
+    def run(self, now: float) -> None:
+        """End the turns that have timed out, and begin as many as the window allows."""
+        turns, groups = self.turns, self._replicas.groups
+        while turns and (turn := turns[group := next(iter(turns))]).deadline <= now:
+            del turns[group]
+            if turn.awaited:  # A peer that has sent nothing at all may be down.
+                self._window = min(self._window, max(_WINDOW_FIRST, turn.window / 2))
+        while self._queue and len(turns) < self._window:
+            name, _ = self._queue.popitem(last=False)
+            returned = self._returned.pop(name, {})
+            if name in groups:
+                self._begin(groups[name], list(returned), now)
+        if self._without_quorum and self._retry_at <= now:
+            self._retry(now)
+        self._reset_if_idle()
+
+    def _reset_if_idle(self) -> None:
+        if not (self.turns or self._queue):
+            self._window, self._round_trip = _WINDOW_FIRST, inf
+
+    def _begin(self, group: Group[Any], returned: list[str], now: float) -> None:
+        raft, was_quiescent = group.raft, group.raft.is_quiescent
+        for server in returned:
+            if host_of(server) not in self._replicas.down:
+                self._replicas.touch(group).reachable(server, now)
+        peers = [voter for voter in raft.configuration.all_voters if voter != group.id]
+        live = [peer for peer in peers if self._is_live(group, peer, now)]
+        if group.elections.is_waiting:
+            for peer in peers:
+                self.unheard.setdefault(host_of(peer), now)
+            if 2 * len(live) < len(peers):
+                self._without_quorum[group.name] = None
+                return
+            self._campaign(group, now)
+        elif raft.is_quiescent or not was_quiescent:
+            return  # It has found a leader, or something else has woken it.
+        self.turns.pop(group, None)  # `turns` stays in the order of time.
+        self.turns[group] = _Turn(now, now + raft.config.election_timeout, self._window, set(live))
+
+    def _is_live(self, group: Group[Any], peer: str, now: float) -> bool:
+        host = host_of(peer)
+        is_silent = now >= self.unheard.get(host, inf) + group.raft.config.election_timeout
+        return not (is_silent or host in self._replicas.down or peer in group.missing)
+
+    def _retry(self, now: float) -> None:
+        """Let a few groups without a quorum campaign, because only a response shows a change."""
+        for _ in range(min(_WINDOW_FIRST, len(self._without_quorum))):
+            name, _ = self._without_quorum.popitem(last=False)
+            group = self._replicas.groups.get(name)
+            if group is not None and group.elections.is_waiting:
+                self._retry_at = now + group.raft.config.heartbeat_interval
+                self._campaign(group, now)
+
+    def _campaign(self, group: Group[Any], now: float) -> None:
+        group.elections.take_turn(now)
+        self._replicas.touch(group).handle_timeout(now)  # It notices a new term or leader.
+
+
+def _has_settled(group: Group[Any]) -> bool:
+    """Return whether a group's campaign is lost, or its leader has committed an entry."""
+    raft = group.raft
+    if raft.leader is None:
+        return raft.role is Role.FOLLOWER
+    return raft.term_at(raft.commit_index) == raft.term
