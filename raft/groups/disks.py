@@ -92,10 +92,8 @@ class DiskChecks(Generic[M]):
         old = tombstones.of(notice.group, notice.to, notice.cluster_id)
         if old is None or old.view.index != DROPPED or old.view.has_formed:
             return
-        if dict(zip(notice.servers, notice.disks, strict=False)).get(old.replica, own) not in (
-            own,
-            _DOUBTED,
-        ):
+        recorded = dict(zip(notice.servers, notice.disks, strict=False)).get(old.replica, own)
+        if recorded not in (own, _DOUBTED):
             tombstones.withdraw_drop(notice.group, old)
             self._replicas.save(notice.group)
 
@@ -175,6 +173,7 @@ class DiskChecks(Generic[M]):
             return
         if reason == _LOST:
             self._replicas.touch(group).unreachable(server, now)
+            group.on_lost(server, now)
         if group.missing.get(server) != reason:
             group.missing[server] = reason
             self._batches.outputs.append(ReplicaMissing(group.name, server, reason))

@@ -18,6 +18,7 @@ from raft.groups.identity import Record, View, host_of
 from raft.groups.mover import INITIAL, JOINING, LEAVING, Mover, marked, member_on
 from raft.groups.notices import Disks, Invite, MoveRefused, MoveRequest, Probe
 from raft.groups.outputs import GroupOutput
+from raft.groups.repairs import Repair
 from raft.groups.requests import Move, Outcome, Request
 from raft.membership.configuration import Configuration
 from raft.messages import AppendEntries, InstallSnapshot, Message, is_rejection
@@ -329,13 +330,35 @@ class Group(Generic[M]):
         raft, is_queued = self.raft, False
         for request in list(self.requests):
             request.extend(raft, now)
-            if (outcome := request.outcome(raft, now)) is not None:
+            outcome = self._plan(request, now) if type(request) is Repair else None
+            if (outcome := outcome or request.outcome(raft, now)) is not None:
                 self._finish(request, self._explained(outcome))
-            elif type(request) is Move and raft.leader is not None and not is_queued:
+            elif isinstance(request, Move) and raft.leader is not None and not is_queued:
                 is_queued = not request.take_turn(raft, now)  # Later moves wait behind it.
                 if not is_queued:
                     self._ask_leader(request, raft.leader, now)
         self._requests_due = now + raft.config.heartbeat_interval if self.requests else inf
+
+    def _plan(self, repair: Repair, now: float) -> Outcome | None:
+        if repair.suspect != self.id and repair.suspect in self.raft.configuration.voters:
+            header = self.name, repair.suspect, self.id, self.cluster_id
+            self._batches.notify(Probe(*header, self.view.index))  # An empty host answers.
+        return repair.plan(self.raft, self.missing, now)
+
+    def on_lost(self, server: str, now: float) -> None:
+        """Record that the host of `server` has just shown that it has lost its disk."""
+        for request in self.requests:
+            if type(request) is Repair and request.suspect == server:
+                request.lost_at = now
+
+    def cancel(self, number: int) -> bool:
+        """End a move, and return whether it had not been sent."""
+        for move in self.requests:
+            if isinstance(move, Move) and move.number == number:
+                code, reason = FailureCode.CANCELLED, "the request was cancelled"
+                self._finish(move, move.failed(code, reason, indeterminate=move.was_sent))
+                return not move.was_sent
+        return False
 
     def _explained(self, outcome: Outcome) -> Outcome:
         if type(outcome) is not RequestFailed:
@@ -344,7 +367,8 @@ class Group(Generic[M]):
         return evolve(outcome, reason="; ".join([outcome.reason, *causes]))
 
     def _ask_leader(self, move: Move, leader: str, now: float) -> None:
-        nonce = move.nonce if move.replicas is None and now < move.deadline else b""
+        nonce = move.nonce if not move.is_acknowledged and now < move.deadline else b""
+        move.was_sent = True
         seconds = _NO_TIMEOUT if move.is_open_ended else move.deadline - now
         left = max(0, ceil(1000 * seconds))
         header = (self.name, leader, self.id, self.cluster_id, self.raft.configuration_index)
@@ -359,8 +383,8 @@ class Group(Generic[M]):
         self.emit(outcome)
 
     def _unacknowledged(self, nonce: bytes) -> list[Move]:
-        moves = [each for each in self.requests if type(each) is Move]
-        return [move for move in moves if move.nonce == nonce and move.replicas is None]
+        moves = [each for each in self.requests if isinstance(each, Move)]
+        return [move for move in moves if move.nonce == nonce and not move.is_acknowledged]
 
     def on_configuration(self, event: ConfigurationChanged) -> None:
         """Note the leader's acknowledgement of a request."""

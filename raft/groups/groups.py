@@ -19,9 +19,11 @@ from raft.groups.draining import HostPump
 from raft.groups.group import STORING, Group, M
 from raft.groups.identity import check_host, host_of
 from raft.groups.inbox import Inbox
+from raft.groups.mover import member_on
 from raft.groups.notices import decode_notices, disk_id_of
 from raft.groups.outputs import FrameRejected, GroupOutput, Output, UnknownGroup
 from raft.groups.pacing import Pacer
+from raft.groups.repairs import Repair
 from raft.groups.replicas import Replicas
 from raft.groups.requests import Move, Request
 from raft.groups.transfers import MoveQueue, SnapshotQueue
@@ -45,9 +47,9 @@ class Groups(NoShallowCopy, Generic[M]):
     raises is set aside with `ReplicaFailed`. Without these arguments, the application starts each
     replica with `add` and deletes it with `remove`, and `poll` propagates exceptions.
 
-    `create`, `move`, `add_replica`, `remove_replica` and `drop` return a negative request number.
-    `poll` later returns one `GroupOutput` with a `RequestCompleted` or a `RequestFailed` that
-    carries the number and the `context`. Call `next_timeout` after `poll`.
+    `create`, `move`, `add_replica`, `remove_replica`, `repair` and `drop` return a negative request
+    number. `poll` later returns one `GroupOutput` with a `RequestCompleted` or a `RequestFailed`
+    that carries the number and the `context`. Call `next_timeout` after `poll`.
 
     Examples:
         >>> from random import Random
@@ -334,15 +336,63 @@ class Groups(NoShallowCopy, Generic[M]):
             self._number -= 1
             self._batches.outputs.append(GroupOutput(name, outcome))
             return self._number
+        return self._pursue(group, Move(0, context, deadline, old, new, b""), timeout, now)
+
+    def _pursue(self, group: Group[M], move: Move, timeout: float, now: float) -> int:
         now = self._clock(now)
-        self._number -= 1
+        move.number = self._number = self._number - 1
         unique = (group.id, group.raft.term, group.raft.last_index, self._number, now)
-        nonce = sha256(repr(unique).encode()).digest()[:16]
-        self._replicas.touch(group)
-        move = Move(self._number, context, deadline, old, new, nonce, queue=self._moves)
+        move.nonce, move.queue = sha256(repr(unique).encode()).digest()[:16], self._moves
         move.is_open_ended = timeout == STALL_TIMEOUT
+        self._replicas.touch(group)
         group.request(move, now)
         return self._number
+
+    def repair(
+        self,
+        group: str,
+        host: str,
+        now: float,
+        *,
+        timeout: float = STALL_TIMEOUT,
+        context: Any = None,
+    ) -> int:
+        """Replace a group's voter on `host` with a new one there, if `host` has lost its disk.
+
+        The voter is removed only if `host` reports the loss within an election timeout. Otherwise
+        nothing changes, and the request fails if the voter is `missing`. Several hosts may call
+        this method at once.
+
+        A repeated call finishes an interrupted one: it also adds a voter on `host` if the group has
+        an even number of voters, and its last removed replica was there.
+
+        Returns:
+            The request number.
+
+        Raises:
+            KeyError: No replica of the group runs on this host.
+        """
+        deadline, replica = self._deadline(timeout, now), self._groups[group]
+        suspect = member_on(replica.raft.configuration, check_host(host))
+        began_at = max(self._now, now)
+        repair = Repair(
+            0, context, deadline, "", "", b"", host=host, suspect=suspect, began_at=began_at
+        )
+        return self._pursue(replica, repair, timeout, now)
+
+    def cancel(self, group: str, request: int, now: float) -> bool:
+        """Stop sending a `move`, `add_replica`, `remove_replica` or `repair` to the leader.
+
+        The request fails with `FailureCode.CANCELLED`. If it was sent, the failure is
+        indeterminate, because the leader finishes a change that it has begun. Any other request
+        ends as usual.
+
+        Returns:
+            Whether the request was pending and had not been sent, and so has no effect.
+        """
+        check_type(request, int, "request")
+        self._clock(now)
+        return group in self._groups and self._groups[group].cancel(request)
 
     def _deadline(self, timeout: float, now: float) -> float:
         self._check_managed()
@@ -368,7 +418,7 @@ class Groups(NoShallowCopy, Generic[M]):
         This host's replica stops at once, and `ReplicaRemoved` follows. From then on, the drop
         survives a restart. The other replicas serve requests until they are notified. If the
         generation never formed, the replicas that it has suspended resume. Repeating the call is
-        harmless.
+        harmless. A replica that a repeated `create` has started on an empty disk is deleted alone.
 
         Args:
             group: The group's name.

@@ -85,6 +85,7 @@ class Move(Request):
         replicas: The old and the new replica in the configuration entry that carried `nonce`; None
             before that entry. Until then, this host's configuration may be older than the call.
         has_started: Whether the move has left `queue`, which the host's moves share.
+        was_sent: Whether a leader has been asked.
     """
 
     old_host: str
@@ -92,7 +93,13 @@ class Move(Request):
     nonce: bytes
     replicas: tuple[str, str] | None = None
     has_started: bool = False
+    was_sent: bool = False
     queue: MoveQueue = field(factory=MoveQueue, kw_only=True)
+
+    @property
+    def is_acknowledged(self) -> bool:
+        """Whether the leader has begun the change."""
+        return self.replicas is not None
 
     def take_turn(self, raft: Raft, now: float) -> bool:
         """Start the move if there is room, and count it until its data is copied."""
