@@ -137,3 +137,27 @@ async def test_a_request_for_an_inactive_extension_does_not_reach_the_base(clust
         await asyncio.gather(hosts["a"].submit("g", command), hosts["a"].hold_versions(False))
 
         assert await hosts["a"].submit("g", b"1") == b"1"
+
+
+@virtual
+async def test_two_deploys_allow_a_rollback_while_groups_are_created(cluster):
+    class Prepared(Versioned):
+        supported_versions = (1, 1)
+
+    async def deploy(code):
+        for name in ABC:
+            await hosts.restart(name, code)
+            await hosts[name].create(group := f"{code.__name__} on {name}", ABC)
+            await hosts[name].submit(group, b"1")
+        await asyncio.sleep(2)
+        assert not any(map(hosts.problems, ABC))
+        return {group.version for group in hosts["a"].status().groups.values()}
+
+    async with Hosts() as hosts:
+        assert await deploy(Prepared) == {1}
+        assert await deploy(Total) == {1}
+        assert await deploy(Prepared) == {1}
+        assert await deploy(Versioned) == {2}
+
+        assert await hosts.values("Prepared on c") == [2, 2, 2]
+        assert await failure(hosts.restart("c", Prepared)) == (FailureCode.HALTED, False)
