@@ -65,6 +65,14 @@ def test_the_lock_ends_with_its_session():
     assert second == "done"
 
 
+@pytest.mark.real_time
+def test_racing_front_ends_sell_each_seat_once():
+    output = subprocess.check_output([sys.executable, ROOT / "examples" / "booking.py"], text=True)
+
+    assert re.findall(r"seats (\d) to", output) == ["1", "3", "5"]
+    assert "the same seats" in output
+
+
 # --- every program
 
 PROGRAMS = {
@@ -76,7 +84,7 @@ MODULES = ["examples.service.client", "examples.service.server"]
 
 #: These end by themselves, or have a test of their own below.
 SHORT = {"counter", "failure_detection", "keys_and_locks", "latency_estimates", "maelstrom_lin_kv"}
-SHORT |= {"replicated_total", "serf_wiring", "user_events"}
+SHORT |= {"booking", "replicated_total", "serf_wiring", "user_events"}
 
 #: What the other programs print once they work, and any commands that replace their docstring's.
 LONG = {
