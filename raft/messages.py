@@ -18,7 +18,8 @@ the sender's current term, except in
 - `RequestVoteResponse`, which carries the request's term if that is higher than the voter's term;
 - `Propose`, `ReadIndex` and `TransferLeadership`, which are client requests forwarded by a
   follower. These three messages may carry term 0. They are never rejected for a stale term, and
-  never change the receiver's term.
+  never change the receiver's term;
+- `PaceProbe`, which carries term 0.
 
 Every message also has `cluster_id`: the sender's cluster ID, or "" if the ID is unknown.
 `cluster_id` is not listed in a message class's `fields` attribute, and is ignored by comparisons. A
@@ -434,6 +435,21 @@ class ProposeResponse(_Message):
     reason: Drop | None = None
 
 
+@attrs.define
+class PaceProbe(_Message):
+    """Asks a peer to respond once its application has applied an entry; also that response.
+
+    With it, `raft.statemachine` compares a server's speed with its peers'. `Raft` ignores it.
+
+    Attributes:
+        index: The entry's log index.
+        is_response: Whether the sender has applied the entry.
+    """
+
+    index: int
+    is_response: bool = False
+
+
 def lag_notice(to: str, source: str, term: int, lag: float) -> ProposeResponse:
     """Return the notice that the application of `source` is `lag` seconds behind its log.
 
@@ -485,6 +501,7 @@ Message: TypeAlias = (
     | ReadIndexResponse
     | Propose
     | ProposeResponse
+    | PaceProbe
 )
 
 #: All message classes. The codec encodes a message's kind as its position in this tuple.

@@ -26,7 +26,14 @@ from raft.entries import Entries, LogId
 from raft.errors import Drop, NotLeader, ProposalDropped
 from raft.membership.changes import AddVoter, Change, SingleChange
 from raft.membership.configuration import Configuration
-from raft.messages import AppendEntries, InstallSnapshot, Message, Propose, ProposeResponse
+from raft.messages import (
+    AppendEntries,
+    InstallSnapshot,
+    Message,
+    PaceProbe,
+    Propose,
+    ProposeResponse,
+)
 from raft.outputs import (
     ConfigurationChanged,
     ElectionFailed,
@@ -43,6 +50,7 @@ from raft.outputs import (
     SnapshotNeeded,
 )
 from raft.raft import DEFAULT_CONFIG, Raft
+from raft.sessions.requests import without_mark
 from raft.statemachine.cluster.comparison import Comparison
 from raft.statemachine.cluster.inbox import Inbox
 from raft.statemachine.cluster.initial import InitialState, first_configuration, first_state
@@ -64,6 +72,7 @@ from raft.statemachine.outputs import (
 )
 from raft.statemachine.overload.admission import Admission, Request
 from raft.statemachine.overload.lag_notices import LagNotices
+from raft.statemachine.overload.pace import Pace
 from raft.statemachine.overload.waiting import WaitQueue
 from raft.statemachine.reasons import REMOVED, WITNESS, Failure, refused, shows_removal
 from raft.statemachine.replicated.control import HOLD, UNDECLARED, Control, control_entry
@@ -227,6 +236,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._admission = admission = Admission(settings.request_timeout, tasks.applied)
         self._proposals = Proposals(raft, admission, origin, emit)
         self._lag_notices, self._timekeeper = LagNotices(raft, admission), Timekeeper(raft)
+        self._pace = Pace(raft, tasks)
         self._queries = Queries(raft, emit, settings.request_timeout, self._lag_notices)
         self._commands = Commands(self._outbox, admission, nonces, emit)
         self._forwarded_requests = Forwarded(raft, admission, origin, emit, self._outbox, nonces)
@@ -384,6 +394,8 @@ class ReplicatedStateMachine(NoShallowCopy):
             return max(self.now, self.pump_state.not_before)
         due = self._raft_server.next_timeout()
         own = min(self._monitor.due, self._timekeeper.due, self._proposals.due, self._admission.due)
+        if self._pace.is_active:
+            own = min(own, self._pace.due)
         if self._commands.pending or self._membership.due != inf:
             own = min(own, self._outbox.due, self._commands.due, self._membership.due)
         if self._forwarded_requests.pending:
@@ -400,6 +412,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._monitor.step(self._log_tasks.applied, now)
         if self._timekeeper.due <= now:
             self._timekeeper.handle_timeout(now)
+        self._pace.handle_timeout(now)
         if self._proposals.due <= now:
             self._proposals.handle_timeout(now)
         commands, membership, outbox = self._commands, self._membership, self._outbox
@@ -450,6 +463,11 @@ class ReplicatedStateMachine(NoShallowCopy):
         self._raft_server.receive(message, now)
         if type(message) is ProposeResponse:
             self._lag_notices.receive(message, now)
+            self._pace.on_response(message)
+        elif type(message) is PaceProbe:
+            self._pace.receive(message, now)
+        if self._pace.is_active:
+            self._pace.step(now)
         if self._raft_core.applied > self._admission.committed:
             self._admission.on_committed(self._raft_core.applied, self.now)
             self._lag_notices.on_committed(now)
@@ -629,7 +647,8 @@ class ReplicatedStateMachine(NoShallowCopy):
             context: Any value. It is returned in `RequestCompleted` or `RequestFailed`.
             forward: Whether a follower forwards the request to the leader, and obtains the result
                 by applying it. That requires `Settings.forwarding`, and a member that has a leader,
-                applies commands and is not far behind.
+                applies commands and is not far behind. It also lets a server that is much slower
+                than the quorum raise `NotLeader`, if the client has allowed that for this request.
 
         Returns:
             The request number. If the request succeeds, its `RequestCompleted` contains the value
@@ -643,6 +662,10 @@ class ReplicatedStateMachine(NoShallowCopy):
         _check_bytes(request, "request")
         check_type(forward, bool, "forward")
         now = self._clock(now)
+        request, is_redirectable = without_mark(request)
+        if is_redirectable and forward and self.settings.forwarding:
+            self.check_pace(now)
+            self._pace.redirect_if_slow(now)
         if self._log_tasks.dispatched > self._log_tasks.applied:
             self._check_backlog()
         if self._monitor.problem or self._monitor.is_early:
@@ -853,6 +876,13 @@ class ReplicatedStateMachine(NoShallowCopy):
     def command_queue(self) -> WaitQueue[Request]:
         """The commands that wait for admission. Do not change it."""
         return self._admission.queue
+
+    def check_pace(self, now: float) -> str:
+        """Compare a delayed server with its peers; return why it has long been slower, or ""."""
+        now = self._clock(now)
+        if self._pace.is_check_due(now):
+            self._pace.check(max(self.command_delay(), self.apply_delay()), now)
+        return self._pace.problem(now)
 
     def may_promote(self, server: str) -> bool:
         """Return whether a learner is known to support the versions that are active."""
@@ -1152,6 +1182,8 @@ class ReplicatedStateMachine(NoShallowCopy):
     def _match(self, entries: Entries, results: Iterable[object], now: float) -> None:
         admission, last_index = self._admission, entries.first_index + len(entries.payloads) - 1
         self._lag_notices.on_applied(admission.on_applied(last_index, entries.size, now), now)
+        if self._pace.is_active:
+            self._pace.step(now)
         in_flight, last = admission.count, None
         if self._proposals.pending:
             last = self._proposals.on_applied(entries, results)

@@ -22,6 +22,7 @@ class _Runner(Protocol):
     @property
     def pending(self) -> int: ...
     def read(self, read: Read) -> Read: ...
+    def check_pace(self) -> str: ...
 
 
 class LoadMonitor:
@@ -34,7 +35,7 @@ class LoadMonitor:
 
     def __init__(self, runner: _Runner) -> None:
         self._runner = runner
-        self.lag_problem = ""
+        self.lag_problem = self._pace_problem = ""
         self.progress_at = self._overloaded_at = -inf
         self._applied = self._refusals = self._timeouts = 0
         self._is_slow = self._reads_time_out = False
@@ -49,6 +50,7 @@ class LoadMonitor:
             self._applied, self.progress_at = runner.applier.index, now
         self._is_slow = machine.apply_delay() > (timeout / 2 if self._is_slow else timeout)
         self._check_reads()
+        self._pace_problem = runner.check_pace()
         self.lag_problem = self._find_lag_problem()
         refusals = runner.failures[FailureCode.BUSY]
         delay = max(machine.command_delay(), machine.apply_delay())
@@ -76,6 +78,8 @@ class LoadMonitor:
         is_overloaded = time.monotonic() - self._overloaded_at < timeout
         if (is_overloaded or self._is_slow) and not self.lag_problem:
             yield "this server is overloaded"
+        if self._pace_problem:
+            yield self._pace_problem
 
     def _find_lag_problem(self) -> str:
         machine = self._runner.machine

@@ -1,0 +1,202 @@
+"""One faulty server and a client's rate: `python -m tests.benchmarks.bench_slow_server`.
+
+Three `RaftDriver`s with default settings run in virtual time. Every link takes 10 ms each way, and
+a sync 1 ms. One `RaftClient` has 16 connections to each name, and 24 callers. They pause for 0.1 to
+0.3 s after a command, and wake at multiples of 50 ms. The client lists all three servers and has
+last used the faulty one, or it knows only a balancer. That rotates the requests, starts a readiness
+check each second, and excludes a server after two failed checks. It closes no connection.
+
+A cell has the rates of the fault's first 10 s and of the next 10 s, as shares of the healthy rate,
+and the number of commands that failed, if any did.
+"""
+
+import argparse
+import asyncio
+import multiprocessing
+from asyncio import sleep
+from collections import defaultdict
+from functools import partial
+from itertools import count
+
+from raft.sessions import CommandFailed
+from shoal.drivers import RaftClient, raft_client
+from tests.benchmarks.overload_model import (
+    DRAW,
+    LOOP,
+    TICK,
+    Cluster,
+    command,
+    new_random,
+    now,
+    simulate,
+)
+
+DELAY, HEALTHY, PERIOD = 0.01, 3, 10
+
+
+class Service(Cluster):
+    """A cluster with the network and the balancer that its client sees."""
+
+    def __init__(self, connections):
+        super().__init__(0.0, delay=DELAY)
+        self.mute, self.frozen, self.dead, self.distant = set(), set(), set(), set()
+        self.pools = defaultdict(partial(asyncio.Semaphore, connections))
+        self.failed_checks, self.turns = dict.fromkeys(self.names, 0), count()
+
+    def send(self, source, to, data):
+        if self.distant & {source, to}:
+            LOOP.call_later(0.15, super().send, source, to, data)
+        elif source not in self.mute:
+            super().send(source, to, data)
+
+    async def check(self, name):
+        is_ready = name not in self.frozen and not self.servers[name].why_not_ready()
+        await sleep(1 if name in self.frozen else 0)  # the check's timeout
+        self.failed_checks[name] = 0 if is_ready else self.failed_checks[name] + 1
+
+    async def balance(self):
+        await sleep(DRAW.random())
+        while True:
+            for name in self.names:
+                LOOP.create_task(self.check(name))
+            await sleep(1)
+
+    async def call(self, name, data):
+        async with self.pools[name]:
+            await sleep(DELAY)
+            try:
+                return await (self.relay(data) if name == "balancer" else self.serve(name, data))
+            finally:
+                if not asyncio.current_task().cancelling():
+                    await sleep(DELAY)
+
+    async def relay(self, data):
+        if not (ready := [name for name in self.names if self.failed_checks[name] < 2]):
+            raise OSError("HTTP 503")
+        try:
+            return await self.serve(ready[next(self.turns) % len(ready)], data)
+        except ConnectionError:
+            raise OSError("HTTP 502") from None
+
+    async def serve(self, name, data):
+        if name in self.dead:
+            raise ConnectionRefusedError
+        reply = None if name in self.frozen else await self.servers[name].execute(data)
+        if name in self.frozen:
+            await LOOP.create_future()
+        if name in self.dead:
+            raise ConnectionResetError
+        return reply
+
+    def crash(self, name):
+        self.dead.add(name)
+        self.down.add(name)
+        self.servers[name]._runner.stop()
+        self.servers[name]._is_open = False
+
+    def stop(self, name):
+        stopping = LOOP.create_task(self.servers[name].stop())
+        stopping.add_done_callback(lambda _: self.dead.add(name))
+
+    def freeze(self, name):
+        self.frozen.add(name)
+        self.down.add(name)
+
+
+FAULTS = {
+    "crashes": Service.crash,
+    "stops": Service.stop,
+    "is frozen": Service.freeze,
+    "has a disk that hangs": lambda service, name: setattr(service.disks[name], "sync", 1e3),
+    "has an `apply` that hangs": lambda service, name: setattr(service.apps[name], "pause", 1e3),
+    "is partitioned": lambda service, name: service.down.add(name),
+    "loses the messages that it sends": lambda service, name: service.mute.add(name),
+    "takes 0.3 s for a sync": lambda service, name: setattr(service.disks[name], "sync", 0.3),
+    "takes 2 s for a sync": lambda service, name: setattr(service.disks[name], "sync", 2.0),
+    "takes 20 ms for `apply`": lambda service, name: setattr(service.apps[name], "cost", 0.02),
+    "is 0.15 s further from its peers": lambda service, name: service.distant.add(name),
+}
+
+
+def until(time):
+    future = LOOP.create_future()
+    LOOP.call_at(time, lambda: future.done() or future.set_result(None))
+    return future
+
+
+async def run(fault, role, route, *, callers=24, connections=16, pause=0.2, **options):
+    """Return the two shares, the number of failed commands, and the number of new terms.
+
+    The role "all" gives every server the fault. With the route "only", the client reaches no server
+    but the faulty one.
+    """
+
+    async def write():
+        while True:
+            await until(round((now() + pause * DRAW.uniform(0.5, 1.5)) / TICK) * TICK)
+            try:
+                await client.submit(command())
+                results.append(now())
+            except CommandFailed as error:
+                failures.append(error)
+
+    raft_client.Random, results, failures = new_random, [], []
+    service = await Service(connections)
+    victim = (service.leader if role == "leader" else service.follower)[0].name
+    names = ["balancer" if route == "balancer" else victim]
+    client = RaftClient(names, service.call, **options)
+    await client.submit(command())
+    if route == "listed":
+        names[:] = service.names
+    tasks = [
+        LOOP.create_task(each) for each in (service.balance(), *(write() for _ in range(callers)))
+    ]
+    await sleep(1 + HEALTHY)
+    start, term = now(), service.all[2].status().term
+    for name in service.names if role == "all" else [victim]:
+        FAULTS[fault](service, name)
+    await sleep(2 * PERIOD)
+    for task in tasks:
+        task.cancel()
+
+    def rate(begin, seconds):
+        return sum(begin <= at < begin + seconds for at in results) / seconds
+
+    healthy = rate(start - HEALTHY, HEALTHY)
+    shares = [rate(begin, PERIOD) / healthy for begin in (start, start + PERIOD)]
+    return *shares, len(failures), service.all[2].status().term - term
+
+
+def measure(*arguments, seed=1, **options):
+    """Call `run` in a child process, which starts from the same state every time."""
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        return pool.apply(simulate, (partial(run, *arguments, **options), seed))
+
+
+def cell(first, second, failed, _):
+    return f"{100 * first:.0f}, {100 * second:.0f} %" + (f"; {failed} failed" if failed else "")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("faults", nargs="*", default=[""], metavar="part of a fault's name")
+    parser.add_argument("--roles", nargs="+", default=["follower", "leader"], help='also "all"')
+    parser.add_argument("--routes", nargs="+", default=["listed", "balancer"], help='also "only"')
+    parser.add_argument("--callers", type=int, default=24)
+    parser.add_argument("--connections", type=int, default=16)
+    parser.add_argument("--pause", type=float, default=0.2, help="a caller's mean, in seconds")
+    parser.add_argument("--batch", action="store_true", default=argparse.SUPPRESS)
+    parser.add_argument("--seed", type=int, default=1)
+    options = vars(parser.parse_args())
+    parts, roles, routes = map(options.pop, ("faults", "roles", "routes"))
+    columns = [(role, route) for role in roles for route in routes]
+    print("| One server |", " | ".join(map(", ".join, columns)), "|")
+    print("|---|" + "--:|" * len(columns))
+    for fault in FAULTS:
+        if any(part in fault for part in parts):
+            cells = [cell(*measure(fault, *column, **options)) for column in columns]
+            print(f"| {fault} | {' | '.join(cells)} |", flush=True)
+
+
+if __name__ == "__main__":
+    main()
