@@ -731,25 +731,39 @@ class ReplicatedStateMachine(NoShallowCopy):
             self._snapshots.start_if_due(self._log_tasks.applied, self._log_tasks.dispatched)
         return number
 
-    def hold_versions(self, held: bool, now: float, *, context: Any = None) -> int:
+    def hold_versions(
+        self, held: bool, now: float, *, context: Any = None, forward: bool = False
+    ) -> int:
         """Hold back the activation of versions in the whole cluster, or allow it again.
 
         While activation is held, servers can be upgraded and can return to the previous release.
-        Only the leader accepts this call. The request ends within `Settings.request_timeout`.
+        By default, only the leader accepts this call. The request ends within
+        `Settings.request_timeout`.
+
+        Args:
+            held: Whether to hold back the activation.
+            now: The current time.
+            context: Any value. It is returned in `RequestCompleted` or `RequestFailed`.
+            forward: Whether a follower forwards the request, which then also outlasts a change of
+                leader. That requires forwarding, and a member that applies commands.
 
         Returns:
             The request number.
 
         Raises:
-            ProposalDropped: This server is not the leader (`NotLeader`), or cannot accept the
-                proposal.
+            ProposalDropped: This server neither leads nor forwards (`NotLeader`), or cannot accept
+                the proposal.
         """
         check_type(held, bool, "held")
+        check_type(forward, bool, "forward")
         now = self._clock(now)
         if self._monitor.problem:
             raise self._monitor.not_serving()
         entry = control_entry(HOLD, self.control.hold_generation + 1, held)
         proposals, timeout = self._proposals, self.settings.request_timeout
+        if forward and self.raft.config.forwarding and self._exclusion is None:
+            proposals = self._forwarded_requests
+            entry = proposals.hold_entry(held)
         request = Request(proposals, self._number + 1, entry, context, now, timeout)
         proposals.propose(request, entry, now)
         return self._next_number()

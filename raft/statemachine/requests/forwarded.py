@@ -1,4 +1,4 @@
-"""Tracks the remote clients' requests that a follower forwards to its leader.
+"""Tracks the remote clients' requests, and the holds, that a follower forwards to its leader.
 
 As for its own commands, the server obtains a result by applying the request's entry. The outbox may
 put several copies of that entry in the log, and the reply must hold for all of them:
@@ -31,6 +31,7 @@ from raft.statemachine.outputs import FailureCode, Output
 from raft.statemachine.overload.admission import Admission, Request
 from raft.statemachine.reasons import Failure
 from raft.statemachine.replicated.clock import unstamped
+from raft.statemachine.replicated.control import CONTROL, HOLD, control_entry
 from raft.statemachine.replicated.origin import Origin
 from raft.statemachine.replicated.state import request_entry
 from raft.statemachine.requests.outbox import Outbox
@@ -45,6 +46,8 @@ _SILENCE_MAX: Final = 2
 
 def _is_conclusive(result: object, request: Request) -> bool:
     """Return whether the result of one copy of an entry is the result of its request."""
+    if request.entry.startswith(CONTROL):
+        return True
     if isinstance(result, (bytes, SessionRegistered, SessionClosed, RequestMalformed)):
         return True
     # Unlike `SerialAhead`, these hold for every later copy. A snapshot may hide an earlier one.
@@ -115,11 +118,16 @@ class Forwarded(Proposals):
             request.maybe_skipped = True
         return bool(self._sent)
 
+    def hold_entry(self, held: bool) -> bytes:
+        """Return a HOLD entry with a nonce. `Control` treats a low generation as the next one."""
+        return control_entry(HOLD, -self._rng.getrandbits(62), held)
+
     def _append(self, request: Request, entry: bytes, now: float) -> None:
-        """Forward the entry, with a nonce in place of its time."""
-        entry = request_entry(request.payload, self._rng.getrandbits(63))
+        """Forward the entry. A client's request gets a nonce in place of its time."""
+        if not (is_hold := entry.startswith(CONTROL)):
+            entry = request_entry(request.payload, self._rng.getrandbits(63))
         self._on_sent(request, entry, entry, now)
-        if request.is_urgent:
+        if request.is_urgent or is_hold:
             self._outbox.add(entry, now)
         else:
             self._outbox.add_command(entry, now)

@@ -209,6 +209,17 @@ def test_only_the_leader_holds_versions():
         cluster.call("n2", "hold_versions", True)
 
 
+def test_a_follower_forwards_holds_across_a_change_of_leader():
+    cluster = Deployment(Versioned)
+    cluster.request("n1", "submit", b"a")
+    server = cluster.server("n2")
+    cluster.crash("n1")
+
+    for held in True, False, True:
+        outcome = cluster.request("n2", "hold_versions", held, forward=True)
+        assert (type(outcome), server.control.is_held) == (RequestCompleted, held)
+
+
 def test_learners_count_and_witnesses_do_not():
     cluster = Deployment(release(1, 2), witnesses=["n3"])
     cluster.run(5)
