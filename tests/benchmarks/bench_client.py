@@ -3,9 +3,9 @@
     python -m tests.benchmarks.bench_client [--rounds 3] [--seconds 1] [--callers 1 16 256]
 
 Three processes run the counter of `bench_service`, with synced logs. The client runs in a fourth,
-and sends each command in an aiohttp POST without TLS. Each caller waits for a result before its
-next command. A cell has the medians of the rounds: commands per second, and the 99th percentile of
-their latency.
+and makes aiohttp POSTs without TLS: one for each command, or with `batch=True`. Each caller waits
+for a result before its next command. A cell has the medians of the rounds: commands per second, and
+the 99th percentile of their latency.
 """
 
 import argparse
@@ -16,7 +16,7 @@ import sys
 import tempfile
 import time
 from contextlib import ExitStack
-from itertools import cycle
+from itertools import cycle, product
 from statistics import median
 
 from aiohttp import ClientSession, TCPConnector, web
@@ -39,7 +39,7 @@ async def serve(own, ports, directory):
         await asyncio.Event().wait()
 
 
-async def measure(ports, callers, seconds):
+async def measure(ports, callers, batch, seconds):
     async def post(_, data):
         async with http.post(f"http://127.0.0.1:{next(turns)}", data=data) as response:
             return await response.read()
@@ -50,7 +50,7 @@ async def measure(ports, callers, seconds):
             latencies.append(time.monotonic() - begun)
 
     turns, http = cycle(ports), ClientSession(connector=TCPConnector(limit=0))
-    async with http, RaftClient(["balancer"], post) as client:
+    async with http, RaftClient(["balancer"], post, batch=batch) as client:
         for duration in WARM_UP, seconds:
             latencies, start = [], time.monotonic()
             await asyncio.gather(*(call(start + duration) for _ in range(callers)))
@@ -72,14 +72,15 @@ def main():
             stack.callback(stack.enter_context(servers[-1]).kill)
         [leader] = {ports[server.stdout.readline().strip()] for server in servers}
         routes = [leader], [min({*ports.values()} - {leader})], ports.values()
-        print("| Callers | Leader | Follower | Each in turn |\n|--:|--:|--:|--:|")
-        for callers in options.callers:
+        print("| Callers | `batch` | Leader | Follower | Each in turn |\n|--:|---|--:|--:|--:|")
+        for callers, batch in product(options.callers, (False, True)):
             rounds = [
-                [asyncio.run(measure(route, callers, options.seconds)) for route in routes]
+                [asyncio.run(measure(route, callers, batch, options.seconds)) for route in routes]
                 for _ in range(options.rounds)
             ]
             cells = (map(median, zip(*each, strict=True)) for each in zip(*rounds, strict=True))
-            print(f"| {callers} |", *("{:,.0f} ({:.1f} ms) |".format(*each) for each in cells))
+            row = ("{:,.0f} ({:.1f} ms) |".format(*each) for each in cells)
+            print(f"| {callers} | {batch} |", *row)
 
 
 if __name__ == "__main__":

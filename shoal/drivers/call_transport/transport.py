@@ -38,8 +38,9 @@ class CallTransport:
     of 32 MiB. Bodies may be lost, repeated, reordered or damaged. The transport opens no socket, so
     addresses, encryption and authentication are yours.
 
-    **`call` needs a client of its own**, with up to 25 connections for each peer. In a shared pool,
-    slow requests of the application block Raft.
+    **`call` needs a client of its own**, which can keep 25 connections to each peer open. In a
+    shared pool, slow requests of the application block Raft. By default, httpx keeps 20 in total,
+    so pass it `limits=httpx.Limits(max_connections=None, max_keepalive_connections=None)`.
 
     Examples:
         >>> import asyncio, kvstore as kv

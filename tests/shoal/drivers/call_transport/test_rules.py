@@ -9,6 +9,7 @@ from math import inf
 import pytest
 from attrs import define
 
+from shoal.drivers.call_transport.framing import encode_body
 from tests.support.call_transports import noise, refuse, running
 from tests.support.raft_drivers import idle, virtual
 
@@ -116,6 +117,35 @@ async def test_dead_peer(cluster):
         peer.limit = inf
         await peer.send(10, 0.25)
         assert peer.received == [noise(10)]
+
+
+@pytest.mark.parametrize("fault", [idle, refuse])
+@virtual
+async def test_stale_pool(cluster, fault):
+    async with connect() as peer:
+        calls = await peer.stream(2)
+        await asyncio.sleep(1)
+        peer.limit, peer.fault = 0, idle
+        await peer.send(10, 0.1)
+        peer.fault = fault
+        before = len(peer.calls)
+        await asyncio.sleep(1)
+        others = max(call.running for call in calls) - 1
+        assert [call.size for call in peer.calls[before:]] == others * [len(encode_body([]))]
+        assert others > 8
+        assert peer.running == 1
+
+
+@virtual
+async def test_stale_pool_does_not_grow_with_each_pause(cluster):
+    async with connect() as peer:
+        await peer.stream(2)
+        for _ in range(30):
+            peer.round_trip = 0.5
+            await peer.send(10, 0.01)
+            peer.round_trip = 0.2
+            await peer.stream(1, 0.1)
+        assert max(call.running for call in peer.calls) <= 20
 
 
 # --- the window
