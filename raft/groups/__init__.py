@@ -2,7 +2,8 @@
 
 `Groups` is a sans-I/O state machine, like `Raft`. It runs the timers of all groups on one host,
 batches their messages into frames, and combines their disk writes for `raft.wal.GroupStorage`. Idle
-groups stop their heartbeats. `Groups` also creates, moves and removes replicas.
+groups stop their heartbeats. `Groups` also creates, moves and removes replicas. Its
+`HostMonitor` detects failed hosts, and reports the groups that are stuck.
 
 Source: CockroachDB, "Scaling Raft" (2015), on coalesced heartbeats; CockroachDB and TiKV on replica
 IDs and tombstones.
@@ -14,6 +15,7 @@ from raft.groups.driver import pump
 from raft.groups.group import Machine
 from raft.groups.groups import Groups
 from raft.groups.identity import Replica
+from raft.groups.monitor import HostMonitor
 from raft.groups.outputs import (
     CompactionNeeded,
     Event,
@@ -25,6 +27,7 @@ from raft.groups.outputs import (
     SendFrame,
     UnknownGroup,
 )
+from raft.groups.views import ReplicaView
 from raft.outputs import PersistGroups, ReplicaCreated, ReplicaRemoved
 
 __all__ = [
@@ -33,6 +36,7 @@ __all__ = [
     "FrameRejected",
     "GroupOutput",
     "Groups",
+    "HostMonitor",
     "Machine",
     "Output",
     "PersistGroups",
@@ -41,6 +45,7 @@ __all__ = [
     "ReplicaFailed",
     "ReplicaMissing",
     "ReplicaRemoved",
+    "ReplicaView",
     "SendFrame",
     "UnknownGroup",
     "pump",

@@ -7,7 +7,7 @@ from typing import Any
 from attrs import define
 
 from raft.groups.group import Group
-from raft.groups.outputs import CompactionNeeded
+from raft.groups.outputs import CompactionNeeded, OwnContext
 
 
 @define
@@ -27,7 +27,7 @@ class _Share:
     asked_at: int = 0
 
 
-class LogBudget:
+class LogBudget(OwnContext):
     """Compacts the largest logs when the total exceeds `limit` bytes.
 
     The budget is the `context` of the snapshot requests that it makes.

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import sha256
 from heapq import heappop, heappush
+from random import Random
+from types import MappingProxyType
 from typing import Any, Generic
 
 from raft.arguments import check_time, check_type, later_time
@@ -17,20 +19,31 @@ from raft.groups.bootstrap import Bootstrap, check_generation, marks_omitted_ver
 from raft.groups.budget import LogBudget
 from raft.groups.draining import HostPump
 from raft.groups.group import STORING, Group, M
+from raft.groups.health import lacks_quorum
+from raft.groups.heartbeats import HEARTBEAT_PREFIX, Heartbeats
 from raft.groups.identity import check_host, host_of
 from raft.groups.inbox import Inbox
+from raft.groups.monitor import HostMonitor
 from raft.groups.mover import member_on
-from raft.groups.notices import decode_notices, disk_id_of
-from raft.groups.outputs import FrameRejected, GroupOutput, Output, UnknownGroup
+from raft.groups.notices import Notice, decode_notices, disk_id_of
+from raft.groups.outputs import FrameRejected, GroupOutput, Output, OwnContext, UnknownGroup
 from raft.groups.pacing import Pacer
 from raft.groups.repairs import Repair
 from raft.groups.replicas import Replicas
 from raft.groups.requests import Move, Request
 from raft.groups.transfers import MoveQueue, SnapshotQueue
+from raft.groups.views import ReplicaView
 from raft.membership.changes import check_id
 from raft.membership.configuration import Configuration
 from raft.messages import InstallSnapshot, Message
-from raft.outputs import ConfigurationChanged, MessageRejected, Persist, SendMessage
+from raft.outputs import (
+    ConfigurationChanged,
+    LeaderChanged,
+    MessageRejected,
+    Persist,
+    RoleChanged,
+    SendMessage,
+)
 from raft.statemachine.outputs import FailureCode, RequestCompleted, RequestFailed
 from raft.statemachine.settings import STALL_TIMEOUT
 from raft.stored import Stored
@@ -130,6 +143,7 @@ class Groups(NoShallowCopy, Generic[M]):
         self._inbox = Inbox(self._replicas, self._batches)
         self._pacer = Pacer(self._replicas)
         self._moves = MoveQueue()
+        self._monitor: HostMonitor | None = None
         self._outgoing, self._incoming = SnapshotQueue(), SnapshotQueue()
         # A heap of deadlines. An entry is outdated unless it equals its group's `due`.
         self._deadlines: list[tuple[float, str]] = []
@@ -174,6 +188,11 @@ class Groups(NoShallowCopy, Generic[M]):
         return self._replicas.touch(replica)
 
     @property
+    def replicas(self) -> Mapping[str, ReplicaView[M]]:
+        """A live view of the running replicas, for reading. Unlike `self[group]`, it polls none."""
+        return MappingProxyType(self._groups)
+
+    @property
     def failed(self) -> dict[str, Exception]:
         """The groups whose replicas have raised or are fenced, with the causes.
 
@@ -197,6 +216,10 @@ class Groups(NoShallowCopy, Generic[M]):
         While the group has a leader, only its host keeps track of failed replicas.
         """
         return {host_of(server): why for server, why in self._groups[group].missing.items()}
+
+    def lacks_quorum(self, group: str) -> bool:
+        """Return whether a group has no leader, and too many voters are `missing` to elect one."""
+        return lacks_quorum(self._groups[group])
 
     def leader(self, group: str) -> str | None:
         """Return the host of a group's leader, or None if the leader is unknown."""
@@ -469,6 +492,44 @@ class Groups(NoShallowCopy, Generic[M]):
         else:
             self._replicas.remove(replica, replica.view, self._clock(now))
 
+    def monitor(
+        self,
+        rng: Random,
+        now: float,
+        *,
+        interval: float = 1.0,
+        check: Callable[[M], str] | None = None,
+    ) -> HostMonitor:
+        """Start to detect failed and restarted hosts, and to judge the replicas' health.
+
+        The host then sends heartbeats to the hosts that share a group with it, even while all
+        groups are idle, and calls `unreachable` and `reachable` itself.
+
+        Args:
+            rng: Gives this run of the host an ID, so it must differ after a restart.
+            now: The current time.
+            interval: Seconds between heartbeats: `Config.election_timeout`, on every host.
+            check: Called with a replica's state machine after its inputs, at least once in each
+                interval that had any. It returns a further problem, or "".
+
+        Returns:
+            The source of this host's problems and readiness.
+
+        Raises:
+            ValueError: `interval` is out of range, or the method was called before.
+        """
+        self._check_managed()
+        check_type(rng, Random, "rng")
+        check_plain(check, "check")
+        if not 0 < interval < math.inf:
+            raise ValueError(f"interval must be positive and finite, not {interval}")
+        if self._monitor is not None:
+            raise ValueError("this host has a monitor already")
+        now, replicas = self._clock(now), self._replicas
+        heartbeats = Heartbeats(replicas.host, self, self._batches.outputs.append, rng)
+        self._monitor = HostMonitor(replicas, heartbeats, interval, check, now)
+        return self._monitor
+
     # --- outputs
 
     def pump(
@@ -513,6 +574,8 @@ class Groups(NoShallowCopy, Generic[M]):
             replicas.on_configuration(group, self._now)  # The group is then polled again.
             return
         del replicas.unpolled[group.name]
+        if self._monitor is not None:
+            self._monitor.changed[group.name] = None
         if self._pacer.turns or group.elections.is_waiting:
             self._pacer.on_polled(group)
         if group.needs_measuring and self._budget is not None:
@@ -529,8 +592,13 @@ class Groups(NoShallowCopy, Generic[M]):
         kind = type(output)
         if kind is ConfigurationChanged:
             group.on_configuration(output)
-        is_outcome = kind is RequestCompleted or kind is RequestFailed
-        return not (is_outcome and type(output.context) is LogBudget)
+        if kind is RequestCompleted or kind is RequestFailed:
+            if isinstance(output.context, OwnContext):
+                output.context.on_outcome(has_succeeded=kind is RequestCompleted)
+                return False
+        elif (kind is RoleChanged or kind is LeaderChanged) and self._monitor is not None:
+            self._monitor.health_of(group).observe(output, self._now)
+        return True
 
     # --- time
 
@@ -541,6 +609,8 @@ class Groups(NoShallowCopy, Generic[M]):
         snapshots = min(self._outgoing.due, self._incoming.due)
         due = min(self._next_group_due(), self._replicas.tombstones.due, snapshots)
         due = min(due, self._replicas.fences.announcements.due, max(self._now, self._pacer.due))
+        if self._monitor is not None:
+            due = min(due, self._monitor.due)
         return None if due == math.inf else due
 
     def _next_group_due(self) -> float:
@@ -563,6 +633,8 @@ class Groups(NoShallowCopy, Generic[M]):
     def handle_timeout(self, now: float) -> None:
         """Handle the timeouts of all groups that are due, and quiesce idle groups."""
         now = self._clock(now)
+        if self._monitor is not None and self._monitor.due <= now:
+            self._monitor.handle_timeout(now)
         self._replicas.tombstones.handle_timeout(now)
         self._replicas.fences.announcements.handle_timeout(now)
         while self._next_group_due() <= now:
@@ -592,7 +664,14 @@ class Groups(NoShallowCopy, Generic[M]):
     def receive(self, data: bytes, now: float) -> None:
         """Handle a frame from a peer. Undecodable data produces a `FrameRejected` event."""
         check_type(data, bytes, "data")
-        now, replicas = self._clock(now), self._replicas
+        now = self._clock(now)
+        if self._monitor is not None and data.startswith(HEARTBEAT_PREFIX):
+            self._monitor.heartbeats.receive(data, now)
+        else:
+            self._receive_batch(data, now)
+
+    def _receive_batch(self, data: bytes, now: float) -> None:
+        replicas = self._replicas
         try:
             messages = decode_batch(data)
             notices = () if messages else decode_notices(data)
@@ -603,8 +682,7 @@ class Groups(NoShallowCopy, Generic[M]):
         if self._pacer.unheard and (messages or notices):
             self._pacer.on_frame(host_of((messages[0][1] if messages else notices[0]).source))
         for notice in notices:
-            self.reachable(host_of(notice.source), now)
-            inbox.on_notice(notice, disk, now)
+            self._on_notice(notice, disk, now)
         unknown: dict[str, UnknownGroup] = {}
         for name, message in messages:
             if replicas.down:
@@ -620,6 +698,12 @@ class Groups(NoShallowCopy, Generic[M]):
             else:
                 self._deliver(group, message, now)  # It is rejected.
         self._batches.outputs.extend(unknown.values())
+
+    def _on_notice(self, notice: Notice, disk: str, now: float) -> None:
+        self.reachable(host_of(notice.source), now)
+        self._inbox.on_notice(notice, disk, now)
+        if self._monitor is not None:
+            self._monitor.on_notice(notice)
 
     def _deliver(self, group: Group[M], message: Message, now: float) -> None:
         cluster_id = group.record.cluster_id
@@ -655,11 +739,12 @@ class Groups(NoShallowCopy, Generic[M]):
             self._replicas.on_saved(name, now)
 
     def unreachable(self, peer: str, now: float) -> None:
-        """Report that the host `peer` is down. Quiescent groups detect a failure only this way.
+        """Report that the host `peer` is down. A host with a `monitor` does that itself.
 
-        Groups whose leader is on `peer` can then elect a new leader, and leaders on this host
-        quiesce without waiting for `peer`. Any later frame from `peer`, even a delayed one, marks
-        it as reachable again, so repeat the report while it stays down. A repeated report is cheap.
+        Quiescent groups detect a failure only this way. Those whose leader is on `peer` then elect
+        a new one, and leaders on this host quiesce without waiting for `peer`. Any later frame from
+        `peer`, even a delayed one, marks it as reachable again, so repeat the report while it stays
+        down. A repeated report is cheap.
         """
         check_id(peer)
         now = self._clock(now)

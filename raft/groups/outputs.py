@@ -9,6 +9,13 @@ from attrs import field, frozen
 from raft.outputs import PersistGroups, ReplicaCreated, ReplicaRemoved
 
 
+class OwnContext:
+    """The `context` of a request that `Groups` makes itself. Its outcome is not an output."""
+
+    def on_outcome(self, *, has_succeeded: bool) -> None:
+        """Handle the outcome, unless the replica has stopped."""
+
+
 @frozen
 class SendFrame:
     """A request to send a batch of messages (a frame) to the host `to`.

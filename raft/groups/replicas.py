@@ -60,7 +60,7 @@ from raft.groups.group import (
 )
 from raft.groups.identity import DROPPED, HISTORY_MAX, Fence, Record, View, host_of, rank
 from raft.groups.notices import DISK_ID_SIZE, FenceResponse, Gone, Invite, Missing
-from raft.groups.outputs import GroupOutput, Output, ReplicaFailed
+from raft.groups.outputs import GroupOutput, Output, OwnContext, ReplicaFailed
 from raft.groups.requests import Request
 from raft.groups.tombstones import Tombstones
 from raft.membership.configuration import Configuration
@@ -568,7 +568,7 @@ class Replicas(Generic[M]):
             self._budget.forget(replica)
         if (abandon := getattr(replica.machine, "abandon", None)) is not None:
             for outcome in abandon(reason, now):
-                if type(outcome.context) is not LogBudget:
+                if not isinstance(outcome.context, OwnContext):
                     is_abandoned = (
                         type(outcome) is RequestFailed and outcome.code is FailureCode.STOPPED
                     )

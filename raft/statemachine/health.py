@@ -76,7 +76,7 @@ class Health:
             return "the application has not caught up"
         return self.machine.readiness_problem
 
-    def _has_leader(self, now: float) -> bool:
+    def _has_leader(self, now: float, /) -> bool:
         return has_leader(self.machine.raft, now)
 
     # --- problems
@@ -111,7 +111,7 @@ class Health:
                 f"the servers differ at index {index}, and no state has a majority: {ROLL_BACK};"
                 " otherwise, make the application deterministic, and restore one server's backup",
             )
-        elif machine.digest_comparison.has_failed and not machine.problem:
+        if machine.digest_comparison.has_failed and not machine.problem:
             yield Problem("comparison", machine.digest_comparison.problem)
         if raft.leader != raft.id:
             return
@@ -142,5 +142,5 @@ class Health:
             return "rejected", f"cannot catch up: {peer.waiting_for}"
         return None
 
-    def _name_of(self, server: str) -> str:
+    def _name_of(self, server: str, /) -> str:
         return server

@@ -11,7 +11,16 @@ from typing import Any, Final
 from attrs import define, field
 
 from raft.config import Config
-from raft.groups import GroupOutput, Groups, Replica, ReplicaFailed, ReplicaRemoved, SendFrame
+from raft.groups import (
+    GroupOutput,
+    Groups,
+    HostMonitor,
+    Replica,
+    ReplicaFailed,
+    ReplicaRemoved,
+    SendFrame,
+)
+from raft.groups.heartbeats import is_heartbeat
 from raft.outputs import EntriesCommitted, PersistGroups, Role, RoleChanged
 from raft.statemachine import InlineStateMachine, RequestCompleted, RequestFailed, Settings
 from raft.stored import Stored
@@ -24,7 +33,6 @@ from raft.wal import GroupStorage, WalStorage
 
 _CONFIG: Final = Config(quiescence=True)
 _SETTINGS: Final = Settings()
-_DETECTOR_INTERVAL: Final = 0.5
 
 
 class Ledger:
@@ -95,12 +103,13 @@ class GroupCluster(Network):
         config: Each replica's `Config`.
         settings: Each replica's `Settings`.
         streaming: Whether snapshots are streamed to files.
-        detector: Whether crashed and cut-off hosts are reported with `Groups.unreachable`.
+        detector: Whether each host runs `Groups.monitor`, whose heartbeats detect failed hosts.
         options: Passed to `Groups`, such as `log_bytes_max`.
 
     Attributes:
         events: The `(host, output)` pairs of all outputs except frames, writes and `GroupOutput`.
-        frames: Every frame that was sent, as `(source, to, data)`; see `replay`.
+        frames: Every frame except the hosts' heartbeats, as `(source, to, data)`; see `replay`.
+        monitors: The `HostMonitor` of each running host, with `detector`.
         calls: Every request that was made with `request`.
         sync: The minimum and maximum duration of a disk write, in seconds.
 
@@ -130,9 +139,10 @@ class GroupCluster(Network):
         self.events: list[tuple[str, Any]] = []
         self.frames: list[tuple[str, str, bytes]] = []
         self.calls: list[Call] = []
+        self.monitors: dict[str, HostMonitor] = {}
         self.sync = (0.001, 0.01)
         self._application, self._config, self._settings = application, config, settings
-        self._streaming, self._options = streaming, options
+        self._streaming, self._detector, self._options = streaming, detector, options
         self._disks: dict[str, list[SimulatedDisk]] = {}
         self._storages: dict[str, GroupStorage] = {}
         self._unwritten: dict[str, list[PersistGroups]] = {}
@@ -142,8 +152,6 @@ class GroupCluster(Network):
         self._losses: Counter[str] = Counter()  # by group, the lost disks that had it
         for host in hosts:
             self.restart(host)
-        if detector:
-            self.at(0.0, self._detect, "")
 
     # --- hosts
 
@@ -177,12 +185,17 @@ class GroupCluster(Network):
 
         self._unwritten[host] = []
         options = {"storage": storage, "make": make, "now": self.now, **self._options}
-        self.enter(host, Groups(host=host, **options))
+        groups = Groups(host=host, **options)
+        if self._detector:
+            interval = self._config.election_timeout
+            self.monitors[host] = groups.monitor(self.rng, self.now, interval=interval)
+        self.enter(host, groups)
 
     def crash(self, host: str) -> None:
         """Cut a host's power. A write in progress stops at a random point."""
         self.expect(host, running=True)
         self.remove(host)
+        self.monitors.pop(host, None)
         for machine in list(self._observers):
             if Replica.parse(machine.raft.id).host == host:
                 del self._observers[machine]
@@ -213,14 +226,6 @@ class GroupCluster(Network):
     def replay(self, frame: tuple[str, str, bytes]) -> None:
         """Deliver an item of `frames` again, as a network that has delayed a copy would."""
         self.give(frame[1], "receive", (frame[2],))
-
-    def _detect(self, *_: object) -> None:
-        for host in list(self.machines):
-            for peer in self._disks:
-                is_up = peer in self.machines and self.reaches(peer, host)
-                if peer != host and not self.is_paused(host):
-                    self.give(host, "reachable" if is_up else "unreachable", (peer,))
-        self.at(self.now + _DETECTOR_INTERVAL, self._detect, "")
 
     # --- requests
 
@@ -254,7 +259,8 @@ class GroupCluster(Network):
     def route(self, name: str, output: Any) -> None:
         """Handle one output of the host `name`."""
         if type(output) is SendFrame:
-            self.frames.append((name, output.to, output.data))
+            if not is_heartbeat(output.data):
+                self.frames.append((name, output.to, output.data))
             self.send(name, output.to, "receive", (output.data,))
         elif type(output) is PersistGroups:
             writes = self._unwritten[name]

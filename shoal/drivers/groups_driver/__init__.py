@@ -1,6 +1,6 @@
 """`GroupsDriver`, which runs the Raft groups of one host on asyncio.
 
 `driver` is the public class, and `runner` performs the outputs of `Groups`. `replica` is one
-group's state machine, `peers` detects failed hosts, `status` reports, and `operations` has the
-procedures with several steps. Everything but the storage runs on the event loop.
+group's state machine, `status` reports, and `operations` has the procedures with several steps.
+Everything but the storage runs on the event loop.
 """

@@ -14,8 +14,8 @@ from raft.statemachine import FailureCode
 from raft.statemachine.extended import required_version
 from raft.statemachine.replicated.control import HOLD, control_entry
 from shoal.drivers.groups_driver.replica import ReplicaMachine
-from shoal.drivers.groups_driver.runner import Replica, Runner, lacks_quorum
-from shoal.drivers.groups_driver.status import group_problems, host_problems, why_not_ready
+from shoal.drivers.groups_driver.runner import Replica, Runner
+from shoal.drivers.groups_driver.status import problems_by_cause
 from shoal.drivers.raft_common.errors import RequestError
 
 #: Election timeouts after which a host logs why it is not ready.
@@ -44,20 +44,14 @@ async def slot(slots: asyncio.Semaphore, seconds: float) -> AsyncIterator[None]:
 
 
 async def supervise(runner: Runner, config: Config) -> None:
-    """Send heartbeats, repeat what has failed, and log what no event reports."""
-    problems: list[str] = []
-    reason, ready_at, log = "", runner.now(), runner.log
+    """Repeat the snapshots that have failed, and log what no event reports."""
+    ready_at, log, monitor = runner.now(), runner.log, runner.monitor
     try:
         while runner.is_running:
             now = runner.now()
-            if runner.has_changed:  # An idle host visits no group.
-                runner.has_changed = False
-                _visit_replicas(runner, now)
-                problems, reason = list(group_problems(runner)), why_not_ready(runner)
-            runner.peers.tick(now)
-            runner.wake()
-            log.problems([*problems, *host_problems(runner, config)])
-            if not reason:
+            _retry_snapshots(runner, now)
+            log.problems(problems_by_cause(runner, config))
+            if not (reason := monitor.why_not_ready()):
                 ready_at = now
             elif now - ready_at > _REPORT_AFTER * config.election_timeout:
                 log.recurring("ready", f"not ready: {reason}", now)
@@ -71,18 +65,15 @@ async def supervise(runner: Runner, config: Config) -> None:
             await asyncio.sleep(config.election_timeout)
     except Exception as error:  # noqa: BLE001
         runner.fail(error)
+    finally:
+        monitor.stop()
 
 
-def _visit_replicas(runner: Runner, now: float) -> None:
-    servers: set[str] = set()
-    for name, replica in runner.replicas.items():
-        servers.update(replica.raft.configuration.members)
-        runner.probe(name)
-        if replica.machine.snapshot_error is not None:
-            runner.has_changed = True
-            if now >= replica.machine.retry_at:
-                runner.touch(name).retry_snapshot(now)
-    runner.peers.set_hosts(set(map(host_of, servers)) - {runner.name})
+def _retry_snapshots(runner: Runner, now: float) -> None:
+    for name in runner.monitor.group_problems():
+        machine = runner.replicas[name].machine
+        if machine.snapshot_error is not None and now >= machine.retry_at:
+            runner.touch(name).retry_snapshot(now)
 
 
 async def await_extension(runner: Runner, group: str, data: bytes) -> None:
@@ -129,7 +120,7 @@ async def hold_versions(runner: Runner, held: bool) -> None:
                 await _hold(runner, name, held)
             except RequestError as error:
                 replica = runner.replicas.get(name)
-                if replica is None or replica.machine.problem or lacks_quorum(replica):
+                if replica is None or replica.machine.problem or runner.groups.lacks_quorum(name):
                     skipped.append(name)
                 else:
                     errors[name] = error
@@ -168,17 +159,12 @@ async def hand_over(runner: Runner, config: Config) -> None:
         is_waiting = bool(runner.pending)
         for name, replica in runner.replicas.items():
             raft = replica.raft
-            if raft.leader == raft.id and _has_successor(runner, name):
-                runner.touch(name).step_down(runner.now())
+            if runner.step_down(name):
                 led.add(replica)
             is_behind = raft.applied_index < last.get(replica, 0)
             is_waiting |= replica in led if raft.leader is None else is_behind
         if not is_waiting:
             return
-
-
-def _has_successor(runner: Runner, group: str) -> bool:
-    return bool(set(runner.groups.hosts(group)) - {runner.name, *runner.peers.down})
 
 
 async def take_last_snapshots(runner: Runner, config: Config, timeout: float) -> None:

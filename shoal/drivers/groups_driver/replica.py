@@ -18,13 +18,11 @@ class ReplicaMachine(InlineStateMachine[Any]):
     """Survives an exception from `snapshot`, which would otherwise fail every replica of a group.
 
     Attributes:
-        has_caught_up: Whether a linearizable read has completed in this run.
         snapshot_error: The exception from the latest snapshot, or None.
     """
 
     def __init__(self, group: str, held: set[str], *arguments: Any, **options: Any) -> None:
         self._group, self._held = group, held
-        self.has_caught_up = False
         self.snapshot_error: Exception | None = None
         self._unfinished: TakeSnapshot | None = None
         self.retry_at = 0.0
@@ -51,6 +49,10 @@ class ReplicaMachine(InlineStateMachine[Any]):
         else:
             self.snapshot_error = None
             self.finished(output, data, self.now)
+
+    def snapshot_problem(self) -> str:
+        error = self.snapshot_error
+        return "" if error is None else f"could not take a snapshot, and keeps the log: {error!r}"
 
     def retry_snapshot(self, now: float) -> None:
         task, self._unfinished = self._unfinished, None

@@ -3,19 +3,17 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
-from typing import Final
+from collections.abc import Iterable
 
 from attrs import frozen
 
 from raft import Config
-from raft.groups.identity import host_of, rank
+from raft.groups.identity import rank
 from raft.statemachine import FailureCode
-from raft.statemachine.reasons import AWAITS_COMPARISON, ROLL_BACK
-from shoal.drivers.groups_driver.runner import Replica, Runner, lacks_quorum
+from raft.statemachine.health import PROBLEM_AFTER
+from raft.statemachine.reasons import AWAITS_COMPARISON
+from shoal.drivers.groups_driver.runner import Replica, Runner
 from shoal.drivers.raft_common.errors import RequestError
-
-_STALLED_AFTER: Final = 5  # election timeouts
 
 
 @frozen(kw_only=True)
@@ -34,6 +32,7 @@ class GroupStatus:
         snapshot_index: The index of the latest snapshot, or 0.
         version: The application's version in force.
         versions_held: Whether `GroupsDriver.hold_versions` keeps newer versions from activating.
+        problems: This replica's problems, including those that `HostStatus.problems` summarises.
     """
 
     generation: int
@@ -47,6 +46,7 @@ class GroupStatus:
     snapshot_index: int
     version: int
     versions_held: bool
+    problems: tuple[str, ...] = ()
 
 
 @frozen(kw_only=True)
@@ -61,7 +61,8 @@ class HostStatus:
         pending: The number of commands and reads without an outcome.
         refusals: The number of requests that have failed with `BUSY`.
         is_ready: Whether the host is ready; see `GroupsDriver.ready`.
-        problems: The conditions that an operator should correct.
+        problems: The conditions that an operator should correct. If more than five groups have the
+            same kind of problem, one line gives their number.
     """
 
     name: str
@@ -76,27 +77,23 @@ class HostStatus:
 
 def status_of(runner: Runner, config: Config, *, is_ready: bool) -> HostStatus:
     names = sorted(runner.replicas) if runner.is_running else []
+    found = runner.monitor.group_problems()
     return HostStatus(
         name=runner.name,
-        groups={name: _group_status(runner, runner.replicas[name]) for name in names},
-        failed=_failed(runner),
-        unreachable=tuple(runner.peers.down),
+        groups={
+            name: _group_status(runner, runner.replicas[name], found.get(name, ()))
+            for name in names
+        },
+        failed=runner.monitor.failures(),
+        unreachable=tuple(runner.monitor.unreachable),
         pending=len(runner.pending),
         refusals=runner.refusals,
         is_ready=is_ready,
-        problems=tuple(_problems(runner, config)),
+        problems=tuple(problems_by_cause(runner, config).values()),
     )
 
 
-def _failed(runner: Runner) -> dict[str, str]:
-    stopped = runner.groups._replicas.stopped  # noqa: SLF001
-    return {
-        name: f"{error!r} (generation {rank(stopped[name].id)[0]})"
-        for name, error in runner.groups.failed.items()
-    }
-
-
-def _group_status(runner: Runner, replica: Replica) -> GroupStatus:
+def _group_status(runner: Runner, replica: Replica, problems: Iterable[str]) -> GroupStatus:
     machine, raft = replica.machine, replica.raft
     return GroupStatus(
         generation=rank(replica.id)[0],
@@ -110,82 +107,22 @@ def _group_status(runner: Runner, replica: Replica) -> GroupStatus:
         snapshot_index=raft.snapshot.index if raft.snapshot else 0,
         version=machine.version,
         versions_held=machine.control.is_held,
+        problems=tuple(problems),
     )
 
 
-def _problems(runner: Runner, config: Config) -> Iterator[str]:
+def problems_by_cause(runner: Runner, config: Config) -> dict[str, str]:
     if runner.is_stopped:
-        yield runner.stop_error().reason
-        return
-    yield from host_problems(runner, config)
-    for name, cause in _failed(runner).items():
-        yield f"group {name!r}: this host's replica has failed: {cause}"
-    for name, replica in runner.replicas.items():
-        if replica.machine.problem:
-            yield f"group {name!r}: {replica.machine.problem}"
-    yield from group_problems(runner)
-
-
-def host_problems(runner: Runner, config: Config) -> Iterator[str]:
-    if stall := disk_stall(runner, config):
-        yield stall
-    for host in runner.peers.down:
-        yield f"the host {host!r} does not respond"
+        return {"stopped": runner.stop_error().reason}
+    stall = disk_stall(runner, config)
+    return ({stall: stall} if stall else {}) | runner.monitor.problems_by_cause()
 
 
 def disk_stall(runner: Runner, config: Config) -> str:
-    since, limit = runner.disk.busy_since, _STALLED_AFTER * config.election_timeout
+    since, limit = runner.disk.busy_since, PROBLEM_AFTER * config.election_timeout
     if since is None or time.monotonic() - since <= limit:
         return ""
     return f"a call of the storage has not returned for over {limit:g} s"
-
-
-def group_problems(runner: Runner) -> Iterator[str]:
-    """Yield the problems that no event keeps reporting. Each text lasts as long as its cause."""
-    for name, replica in runner.replicas.items():
-        for problem in _replica_problems(replica):
-            yield f"group {name!r}: {problem}"
-    if any(map(_is_held_back, runner.replicas.values())):
-        yield "a version is held back: call `hold_versions(False)` when the rollout has ended"
-
-
-def _replica_problems(replica: Replica) -> Iterator[str]:
-    machine = replica.machine
-    control, name = machine.control, machine.applier.name
-    for server, reason in replica.missing.items():
-        yield f"the replica on {host_of(server)!r} is missing, because {reason}"
-    if replica.raft.regressed:
-        yield "this host's replica has lost entries, and does not vote"
-    if machine.snapshot_error is not None:
-        yield f"could not take a snapshot, and keeps the log: {machine.snapshot_error!r}"
-    if index := control.disputed.get(name):
-        yield f"the replicas differ at index {index}, and no state has a majority: {ROLL_BACK}"
-    if machine.digest_comparison.has_failed and not machine.problem:
-        yield machine.digest_comparison.problem
-
-
-def _is_held_back(replica: Replica) -> bool:
-    machine, members = replica.machine, replica.raft.configuration.members
-    return machine.control.is_held and all(
-        machine.control.range_of(each, machine.applier.name)[1] > machine.version
-        for each in members
-    )
-
-
-def why_not_ready(runner: Runner) -> str:
-    for name, replica in runner.replicas.items():
-        machine, raft = replica.machine, replica.raft
-        reason = machine.problem
-        if not reason and raft.id in raft.configuration.all_voters and not lacks_quorum(replica):
-            if raft.leader is None:
-                reason = "no leader is known"
-            elif not machine.has_caught_up:
-                reason = "the application has not caught up"
-            else:
-                reason = machine.readiness_problem
-        if reason:
-            return f"group {name!r}: {reason}"
-    return ""
 
 
 def check_replicas(runner: Runner) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 from asyncio import QueueFull
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from logging import ERROR, INFO, WARNING
 from typing import Final
 
@@ -53,7 +53,7 @@ class ServerLog:
     def __init__(self, name: str) -> None:
         self._name = name
         self._quiet_until: dict[object, float] = {}
-        self._problems: set[str] = set()
+        self._problems: Mapping[str, str] = {}
 
     def write(self, level: int, message: str, error: BaseException | None = None) -> None:
         logger.log(level, "%s: %s", self._name, message, exc_info=error)
@@ -79,13 +79,17 @@ class ServerLog:
             self._quiet_until[key] = now + _REPEAT_INTERVAL
             self.write(WARNING, warning, error)
 
-    def problems(self, current: Iterable[str]) -> None:
-        """Log the problems that have appeared or ended since the last call."""
-        before, self._problems = self._problems, set(current)
-        for problem in sorted(self._problems - before):
-            self.write(WARNING, problem)
-        for problem in sorted(before - self._problems):
-            self.write(INFO, f"resolved: {problem}")
+    def problems(self, current: Iterable[str] | Mapping[str, str]) -> None:
+        """Log the problems that have appeared or ended since the last call.
+
+        In a mapping, a problem whose text changes lasts as long as its key.
+        """
+        after = current if isinstance(current, Mapping) else {text: text for text in current}
+        before, self._problems = self._problems, after
+        for key in sorted(after.keys() - before.keys()):
+            self.write(WARNING, after[key])
+        for key in sorted(before.keys() - after.keys()):
+            self.write(INFO, f"resolved: {before[key]}")
 
 
 def _recurring(event: object) -> tuple[object, str]:

@@ -218,7 +218,7 @@ def test_groups_obey_the_contract():
         refusals=(UnknownSequence, KeyError),
         misuse=(call("persisted", 99), call("remove", "x")),
         network=("receive", "handle_timeout"),
-        queries={"hosts": ("g",), "missing": ("g",), "leader": ("g",)},
+        queries=dict.fromkeys(("hosts", "missing", "lacks_quorum", "leader"), ("g",)),
         renders=True,
     )
 

@@ -10,10 +10,10 @@ import pytest
 
 from raft.codec import encode_batch
 from raft.groups import Groups
+from raft.groups.heartbeats import HEARTBEAT_PREFIX
 from raft.messages import TimeoutNow
 from raft.statemachine import FailureCode, Settings
 from shoal.drivers import RequestError
-from shoal.drivers.groups_driver.peers import HEARTBEAT_PREFIX
 from tests.support.groups_drivers import ABC, Hosts
 from tests.support.raft_drivers import Total, failure, value, virtual
 

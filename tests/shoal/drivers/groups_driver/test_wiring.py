@@ -9,11 +9,11 @@ import pytest
 
 import kvstore as kv
 from raft import Config
+from raft.groups.heartbeats import HEARTBEAT_PREFIX
 from raft.statemachine import FailureCode, MemoryStorage
 from raft.wal import GroupStorage
 from shoal.disk import LogDirectory
 from shoal.drivers import CallTransport, GroupsDriver
-from shoal.drivers.groups_driver.peers import HEARTBEAT_PREFIX
 from shoal.storage import log_directory
 from tests.support.groups_drivers import ABC, Hosts, alone
 from tests.support.raft_drivers import Disk, Total, failure, idle, run, value, virtual

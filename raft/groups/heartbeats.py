@@ -1,0 +1,98 @@
+"""Detects failed and restarted hosts for the quiescent groups, which send no heartbeats.
+
+The format is released; "Heartbeats between hosts" in `docs/reference/raft.md` specifies it.
+Silence is counted in ticks, so that a host that was blocked suspects nobody.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from random import Random
+from typing import Final, Protocol
+
+import msgpack
+
+from raft.codec import encode_batch
+from raft.groups.identity import check_host
+from raft.groups.notices import Notice, Probe, encode_notices
+from raft.groups.outputs import FrameRejected, Output, SendFrame
+
+_EMPTY_BATCH: Final = encode_batch([])
+_HEADER: Final = (*msgpack.unpackb(_EMPTY_BATCH), b"", b"", "heartbeat")
+HEARTBEAT_PREFIX: Final[bytes] = msgpack.packb((*_HEADER, None, None, None))[:-3]
+#: A host without heartbeats is probed for this group, and responds that it has no replica.
+_PROBED_GROUP: Final = "#heartbeat"
+_SIZE_MAX: Final = 1024
+_SILENT_TICKS_MAX: Final = 3
+
+
+class _Groups(Protocol):
+    def unreachable(self, peer: str, now: float) -> None: ...
+    def reachable(self, peer: str, now: float) -> None: ...
+
+
+def is_heartbeat(frame: bytes) -> bool:
+    """Return whether a frame is a heartbeat, or has a probe that replaces one or its response."""
+    if frame.startswith(HEARTBEAT_PREFIX):
+        return True
+    return frame.startswith(_EMPTY_BATCH[1:], 1) and _PROBED_GROUP.encode() in frame
+
+
+class Heartbeats:
+    """The other hosts of this host's groups."""
+
+    def __init__(
+        self, name: str, groups: _Groups, emit: Callable[[Output], None], rng: Random
+    ) -> None:
+        self._name, self._groups, self._emit = name, groups, emit
+        run = rng.getrandbits(63)
+        self._request = msgpack.packb((*_HEADER, name, run, False))
+        self._response = msgpack.packb((*_HEADER, name, run, True))
+        self._silence: dict[str, int] = {}
+        self._runs: dict[str, int] = {}
+        self._heard: set[str] = set()  # the hosts that send heartbeats
+
+    @property
+    def down(self) -> list[str]:
+        return [host for host, ticks in self._silence.items() if ticks >= _SILENT_TICKS_MAX]
+
+    def set_hosts(self, hosts: set[str], now: float) -> None:
+        for host in self.down:
+            if host not in hosts:  # Its return would go unnoticed, and a drop would wait for it.
+                self._groups.reachable(host, now)
+        self._silence = {host: self._silence.get(host, 0) for host in sorted(hosts)}
+        self._runs = {host: run for host, run in self._runs.items() if host in hosts}
+        self._heard &= hosts
+
+    def tick(self, now: float) -> None:
+        for host in self._silence:
+            self._silence[host] += 1
+            self._emit(SendFrame(host, self._request))
+            if host not in self._heard:
+                probe = Probe(_PROBED_GROUP, host, self._name, "", 0)
+                self._emit(SendFrame(host, encode_notices([probe], _SIZE_MAX)[0]))
+        for host in self.down:
+            self._heard.discard(host)  # It may return without heartbeats.
+            self._groups.unreachable(host, now)
+
+    def on_notice(self, notice: Notice) -> None:
+        """Look for the response to a probe."""
+        if notice.group == _PROBED_GROUP and notice.source in self._silence:
+            self._silence[notice.source] = 0
+
+    def receive(self, data: bytes, now: float) -> None:
+        """Handle a frame that begins with `HEARTBEAT_PREFIX`."""
+        try:
+            host, run, is_response = msgpack.unpackb(data[:_SIZE_MAX])[len(_HEADER) :]
+            check_host(host)
+        except (ValueError, TypeError):
+            self._emit(FrameRejected("malformed"))
+            return
+        if host in self._silence:
+            if self._runs.get(host) != run:  # It no longer leads, and may have lost its disk.
+                self._groups.unreachable(host, now)
+            self._silence[host], self._runs[host] = 0, run
+            self._heard.add(host)
+            self._groups.reachable(host, now)
+        elif not is_response:  # A host that has lost its disk knows no peers.
+            self._emit(SendFrame(host, self._response))
