@@ -96,6 +96,8 @@ class Worker(Generic[_J]):
         if not stop.cancelled() and stop.done():
             stop.result()
         for outcome in outcomes:
+            if isinstance(outcome, NotRunning) and self._is_stop_set():
+                continue
             if outcome is not None and not isinstance(outcome, asyncio.CancelledError):
                 raise outcome
 
@@ -124,8 +126,6 @@ class Worker(Generic[_J]):
             except Exception as error:
                 if task not in self._idle:  # a failed or lost job, which is already logged
                     continue
-                if isinstance(error, NotRunning) and self._is_stopped:
-                    return
                 if not isinstance(error, ShoalError) or isinstance(error, NotRunning | Refused):
                     raise
                 await self._outlast(error)
