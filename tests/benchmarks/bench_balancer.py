@@ -3,8 +3,9 @@
     python -m tests.benchmarks.bench_balancer [--callers 480] [--seconds 10] [--mode http] 2>log
 
 It needs `haproxy` and `openssl`. Four `RaftClient`s share the callers, and know only the balancer,
-which checks `/ready` each second. In the mode `http`, it ends TLS and
-rotates the requests. In the mode `tcp`, it rotates the connections, and passes TLS through.
+which checks `/ready` each second, and leaves a failed server's connections open, as it does by
+default. In the mode `http`, it ends TLS and rotates the requests. In the mode `tcp`, it rotates the
+connections, and passes TLS through.
 
 Each command increments a key of its own. At the end, every server must have the value 1 for each
 acknowledged command, no key for one that had no effect, and no higher value. A stall is the time
@@ -39,9 +40,8 @@ listen service
     timeout connect 5s
     timeout client 30s
     timeout server 30s
-    option abortonclose
     option httpchk GET /ready
-    default-server check inter 1s fall 2 on-marked-down shutdown-sessions
+    default-server check inter 1s fall 2
 """
 
 

@@ -77,6 +77,7 @@ from tests.benchmarks.overload_model import (
     hold_locks,
     now,
     put,
+    raft_clients,
     simulate,
 )
 
@@ -156,6 +157,32 @@ async def twice_one_follower():
     """Twice, from 20 `RemoteClient`s that reach only one follower."""
     cluster = await Cluster()
     return await Callers([Remote(cluster, cluster.follower) for _ in range(20)]).overload(50, 2, 30)
+
+
+@scenario
+async def twice_raft_clients():
+    """Twice, from 20 `RaftClient`s."""
+    return await Callers(raft_clients(await Cluster())).overload(50, 2, 30)
+
+
+@scenario
+async def twice_raft_clients_slow_sync():
+    """The same, but a sync takes 0.6 s."""
+    return await Callers(raft_clients(await Cluster(sync=0.6))).overload(50, 2, 30, prompt=3.5)
+
+
+@scenario
+async def twice_raft_clients_one_address():
+    """Twice, from 20 `RaftClient`s, through a balancer that rotates over the servers."""
+    cluster = await Cluster()
+    return await Callers(raft_clients(cluster, cluster.all)).overload(50, 2, 30)
+
+
+@scenario
+async def twice_raft_clients_one_address_slow_sync():
+    """The same, but a sync takes 0.6 s."""
+    cluster = await Cluster(sync=0.6)
+    return await Callers(raft_clients(cluster, cluster.all)).overload(50, 2, 30, prompt=3.5)
 
 
 async def after_a_stall(load, seconds, cluster, prompt=1.0, limit=45, **options):

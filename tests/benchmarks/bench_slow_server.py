@@ -19,14 +19,13 @@ from functools import partial
 from itertools import count
 
 from raft.sessions import CommandFailed
-from shoal.drivers import RaftClient, raft_client
+from shoal.drivers import RaftClient
 from tests.benchmarks.overload_model import (
     DRAW,
     LOOP,
     TICK,
     Cluster,
     command,
-    new_random,
     now,
     simulate,
 )
@@ -95,6 +94,7 @@ class Service(Cluster):
         self.servers[name]._is_open = False
 
     def stop(self, name):
+        self.servers[name]._runner.snapshots.take_last = partial(sleep, 0)  # It needs real threads.
         stopping = LOOP.create_task(self.servers[name].stop())
         stopping.add_done_callback(lambda _: self.dead.add(name))
 
@@ -140,7 +140,7 @@ async def run(fault, role, route, *, callers=24, connections=16, pause=0.2, **op
             except CommandFailed as error:
                 failures.append(error)
 
-    raft_client.Random, results, failures = new_random, [], []
+    results, failures = [], []
     service = await Service(connections)
     victim = (service.leader if role == "leader" else service.follower)[0].name
     names = ["balancer" if route == "balancer" else victim]

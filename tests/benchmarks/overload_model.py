@@ -20,7 +20,7 @@ import shoal
 from raft.sessions import Attempt, CommandFailed, RemoteClient
 from raft.statemachine import MemoryStorage, Settings
 from shoal.coordination import driver_backend
-from shoal.drivers import RaftDriver, RequestError
+from shoal.drivers import RaftClient, RaftDriver, RequestError, raft_client
 from shoal.drivers.raft_driver import driver, runner
 
 RENEWAL = kv.encode_command(kv.SessionRenew(("session",)))
@@ -59,7 +59,7 @@ def simulate(scenario, seed):
     time.monotonic = lambda: LOOP.now + LOOP.spent
     time.clock_gettime = lambda _: LOOP.now
     runner.Worker, driver.Random = Worker, new_random
-    driver_backend.SystemRandom = new_random
+    driver_backend.SystemRandom = raft_client.Random = new_random
     Callers.seed = seed
     RNG.seed(seed)
     DRAW.seed(seed)
@@ -257,6 +257,18 @@ class Remote:
             if self.timer:
                 self.timer.cancel()
             self.timer = LOOP.call_at(max(due, now()), self.on_timer)
+
+
+def raft_clients(cluster, balanced=(), **options):
+    """Return 20 `RaftClient`s. Unlike `Remote`, they cancel calls, which a server sees at once."""
+
+    async def call(name, data):
+        reply = await (cluster.servers.get(name) or next(balancer)).execute(data)
+        await sleep(2 * cluster.delay)
+        return reply
+
+    balancer, names = cycle(balanced), ["balancer"] if balanced else cluster.names
+    return [RaftClient(names, call, **options) for _ in range(20)]
 
 
 class Refused(Exception):

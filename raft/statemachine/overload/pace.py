@@ -64,7 +64,7 @@ class Pace:
         self.is_active = False
         self.due = inf
         self._checked_at = self._slow_until = self._slow_since = -inf
-        self._cause = ""
+        self._cause, self._slow_index = "", 0
         self._start_after: float = inf  # the next round begins with a later index
         self._round: _Round | None = None
         self._probes: dict[str, int] = {}  # the index that each peer has asked about
@@ -84,9 +84,12 @@ class Pace:
             self._checked_at = now
             self._unanswered = self._unanswered or (core.leader, now)
             self._server.forwarding.probe(core.leader)
-        if is_delayed or now < self._slow_until:
+        if is_delayed or self._is_slow(now):
             self._checked_at = now
-            if self._round is None:
+            if self._tasks.applied < self._start_after == core.log.last_index:
+                # A full window adds no new entry. The last one is at most as old as the delay.
+                self._start(now - delay, now)
+            elif self._round is None:
                 self._start_after, self.is_active = (
                     min(self._start_after, core.log.last_index),
                     True,
@@ -123,33 +126,37 @@ class Pace:
         if self._round is not None:
             self._judge(self._round, now)
         elif core.log.last_index > self._start_after:
-            self._start(now)
+            self._start(now, now)
         self.is_active = bool(self._probes or self._round or self._start_after != inf)
 
-    def _start(self, now: float) -> None:
+    def _start(self, appended_at: float, now: float) -> None:
         core, members = self._core, self._core.configuration
         self._start_after, index = inf, core.log.last_index
         peers = [each for each in members.voters if each != core.id and members.is_electable(each)]
         if peers:
             needed = min(len(members.voters) // 2 + 1, len(peers))
-            self._round = _Round(index, now, set(peers), needed)
+            self._round = _Round(index, appended_at, set(peers), needed)
             self.due = now + _VALID_FOR * core.config.election_timeout
         for peer in peers:
             core.send(PaceProbe(peer, core.id, 0, index))
 
     def _judge(self, round_: _Round, now: float) -> None:
         if self._tasks.applied >= round_.index:
-            self._slow_until = -inf
+            self._slow_until, self._slow_index = -inf, 0
         elif now < self.due:
             return
         elif round_.needed <= 0:
-            if now >= self._slow_until:
+            if not self._is_slow(now):
                 self._slow_since = now
+            self._slow_index = round_.index
             self._slow_until = now + _VALID_FOR * self._core.config.election_timeout
             self._cause = _APPLICATION if self._core.applied >= round_.index else _LINK
             if self._server.durability.index < round_.index:
                 self._cause = _STORAGE
         self._round, self.due = None, inf
+
+    def _is_slow(self, now: float) -> bool:
+        return now < self._slow_until or self._tasks.applied < self._slow_index
 
     def _slowness(self, now: float) -> tuple[str, float]:
         """Return why and since when this server is slow, or "" and `now`."""
@@ -159,7 +166,7 @@ class Pace:
             since = self._unanswered[1] + core.config.election_timeout / 2
             if core.leader_heard_at > since:
                 return _UNHEARD, since
-        return (self._cause, self._slow_since) if now < self._slow_until else ("", now)
+        return (self._cause, self._slow_since) if self._is_slow(now) else ("", now)
 
     def redirect_if_slow(self, now: float) -> None:
         """Raise `NotLeader`, with the reason that a `RemoteClient` recognises."""

@@ -29,40 +29,8 @@ from raft.sessions import (
 )
 from raft.sessions.batches import Batcher, join_replies, split_requests
 from raft.statemachine import InlineStateMachine, MemoryStorage, RequestCompleted, RequestFailed
+from tests.raft.sessions.support import SERVERS, answer, drain, failure, started, wait
 from tests.raft.statemachine.support import Ledger
-
-SERVERS = ("a", "b", "c")
-
-
-def drain(client):
-    return list(iter(client.poll, None))
-
-
-def answer(client, attempt, outcome, now=0.0, leader=None):
-    if not isinstance(outcome, (ProposalDropped, RequestFailed)):
-        outcome = RequestCompleted(1, outcome)
-    client.receive(attempt, encode_reply(attempt.data, outcome, leader), now)
-    return drain(client)
-
-
-def started(*commands, servers=SERVERS, **options):
-    """Return a client with session 7, and the attempts of `commands`."""
-    client = RemoteClient(servers, rng=Random(1), **options)
-    for command in commands:
-        client.submit(command, 0.0, context=command)
-    (register,) = drain(client)
-    assert decode_request(register.data) == Register()
-    return client, answer(client, register, SessionRegistered(7, ()))
-
-
-def wait(client):
-    now = client.next_timeout()
-    client.handle_timeout(now)
-    return now, drain(client)
-
-
-def failure(finished):
-    return finished.outcome.code, finished.outcome.indeterminate
 
 
 def test_a_failure_omits_the_repr_of_the_transports_error():

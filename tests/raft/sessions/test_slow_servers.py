@@ -1,0 +1,215 @@
+"""The rules with which a `RemoteClient` copes with a slow or silent server."""
+
+from random import Random
+
+import pytest
+
+from raft import NotLeader
+from raft.sessions import (
+    Attempt,
+    RemoteClient,
+    RequestMalformed,
+    SessionExpired,
+    SessionRegistered,
+    decode_request,
+)
+from raft.sessions.replies import SLOW_SERVER
+from raft.sessions.requests import encode_command, redirectable, without_mark
+from tests.raft.sessions.support import answer, drain, failure, started, wait
+
+SLOW = NotLeader("a")
+SLOW.args = (f"{SLOW_SERVER}: its disk",)
+
+
+def abandoned(client, attempts):
+    return [client.abandon([each]) for each in attempts]
+
+
+def is_marked(attempt):
+    return without_mark(attempt.data)[1]
+
+
+def submit(client, now):
+    client.submit(b"x", now)
+    return drain(client)
+
+
+def test_a_marked_command_is_the_same_request():
+    command = encode_command(7, 2, 1, b"x")
+
+    assert decode_request(redirectable(command)) == decode_request(command)
+    assert without_mark(redirectable(command)) == (command, True)
+    assert without_mark(command) == (command, False)
+
+
+# --- overdue calls
+
+
+def test_after_a_timeout_all_calls_but_the_oldest_are_abandoned():
+    client, attempts = started(b"1", b"2", b"3")
+    assert abandoned(client, attempts) == [False] * 3
+
+    _, (probe,) = wait(client)
+    assert (client.timeouts, abandoned(client, [*attempts, probe])) == (1, [0, 1, 1, 0])
+    assert not client.abandon(attempts[:2])
+    wait(client)
+    assert abandoned(client, [attempts[0], probe]) == [False, True]
+
+
+def test_the_kept_call_is_abandoned_once_its_command_has_finished():
+    client, (first, _) = started(b"1", b"2")
+    now, (probe,) = wait(client)
+    _, retry = answer(client, probe, b"", now)
+
+    wait(client)
+
+    assert abandoned(client, [first, retry]) == [True, False]
+
+
+def test_the_command_of_an_abandoned_call_stays_indeterminate():
+    client, (_, second) = started(b"1", b"2")
+    now, _ = wait(client)
+    assert client.abandon([second])
+
+    client.cancel(3, now)
+
+    assert failure(client.poll()) == ("cancelled", True)
+
+
+@pytest.mark.parametrize("abandons", [False, True])
+def test_a_late_result_lengthens_the_timer_and_repeats_only_abandoned_calls(abandons):
+    client, (first, *others) = started(b"1", b"2", b"3")
+    wait(client)
+    if abandons:
+        abandoned(client, others)
+
+    _, *retries = answer(client, first, b"", 1.5)
+
+    repeated = [each for each in retries if each.server == first.server]
+    assert [decode_request(each.data).serial for each in repeated] == [2, 3][: 2 * abandons]
+    assert client.next_timeout() == (6.0 if abandons else 2.0)
+
+
+def test_a_late_registration_lengthens_the_timer():
+    client = RemoteClient(["a"], rng=Random(1))
+    (register,) = submit(client, 0.0)
+    wait(client)
+    assert client.abandon(wait(client)[1]) is False
+    now, _ = wait(client)
+    client.abandon([])
+
+    (attempt,) = answer(client, register, SessionRegistered(7, ()), now)
+
+    assert (decode_request(attempt.data).payload, client.next_timeout()) == (b"x", now + 5)
+
+
+def test_no_call_is_abandoned_once_the_timer_is_at_its_limit():
+    client, (first,) = started(b"1", servers=["a"])
+    _, (retry,) = wait(client)
+    answer(client, first, b"", 1.9)
+    answer(client, retry, b"", 2.9)
+    attempts = submit(client, 3.0) + submit(client, 3.0)
+
+    assert wait(client)[0] == 8.0
+    assert abandoned(client, attempts) == [False, False]
+
+
+# --- races
+
+
+def racing():
+    """Return a client whose last result took 0.4 s, and the two copies of its next command."""
+    client, (first,) = started(b"1")
+    answer(client, first, b"", 0.4)
+    original, copy = submit(client, 0.5)
+    assert (original.server, original.data) == (first.server, copy.data)
+    assert copy.server != original.server
+    return client, original, copy
+
+
+@pytest.mark.parametrize(("rival", "current", "moves"), [
+    (0.51, 0.9, True), (0.7, 0.85, False), (0.501, 0.51, False), (0.9, 0.6, False),
+])  # fmt: skip
+def test_the_client_moves_only_to_a_much_faster_server(rival, current, moves):
+    client, original, copy = racing()
+
+    for now, attempt in sorted([(rival, copy), (current, original)]):
+        answer(client, attempt, b"", now)
+
+    assert submit(client, 2.0)[0].server == (copy if moves else original).server
+
+
+@pytest.mark.parametrize("reply", [NotLeader(), SessionExpired(7, 2), RequestMalformed("no")])
+def test_a_rivals_refusal_changes_nothing(reply):
+    client, original, copy = racing()
+
+    assert answer(client, copy, reply, 0.5) == []
+    assert answer(client, original, b"2", 0.9)[0].outcome == b"2"
+
+
+@pytest.mark.parametrize(("round_trip", "races"), [(0.04, 0), (0.5, 9)])
+def test_a_uniformly_slow_cluster_gets_ever_fewer_copies(round_trip, races):
+    client, (first,) = started(b"1")
+    answer(client, first, b"", round_trip)
+    copies = []
+
+    for now in range(1, 120):
+        attempt, *more = submit(client, now)
+        assert attempt.server == first.server
+        copies += more
+        answer(client, attempt, b"", now + round_trip)
+
+    assert len(copies) == races
+    assert len({each.server for each in copies}) == min(races, 2)
+
+
+def test_a_command_after_a_long_pause_is_not_raced_so_it_can_move_to_a_new_session():
+    client, (first,) = started(b"1")
+    answer(client, first, b"", 0.4)
+
+    (attempt,) = submit(client, 60.0)
+
+    assert isinstance(answer(client, attempt, SessionExpired(7, 2), 60.0)[0], Attempt)
+
+
+# --- redirects
+
+
+def test_a_redirect_repeats_one_command_at_once_and_keeps_the_window():
+    client, (first, _) = started(b"1", b"2", servers=["balancer"])
+
+    (retry,) = answer(client, first, SLOW)
+
+    assert retry.data == first.data
+    assert all(submit(client, 0.0) for _ in range(10))
+
+
+def test_a_client_that_finds_no_other_server_forbids_redirects_for_a_while():
+    client, (attempt,) = started(b"1", servers=["a"])
+    for _ in range(6):
+        assert is_marked(attempt)
+        (attempt,) = answer(client, attempt, SLOW)
+    assert not is_marked(attempt)
+    answer(client, attempt, b"", 0.5)
+
+    assert [is_marked(submit(client, now)[0]) for now in (4.9, 5.0)] == [False, True]
+
+
+def test_one_unlucky_command_does_not_forbid_the_redirects_of_others():
+    client, (attempt, other) = started(b"1", b"2", servers=["balancer"])
+    for count in range(6):
+        (attempt,) = answer(client, attempt, SLOW)
+        if count == 2:
+            answer(client, other, b"")
+
+    assert (is_marked(attempt), is_marked(submit(client, 0.0)[0])) == (False, True)
+
+
+def test_a_redirect_starts_a_race_and_other_redirects_do_not_judge_the_winner():
+    client, (first, second) = started(b"1", b"2")
+    _, copy = answer(client, first, SLOW)
+    answer(client, copy, b"", 0.01)
+
+    (retry,) = answer(client, second, SLOW, 0.5)
+
+    assert retry.server == copy.server != first.server
