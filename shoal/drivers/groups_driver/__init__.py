@@ -2,5 +2,6 @@
 
 `driver` is the public class, and `runner` performs the outputs of `Groups`. `replica` is one
 group's state machine, `status` reports, and `operations` has the procedures with several steps.
-Everything but the storage runs on the event loop.
+`maintenance` spreads the leaders and repairs a host. Everything but the storage runs on the event
+loop.
 """

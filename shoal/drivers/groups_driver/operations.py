@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import ExitStack, asynccontextmanager, suppress
+from functools import partial
 from logging import ERROR, WARNING
 from typing import Final
 
@@ -12,14 +13,16 @@ from raft import Config, RaftError
 from raft.groups.identity import host_of
 from raft.statemachine import FailureCode
 from raft.statemachine.extended import required_version
-from raft.statemachine.replicated.control import HOLD, control_entry
 from shoal.drivers.groups_driver.replica import ReplicaMachine
 from shoal.drivers.groups_driver.runner import Replica, Runner
 from shoal.drivers.groups_driver.status import problems_by_cause
 from shoal.drivers.raft_common.errors import RequestError
+from shoal.drivers.raft_common.extensions import await_version
 
 #: Election timeouts after which a host logs why it is not ready.
 _REPORT_AFTER: Final = 10
+#: Election timeouts between two attempts of a transfer.
+_TRANSFER_PAUSE: Final = 3
 #: Groups whose hold changes at the same time. Their reads count as pending requests.
 _HOLDS_MAX: Final = 64
 
@@ -77,19 +80,12 @@ def _retry_snapshots(runner: Runner, now: float) -> None:
 
 
 async def await_extension(runner: Runner, group: str, data: bytes) -> None:
-    """Hold back a request for an inactive extension, because the base would receive it."""
+    async def in_force() -> int:
+        return (await runner.catch_up(group)).version
+
     machine = runner.replica(group).machine
-    version, config = required_version(machine.application, data), machine.raft.config
-    if version == 1 or version <= machine.version:
-        return
-    async for _ in _attempts(config.election_timeout, config.heartbeat_interval):
-        if version <= (await runner.catch_up(group)).version:
-            return
-    raise RequestError(
-        f"the extension needs version {version}, which is not active in {group!r}: deploy it on"
-        " every host, and end any `hold_versions`",
-        FailureCode.VERSION_INACTIVE,
-    )
+    if (version := required_version(machine.application, data)) > max(1, machine.version):
+        await await_version(version, in_force, machine.raft.config, repr(group))
 
 
 async def transfer(runner: Runner, group: str, host: str) -> None:
@@ -97,15 +93,15 @@ async def transfer(runner: Runner, group: str, host: str) -> None:
     voters = {host_of(voter): voter for voter in machine.raft.configuration.voters}
     if host not in voters:
         raise ValueError(f"{host!r} is not among the hosts of {group!r}, {sorted(voters)}")
-    config, asked_in = machine.raft.config, None
+    config, ask_at = machine.raft.config, runner.now()
     async for _ in _attempts(machine.settings.request_timeout, config.heartbeat_interval / 2):
         raft = runner.replica(group).raft
         if raft.leader == voters[host]:
             return
-        if raft.term != asked_in:  # Each attempt pauses the group's writes.
+        if runner.now() >= ask_at:  # Each attempt pauses the group's writes, and may be lost.
             with suppress(RaftError):
                 runner.touch(group).transfer(voters[host], runner.now())
-                asked_in = raft.term
+                ask_at = runner.now() + _TRANSFER_PAUSE * config.election_timeout
     reason = f"{host!r} has not become the leader of {group!r}"
     raise RequestError(reason, FailureCode.TIMEOUT, indeterminate=True)
 
@@ -137,16 +133,8 @@ async def hold_versions(runner: Runner, held: bool) -> None:
 
 async def _hold(runner: Runner, group: str, held: bool) -> None:
     """A follower forwards the entry. If only leaders acted, an election could skip a group."""
-    machine = runner.replica(group).machine
-    pause = machine.raft.config.heartbeat_interval
-    async for _ in _attempts(machine.settings.request_timeout, pause):
-        control = (await runner.catch_up(group)).control
-        if control.is_held == held:
-            return
-        entry = control_entry(HOLD, control.hold_generation + 1, held)
-        with suppress(RaftError):
-            runner.touch(group).raft.forward([entry], runner.now())
-    raise RequestError("the change was not committed", FailureCode.TIMEOUT)
+    if (await runner.catch_up(group)).control.is_held != held:
+        await runner.request(group, partial(ReplicaMachine.hold_versions, forward=True), held)
 
 
 async def hand_over(runner: Runner, config: Config) -> None:
