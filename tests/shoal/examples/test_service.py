@@ -17,10 +17,8 @@ from examples.service.client import Client
 from raft import LeaderChanged
 from raft.sessions import CommandFailed
 from raft.statemachine.replicated.backups import read_backup
-from shoal.drivers import RaftClient
 from tests.manual import ROOT, blocks
 from tests.support import raft_drivers
-from tests.support.driver_recipes import run_virtually
 from tests.support.ports import free_port
 from tests.support.releases import unpack
 from tests.support.service import CLIENT, ENVIRONMENT, Servers, three_ports
@@ -44,19 +42,34 @@ def test_a_script_of_the_guide_prints_its_output(number, tmp_path):
     assert output == blocks(GUIDE, "text")[number]
 
 
-def test_the_client_of_the_guide_reads_through_a_follower():
+def test_the_client_of_the_guide_writes_and_reads_through_a_follower():
+    aiohttp = pytest.importorskip("aiohttp")
+    test_utils = pytest.importorskip("aiohttp.test_utils")
+
+    def run(marker, scope):
+        exec(next(each for each in blocks(GUIDE, "python") if marker in each), scope)
+        return scope
+
+    def endpoint(server):
+        scope, app = run("POST /execute", {"server": server}), aiohttp.web.Application()
+        for route in "execute", "query":
+            app.router.add_post(f"/{route}", scope[route])
+        return test_utils.TestServer(app)
+
     async def main():
-        def call(_, data):
-            return scope["handle"](servers[follower], data)
+        async with raft_drivers.Servers(kv.Replica) as servers, aiohttp.ClientSession() as http:
+            _, *followers = await servers.form()
+            urls = {}
+            for name in followers:
+                site = await servers.enter_async_context(endpoint(servers[name]))
+                urls[name] = f"http://127.0.0.1:{site.port}"
+            scope = run("def read_visits", run("def count_visit", {"urls": urls, "http": http}))
+            async with scope["client"]:
+                assert await scope["count_visit"]() == b"1"
+            await servers.stop(followers[0])
+            assert await scope["read_visits"]() == b"1"
 
-        scope = {"kv": kv, "RaftClient": RaftClient}
-        exec(next(each for each in blocks(GUIDE, "python") if "read_colour" in each), scope)
-        async with raft_drivers.Servers(kv.Replica) as servers:
-            leader, follower, _ = await servers.form()
-            await servers[leader].submit(kv.encode_command(kv.Put("colour", b"blue")))
-            assert await scope["read_colour"](call) == b"blue"
-
-    run_virtually(main)
+    asyncio.run(main())
 
 
 def test_the_transport_of_the_guide_forms_a_cluster(tmp_path, monkeypatch):
