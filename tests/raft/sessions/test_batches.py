@@ -5,6 +5,7 @@ from random import Random
 
 import msgpack
 import pytest
+from attrs import evolve
 
 from raft import NotLeader
 from raft.sessions import RemoteClient, SessionExpired, SessionRegistered, encode_reply
@@ -33,6 +34,11 @@ def started(*commands):
     return client, drain(client)
 
 
+def carrying(*requests):
+    _, (attempt,) = started(b"")
+    return [evolve(attempt, data=request) for request in requests]
+
+
 def counts(calls):
     return [len(call.attempts) for call in calls]
 
@@ -46,12 +52,10 @@ def deliver(client, call, reply):
 
 
 def test_the_format():
-    _, attempts = started(b"x", b"y")
+    attempts = carrying(b"x", b"yz")
     (call,) = Batcher().group(attempts, 0.0)
 
-    assert call.encode().hex(" ") == (
-        "c1 92 c4 09 96 01 02 07 01 01 c4 01 78 c4 09 96 01 02 07 02 01 c4 01 79"
-    )
+    assert call.encode().hex(" ") == "c1 92 c4 01 78 c4 02 79 7a"
     assert split_requests(call.encode()) == [each.data for each in attempts]
     assert join_replies([b"r", bytes(1_000_000)]).hex(" ") == "c1 92 c4 01 72 c4 00"
     assert Call(attempts[:1]).encode() == attempts[0].data
@@ -63,14 +67,12 @@ def test_the_format():
         ([1] * 130, [64, 64, 2]),
         ([30_000] * 5, [2, 2, 1]),
         ([1, 70_000, 1], [2, 1]),
-        ([1009] * 65, [64, 1]),
-        ([1010] * 64, [63, 1]),
+        ([1018] * 65, [64, 1]),
+        ([1019] * 64, [63, 1]),
     ],
 )
 def test_a_batch_has_limits_of_count_and_size(sizes, expected):
-    _, attempts = started(*map(bytes, sizes))
-
-    calls = Batcher().group(attempts, 0.0)
+    calls = Batcher().group(carrying(*map(bytes, sizes)), 0.0)
 
     assert counts(calls) == expected
     for call in calls:
@@ -81,15 +83,15 @@ def test_retries_travel_alone_and_a_batch_has_one_server():
     client, attempts = started(b"x", b"y", b"z")
     client.receive(attempts[0], OSError(), 0.0)
     client.submit(b"new", 0.0)
-    client.submit(b"newer", 0.5)
+    client.submit(b"newer", 0.01)
     (probe,) = drain(client)
-    client.receive(probe, reply_to(probe.data, b""), 0.5)
+    client.receive(probe, reply_to(probe.data, b""), 0.01)
 
     calls = Batcher().group(attempts + drain(client)[1:], 1.0)
 
     assert counts(calls) == [3, 1, 1, 2]
     assert calls[0].server != calls[-1].server
-    assert calls[-1].timeout == 10
+    assert calls[-1].timeout == pytest.approx(10, abs=0.001)
 
 
 def test_a_result_that_does_not_fit_is_fetched_alone():
