@@ -95,7 +95,7 @@ FIRST = {
     " leader status why_not_ready metrics",
     "raft.Raft": "bootstrap receive poll persisted next_timeout handle_timeout propose read compact"
     " change transfer step_down role leader configuration status stats",
-    "raft.groups.Groups": "create receive pump next_timeout leader move drop",
+    "raft.groups.Groups": "create receive pump next_timeout leader move drop monitor",
     "raft.testing.Cluster": "start elect call run run_until application machine leader crash"
     " restart partition heal pause resume events",
     "kvstore.Store": "apply query get range keys count revision",
