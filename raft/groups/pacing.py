@@ -151,6 +151,8 @@ class Pacer:
                 self._without_quorum[group.name] = None
                 return
             self._campaign(group, now)
+            if not peers:
+                return  # A sole voter sends no frames.
         elif raft.is_quiescent or not was_quiescent:
             return  # It has found a leader, or something else has woken it.
         self.turns.pop(group, None)  # `turns` stays in the order of time.
