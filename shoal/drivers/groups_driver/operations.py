@@ -60,7 +60,7 @@ async def supervise(runner: Runner, config: Config) -> None:
                 log.recurring("ready", f"not ready: {reason}", now)
             step, runner.longest_step = runner.longest_step, 0.0
             if step > config.election_timeout / 2:
-                advice = "if commands are slow, lower `pending_max`"
+                advice = "if single commands or snapshots are slow, use `RaftDriver`"
                 advice += "; if elections repeat, raise `election_timeout`"
                 log.recurring(
                     "step", f"the groups blocked the loop for {step:.2f} s: {advice}", now
@@ -134,7 +134,7 @@ async def hold_versions(runner: Runner, held: bool) -> None:
 async def _hold(runner: Runner, group: str, held: bool) -> None:
     """A follower forwards the entry. If only leaders acted, an election could skip a group."""
     if (await runner.catch_up(group)).control.is_held != held:
-        await runner.request(group, partial(ReplicaMachine.hold_versions, forward=True), held)
+        await runner.request(group, None, partial(ReplicaMachine.hold_versions, forward=True), held)
 
 
 async def hand_over(runner: Runner, config: Config) -> None:
@@ -144,7 +144,7 @@ async def hand_over(runner: Runner, config: Config) -> None:
     async for _ in _attempts(config.election_timeout, config.heartbeat_interval / 10):
         if not runner.is_running:
             return
-        is_waiting = bool(runner.pending)
+        is_waiting = bool(runner.pending or runner.admission.waiting)
         for name, replica in runner.replicas.items():
             raft = replica.raft
             if runner.step_down(name):

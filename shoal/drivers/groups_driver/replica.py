@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from asyncio import get_running_loop
 from collections.abc import Callable
 from inspect import signature
 from typing import Any, Final
 
-from raft.statemachine import InlineStateMachine, TakeSnapshot
-from raft.statemachine.replicated.state import ReplicaStatus
+from raft.groups.admission import HostAdmission, Share
+from raft.statemachine import Apply, InlineStateMachine, TakeSnapshot
+from raft.statemachine.replicated.state import ReplicaStatus, is_command
 from shoal.drivers.raft_common.checks import check_application, check_not_coroutine, mark_used
 
 #: Election timeouts after which a snapshot that has raised is tried again.
@@ -18,15 +20,19 @@ class ReplicaMachine(InlineStateMachine[Any]):
     """Survives an exception from `snapshot`, which would otherwise fail every replica of a group.
 
     Attributes:
+        share: The replica's use of the host, with the measured cost of its commands.
         snapshot_error: The exception from the latest snapshot, or None.
     """
 
-    def __init__(self, group: str, held: set[str], *arguments: Any, **options: Any) -> None:
+    def __init__(
+        self, group: str, held: set[str], host: HostAdmission, *arguments: Any, **options: Any
+    ) -> None:
         self._group, self._held = group, held
         self.snapshot_error: Exception | None = None
         self._unfinished: TakeSnapshot | None = None
         self.retry_at = 0.0
         super().__init__(*arguments, **options)
+        self.share, self._host, self._time = Share(self.raft), host, get_running_loop().time
 
     @property
     def version(self) -> int:
@@ -38,6 +44,13 @@ class ReplicaMachine(InlineStateMachine[Any]):
         super().update(status, now)
 
     def _run_inline(self, output: Any) -> None:
+        if type(output) is Apply and is_command(output.entries.payloads[-1]):
+            began = self._time()
+            super()._run_inline(output)
+            self._host.record(
+                self.share.commands, len(output.entries.payloads), self._time() - began
+            )
+            return
         if type(output) is not TakeSnapshot:
             super()._run_inline(output)
             return

@@ -86,7 +86,7 @@ def status_of(runner: Runner, config: Config, *, is_ready: bool) -> HostStatus:
         },
         failed=runner.monitor.failures(),
         unreachable=tuple(runner.monitor.unreachable),
-        pending=len(runner.pending),
+        pending=len(runner.pending) + runner.admission.waiting,
         refusals=runner.refusals,
         is_ready=is_ready,
         problems=tuple(problems_by_cause(runner, config).values()),

@@ -1,0 +1,235 @@
+"""`GroupsDriver`s in virtual time, each on a core of its own.
+
+Each host has its own event loop and clock. A host's clock advances while it waits, by the seconds
+that its applications spend, by `byte_cost` for each byte that it receives, and, if `speed` is
+given, by the processor time of its code divided by `speed`. Only that last part is not repeatable.
+"""
+
+import asyncio
+import time
+from collections import Counter
+from contextlib import ExitStack
+from math import inf
+from random import Random
+from unittest.mock import patch
+
+from raft import LeaderChanged
+from raft.statemachine import MemoryStorage
+from shoal.drivers import GroupsDriver, RequestError
+from shoal.drivers.groups_driver import driver, runner
+
+HOSTS = ("a", "b", "c")
+
+
+def spend(seconds):
+    """Block the running host."""
+    asyncio.get_running_loop().now += seconds
+
+
+class Timed:
+    """A command or query is the number of seconds that it takes."""
+
+    def __init__(self):
+        self.count = 0
+
+    def apply(self, index, command):
+        self.count += 1
+        return self.query(command)
+
+    def query(self, query):
+        spend(float(query))
+        return b"ok"
+
+    def snapshot(self):
+        return b"%d" % self.count
+
+    def restore(self, data):
+        self.count = int(data)
+
+
+class Core(asyncio.BaseEventLoop):
+    """An event loop that runs one iteration at a time."""
+
+    def __init__(self, now):
+        super().__init__()
+        self.now, self.speed, self.since = now, None, None
+        self._selector, self._clock_resolution = self, 1e-9
+        self.set_exception_handler(lambda loop, context: None)  # for a killed host's tasks
+
+    def time(self):
+        if self.since is None:
+            return self.now
+        return self.now + (time.thread_time() - self.since) / self.speed
+
+    def select(self, timeout):
+        return []
+
+    def _process_events(self, events):
+        pass
+
+    def _write_to_self(self):
+        pass
+
+    def due(self):
+        if self._ready:
+            return self.now
+        return max(self.now, self._scheduled[0].when()) if self._scheduled else inf
+
+    def iterate(self):
+        self.now = self.due() + 1e-7
+        self.since = self.speed and time.thread_time()
+        self.stop()
+        self.run_forever()
+        self.now, self.since = self.time(), None
+
+
+class Model(ExitStack):
+    """Hosts that start with `groups` on a, b and c, with the leaders spread.
+
+    Attributes:
+        sync: The seconds that a write takes.
+        latency: The seconds that a frame takes.
+        byte_cost: By host, the seconds for which a received byte blocks it.
+        leader_changes: The number of times that a replica has lost its leader.
+    """
+
+    def __init__(self, groups, code=Timed, *, hosts=HOSTS, seed=1, **options):
+        super().__init__()
+        self.groups, self.code, self.hosts, self.options = groups, code, hosts, options
+        self.rng, self.now, self.leader_changes = Random(seed), 0.0, 0
+        self.sync, self.latency, self.byte_cost = 0.002, 0.0005, Counter()
+        self.cores, self.drivers, self.tasks = {}, {}, []
+        self.disks = {name: MemoryStorage() for name in hosts}
+
+    def __enter__(self):
+        self.enter_context(patch.object(runner, "Worker", lambda _, box, __: Disk(self, box)))
+        self.enter_context(patch.object(driver, "Random", lambda: Random(self.rng.random())))
+        self.callback(lambda: [self.kill(name) for name in list(self.cores)])
+        for name in self.hosts:
+            self.start(name)
+        self.until_ready()
+        for number, name in enumerate(HOSTS):
+            self.create(name, self.groups[number :: len(HOSTS)], HOSTS)
+        self.until_ready()
+        self.run(2)
+        self.leader_changes = 0
+        return self
+
+    def __getitem__(self, name):
+        return self.drivers[name]
+
+    def start(self, name, speed=None):
+        def receive(to, data):
+            spend(len(data) * self.byte_cost[to])
+            self[to].receive(data)
+
+        def send(to, data):
+            if to in self.cores and self.cores.get(name) is core:
+                self.cores[to].call_at(core.time() + self.latency, receive, to, data)
+
+        def on_event(event):
+            output = getattr(event, "output", None)
+            self.leader_changes += type(output) is LeaderChanged and output.leader is None
+
+        core = self.cores[name] = Core(self.now)
+        options = {"send": send, "on_event": on_event, **self.options}
+        host = GroupsDriver(lambda _: self.code(), name, self.disks[name], **options)
+        self.drivers[name], core.speed = host, speed
+        self.spawn(name, host.__aenter__())
+        core.iterate()
+
+    def kill(self, name):
+        """End a host without a further frame."""
+        core = self.cores.pop(name)
+        for task in asyncio.all_tasks(core):
+            task.cancel()
+        for _ in range(3):
+            core.iterate()
+        core.close()
+
+    def create(self, name, groups, hosts):
+        self.wait([self.spawn(name, self[name].create(group, hosts)) for group in groups])
+
+    def spawn(self, name, coroutine):
+        return self.cores[name].create_task(coroutine)
+
+    def run(self, seconds, until=lambda: False):
+        end = self.now + seconds
+        while not until():
+            core = min(self.cores.values(), key=Core.due)
+            self.now = max(self.now, min(end, core.due()))
+            if self.now == end:
+                return
+            core.iterate()
+
+    def wait(self, tasks, seconds=600):
+        """Return the seconds that `tasks` take, or infinity if they take more than `seconds`."""
+
+        def are_done():
+            while remaining and remaining[-1].done():
+                remaining.pop().result()
+            return not remaining
+
+        start, remaining = self.now, list(tasks)
+        self.run(seconds, are_done)
+        return inf if remaining else self.now - start
+
+    def until_ready(self, seconds=600):
+        return self.wait([self.spawn(name, self[name].ready()) for name in self.cores], seconds)
+
+    def restart(self, names, speed=None):
+        for name in names:
+            self.kill(name)
+        for name in names:
+            self.start(name, speed)
+
+    def offer(self, calls, patience=None, method="submit"):
+        """Make each call `(seconds from now, host, group, cost)`, and wait for all of them.
+
+        Return each call's latency, or None if it has failed or outlasted `patience`.
+        """
+
+        async def call(number, at, name, group, cost):
+            try:
+                async with asyncio.timeout_at(patience and at + patience):
+                    await getattr(self[name], method)(group, b"%f" % cost)
+            except (RequestError, TimeoutError):
+                pass
+            else:
+                latency = asyncio.get_running_loop().time() - at
+                latencies[number] = latency if latency <= (patience or inf) else None
+            finally:
+                ended.append(number)
+
+        def arrive(number, at, name, *rest):
+            self.spawn(name, call(number, at, name, *rest))
+
+        latencies, ended = [None] * len(calls), []
+        for number, (delay, name, *rest) in enumerate(calls):
+            self.cores[name].call_at(
+                self.now + delay, arrive, number, self.now + delay, name, *rest
+            )
+        self.run(inf, lambda: len(ended) == len(calls))
+        return latencies
+
+    def arrivals(self, rate, seconds, cost, *, hosts=HOSTS, groups=None):
+        """Return random calls for `offer`."""
+        calls, at, rng = [], 0.0, self.rng
+        while (at := at + rng.expovariate(rate)) < seconds:
+            calls.append((at, rng.choice(hosts), rng.choice(groups or self.groups), cost))
+        return calls
+
+
+class Disk:
+    """Stands in for a host's disk thread."""
+
+    busy_since = None
+
+    def __init__(self, model, mailbox):
+        self.model, self.post = model, mailbox.post
+
+    def run(self, job, then):
+        asyncio.get_running_loop().call_later(self.model.sync, lambda: self.post(then, job()))
+
+    def stop(self, last):
+        last()
