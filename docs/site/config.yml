@@ -30,6 +30,7 @@ nav:
       - Guide: raft/index.md
       - how-to/sharding.md
       - Reference: reference/raft.md
+      - reference/groups.md
       - API: [api/raft*]
   - kvstore:
       - Guide: kvstore/index.md

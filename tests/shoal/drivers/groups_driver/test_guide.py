@@ -8,7 +8,7 @@ import pytest
 from raft.statemachine import MemoryStorage
 from tests.manual import blocks
 from tests.support.groups_drivers import ABC, Hosts, alone
-from tests.support.raft_drivers import failure, value, virtual
+from tests.support.raft_drivers import value, virtual
 
 pytestmark = pytest.mark.slow
 GUIDE = "how-to/sharding.md"
@@ -28,42 +28,34 @@ def test_the_program_runs_and_its_log_can_be_backed_up(guide, tmp_path, monkeypa
             await host.create("copy", ["a"], state=backup)
             return await host.read("copy", value)
 
+    reference = {}
+    exec("\n".join(blocks("reference/groups.md", "python")), reference)
     monkeypatch.chdir(tmp_path)
     asyncio.run(guide.main())
 
     assert [capsys.readouterr().out] == blocks(GUIDE, "text")
-    assert asyncio.run(restored(guide.offline_backup("data-d", "s7", guide.Total()))) == 5
+    backup = reference["offline_backup"]("data-d", "s7", guide.Total())
+    assert asyncio.run(restored(backup)) == 5
 
 
 @virtual
-async def test_the_operations(cluster, guide):
+async def test_the_operations(cluster):
     async with Hosts(groups="ghijklmnopqr") as hosts:
         await hosts["a"].submit("g", b"5")
-        await asyncio.gather(*(guide.spread(hosts[name]) for name in ABC))
+        await asyncio.gather(*(hosts[name].spread_leaders() for name in ABC))
         await asyncio.sleep(3)
         assert set(map(hosts["a"].leader, hosts.groups)) == set(ABC)
         await hosts.kill("c")
         del hosts.disks["c"]
         await hosts.start("c")
         await asyncio.sleep(7)
-        await asyncio.gather(*(guide.replace(hosts[name], "c") for name in "ab"))
+        await asyncio.gather(*(hosts[name].repair("c") for name in "ab"))
         assert len(hosts["c"].status().groups) == 12
         backup = await hosts["c"].backup("g")
         await hosts["a"].submit("g", b"1")
         await hosts["b"].create("g", ABC, generation=2, state=backup)
 
         assert await hosts.values() == [5, 5, 5]
-
-
-@virtual
-async def test_a_group_without_a_quorum_does_not_end_the_spreading(cluster, guide):
-    async with Hosts(groups="ghijkl") as hosts:
-        await hosts["a"].create("broken", ABC)
-        await failure(hosts["a"].submit("broken", b"1.5"))
-        await asyncio.sleep(10)
-        await asyncio.gather(*(guide.spread(hosts[name]) for name in ABC))
-
-        assert len(set(map(hosts["a"].leader, hosts.groups))) > 1
 
 
 @virtual
