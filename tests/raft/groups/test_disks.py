@@ -4,7 +4,8 @@ import pytest
 
 from raft import Role
 from raft.groups import ReplicaMissing, UnknownGroup
-from tests.raft.groups.support import Hosts
+from raft.groups.notices import Disks
+from tests.raft.groups.support import Hosts, Lone
 
 pytestmark = pytest.mark.slow
 
@@ -212,6 +213,20 @@ def test_a_replica_that_has_missed_the_whole_life_of_its_group_can_drop_it():
 
     assert hosts.wait(drop).succeeded
     assert not hosts.replicas("g")
+
+
+@pytest.mark.parametrize(("disk", "is_withdrawn"), [("?", False), ("another disk", True)])
+def test_only_the_record_of_another_disk_withdraws_a_drop(disk, is_withdrawn):
+    host = Lone()
+    host.groups.create("g", ABC, 0.0)
+    host.pump()
+    cluster_id = host.groups["g"].raft.cluster_id
+    host.groups.drop("g", 0.0, generation=1)
+    host.pump()
+
+    host.notify(Disks("g", "a#g1r1", "b#g1r1", cluster_id, ("a#g1r1",), (disk,)))
+
+    assert (host.groups.next_timeout() is None) is is_withdrawn
 
 
 def retire(hosts, source, target):
