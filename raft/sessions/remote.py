@@ -9,8 +9,8 @@ up, it also keeps the round trip short, and commands that have waited long yield
 
 Three rules keep one slow or silent server from stalling the client:
 
-1. After a timeout, the calls are given up, because the retries may need their connections. The
-   oldest continues: if the whole cluster is slow, its result lengthens the timer.
+1. If quick results end in a timeout, the calls are abandoned, because the retries may need their
+   connections. The oldest is kept: if the whole cluster has slowed, its result lengthens the timer.
 2. The client moves to a server that wins one of its `races`.
 3. A slow server may redirect a command. The client repeats it under the same name, which may be a
    balancer's. If that finds no other server, the client forbids such redirects for a while.
@@ -202,7 +202,7 @@ class RemoteClient(NoShallowCopy):
         # With attempts in flight, when the oldest is lost. Otherwise, when the back-off ends.
         self._due = -inf
         # The attempts up to this number were overdue at the last timeout. One call is kept.
-        self._overdue = 0
+        self._overdue, self._last_round_trip = 0, 0.0
         self._kept: tuple[int, _Command | None] | None = None
         self._has_abandoned = False  # since the last result
         self._races = Races(retry_timeout)
@@ -245,8 +245,7 @@ class RemoteClient(NoShallowCopy):
             # A duplicate of an old reply must not restart the serial numbers of its session.
             if is_served and number > self._registration and self._session is None:
                 self._on_registered(decoded)
-                if is_kept:
-                    self._adapt_timer(self._now - attempt._sent_at, is_late=True)  # noqa: SLF001
+                self._adapt_timer(self._now - attempt._sent_at, is_late=is_kept)  # noqa: SLF001
         else:
             is_served = decoded.status in (Status.COMPLETED, Status.EXPIRED, Status.REJECTED)
             if decoded.status is Status.COMPLETED:
@@ -492,6 +491,7 @@ class RemoteClient(NoShallowCopy):
             self._window += _WINDOW_STEP
 
     def _adapt_timer(self, round_trip: float, *, is_late: bool) -> None:
+        self._last_round_trip = round_trip
         # A result that arrives after its retry shows that the timer is too short.
         limit = self._request_timeout / 2 if is_late else self._reply_timeout
         self._reply_timeout = max(self._retry_timeout, min(3 * round_trip, limit))
@@ -556,9 +556,9 @@ class RemoteClient(NoShallowCopy):
 
     def _on_timeout(self) -> None:
         self.timeouts += 1
-        # Once the timer can grow no further, results are expected after their retries.
-        timer = self._reply_timeout
-        if timer == self._retry_timeout or timer < self._request_timeout / 2:
+        # Where results are slow, these calls will probably get theirs. A cancellation would also
+        # make the server take its callers for impatient ones, and admit fewer commands.
+        if self._last_round_trip < self._retry_timeout / 2:
             self._overdue = self._number
             if self._kept is None or not self._is_awaited(self._kept[1]):
                 self._kept = next(iter(self._in_flight.items()))

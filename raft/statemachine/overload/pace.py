@@ -86,7 +86,8 @@ class Pace:
             self._server.forwarding.probe(core.leader)
         if is_delayed or self._is_slow(now):
             self._checked_at = now
-            if self._tasks.applied < self._start_after == core.log.last_index:
+            is_stuck = self._tasks.applied < self._start_after == core.log.last_index
+            if is_stuck and not self._is_slow(now):
                 # A full window adds no new entry. The last one is at most as old as the delay.
                 self._start(now - delay, now)
             elif self._round is None:

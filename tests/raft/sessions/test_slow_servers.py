@@ -93,24 +93,21 @@ def test_a_late_result_lengthens_the_timer_and_repeats_only_abandoned_calls(aban
 def test_a_late_registration_lengthens_the_timer():
     client = RemoteClient(["a"], rng=Random(1))
     (register,) = submit(client, 0.0)
-    wait(client)
-    assert client.abandon(wait(client)[1]) is False
+    _, retries = wait(client)
     now, _ = wait(client)
-    client.abandon([])
+    assert client.abandon(retries)
 
     (attempt,) = answer(client, register, SessionRegistered(7, ()), now)
 
     assert (decode_request(attempt.data).payload, client.next_timeout()) == (b"x", now + 5)
 
 
-def test_no_call_is_abandoned_once_the_timer_is_at_its_limit():
+def test_no_call_is_abandoned_where_results_are_slow():
     client, (first,) = started(b"1", servers=["a"])
-    _, (retry,) = wait(client)
-    answer(client, first, b"", 1.9)
-    answer(client, retry, b"", 2.9)
+    answer(client, first, b"", 0.6)
     attempts = submit(client, 3.0) + submit(client, 3.0)
 
-    assert wait(client)[0] == 8.0
+    assert wait(client)[0] == 4.0
     assert abandoned(client, attempts) == [False, False]
 
 

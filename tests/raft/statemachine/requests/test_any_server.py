@@ -14,6 +14,7 @@ from raft.sessions import (
     encode_reply,
     encode_request,
 )
+from raft.sessions.replies import SLOW_SERVER
 from raft.statemachine import Applier, RequestCompleted, RequestFailed
 from raft.testing import Cluster
 from tests.raft.planted.planting import Bug, Edit
@@ -49,6 +50,8 @@ class World:
             for limit, retry in ((1.2, 1.2), (6, 6), (6, 0.3))
         ]
         self.loss = 0.03
+        self.calls = {client: [] for client in self.clients}  # those whose reply is awaited
+        self.redirects = 0
         self.in_transit, self.sessions, self.outcomes, self.served_by = [], [], {}, set()
 
     def carry(self, call, *arguments):
@@ -84,23 +87,38 @@ class World:
 
     def reply(self, name, client, attempt, outcome):
         data = encode_reply(attempt.data, outcome, self.cluster.machine(name).leader)
-        self.carry(lambda: client.receive(attempt, data, self.cluster.now))
+        self.redirects += SLOW_SERVER.encode() in data
+        self.carry(self.deliver, client, attempt, data)
+
+    def deliver(self, client, attempt, reply):
+        if attempt in self.calls[client]:
+            self.calls[client].remove(attempt)
+            client.receive(attempt, reply, self.cluster.now)
+
+    def abandon_calls(self, client):
+        """An abandoned call may still reach its server, but its reply is lost."""
+        self.calls[client] = [each for each in self.calls[client] if not client.abandon([each])]
 
     def disturb(self):
         cluster, rng = self.cluster, self.rng
         name, leader = rng.choice(cluster.names), cluster.leader
         self.repair()
-        match rng.randrange(6):
+        match rng.randrange(8):
             case 0:
                 cluster.crash(name)
             case 1:
                 cluster.partition([name], [each for each in cluster.names if each != name])
+            case 2 | 3:
+                cluster.set_sync(name, (0.3, 0.6))
+            case 4 if leader not in (None, name):  # It hears the leader, but is not heard.
+                cluster.cut(name, leader)
             case _ if leader not in (None, name):  # It forwards, but misses the results.
                 cluster.cut(leader, name)
 
     def repair(self):
         self.cluster.heal()
         for name in self.cluster.names:
+            self.cluster.set_sync(name, None)
             if name not in self.cluster.machines:
                 self.cluster.restart(name)
 
@@ -121,8 +139,10 @@ class World:
                     self.outcomes[command := b"%d" % len(self.outcomes)] = None
                     client.submit(command, cluster.now, context=command)
                 client.handle_timeout(cluster.now)
+                self.abandon_calls(client)
                 for output in iter(client.poll, None):
                     if isinstance(output, Attempt):
+                        self.calls[client].append(output)
                         self.carry(self.execute, client, output)
                     else:
                         self.outcomes[output.context] = output.outcome
@@ -157,10 +177,15 @@ def play(seed):
         assert host.machine._is_idle()
         assert host.machine._admission.count == 0
     assert world.served_by == {"leader", "follower"}
+    return world
 
 
 def test_each_command_takes_effect_at_most_once_and_is_never_falsely_denied(seed):
     play(seed)
+
+
+def test_the_simulation_has_slow_servers_that_redirect():
+    assert any(play(seed).redirects for seed in range(5))
 
 
 @pytest.mark.parametrize(
