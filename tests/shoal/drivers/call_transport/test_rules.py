@@ -140,12 +140,15 @@ async def test_stale_pool(cluster, fault):
 async def test_stale_pool_does_not_grow_with_each_pause(cluster):
     async with connect() as peer:
         await peer.stream(2)
-        for _ in range(30):
-            peer.round_trip = 0.5
-            await peer.send(10, 0.01)
-            peer.round_trip = 0.2
-            await peer.stream(1, 0.1)
-        assert max(call.running for call in peer.calls) <= 20
+        await asyncio.sleep(1)
+        for _ in range(15):
+            await peer.send(10, 0.2)
+            peer.round_trip = 0.7
+            await peer.send(10, 0.05)
+            peer.round_trip = 0.1
+            await asyncio.sleep(0.4)
+            await peer.send(10, 0.5)  # The probes have all idle connections.
+        assert 16 < max(call.running for call in peer.calls) <= 20
 
 
 # --- the window
