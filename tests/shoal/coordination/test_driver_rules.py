@@ -182,6 +182,22 @@ async def test_main_task_covers_a_hold_that_begins_during_its_cleanup(one, two):
     assert await handover(lock(two)) == DELAYED
 
 
+@on_followers(grace=25)
+async def test_main_task_can_use_other_locks_during_the_delay(one, two):
+    await interrupted(inside(lock(one)))
+    assert await handover(one.lock("other")) == RELEASED
+    assert await handover(lock(two)) == DELAYED
+
+
+@on_followers(grace=25)
+async def test_main_task_leaves_its_hold_to_expire_if_the_server_is_cut_off(rig, one, two):
+    await interrupted(inside(lock(one)))
+    rig.cut(one.name)
+    assert await handover(lock(two)) == EXPIRED
+    await asyncio.sleep(5)
+    assert losses(one) == 1
+
+
 @on_followers()
 async def test_main_task_keeps_its_hold_when_asyncio_run_takes_over(rig, two):
     others = asyncio.all_tasks()
