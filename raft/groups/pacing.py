@@ -4,9 +4,10 @@ After a restart, every group holds an election. When a peer returns, every quies
 update it. A group sends heartbeats until that work is done, so groups that all begin at once can
 saturate a host, time out, and begin again without end. They therefore take turns.
 
-A turn lasts until the group's live peers have responded and its election has ended. The window, the
-number of turns at a time, follows the time that the slowest peer takes to respond. It shrinks when
-frames queue at any of the hosts, but not because a link is long or a disk is slow.
+A turn lasts until the group is quiescent again. A busy group never is, so a turn also ends after a
+multiple of the time that its election took. The window, the number of turns at a time, follows the
+time that the slowest live peer takes to respond. It shrinks when frames queue at any of the hosts,
+but not because a link is long or a disk is slow.
 
 A campaign that lacks a live quorum waits in a queue of its own, where it delays no other.
 
@@ -27,12 +28,18 @@ from raft.groups.replicas import Replicas
 from raft.outputs import Role
 
 _WINDOW_MIN: Final = 1
-_WINDOW_FIRST: Final = 8
-_WINDOW_MAX: Final = 128
+_WINDOW_FIRST: Final = 3
+_WINDOW_MAX: Final = 256
 #: The factor by which a turn without delay raises the window.
 _GROWTH: Final = 2.0
 #: The time that frames may spend in queues during a round trip, in election timeouts.
 _DELAY_TARGET: Final = 0.125
+#: The longest turn, as a multiple of the time that its election took.
+_LINGER: Final = 3
+#: The longest turn whose peers are alive, in election timeouts. Any other lasts for one.
+_TURN_MAX: Final = 4
+#: The campaigns without a quorum that begin in one heartbeat interval.
+_RETRIES_MAX: Final = 8
 
 
 @define
@@ -42,19 +49,21 @@ class _Turn:
     Attributes:
         window: The window when the turn began.
         awaited: The peers that have not responded.
+        ends: When the turn ends at the latest; infinite until the election has ended.
     """
 
     began: float
     deadline: float
     window: float
     awaited: set[str]
+    ends: float = inf
 
 
 class Pacer:
     """Decides when a group campaigns, and when a quiescent leader wakes for a peer that is back.
 
     Attributes:
-        turns: The turns in progress, oldest first.
+        turns: The turns in progress, in the order of their deadlines.
         unheard: The hosts that have sent no frame since a turn awaited them, with that time.
     """
 
@@ -79,11 +88,17 @@ class Pacer:
 
     # --- inputs
 
-    def on_polled(self, group: Group[Any]) -> None:
+    def on_polled(self, group: Group[Any], now: float) -> None:
         """End a group's turn if its work is done, and queue it if its election timer has fired."""
-        if (turn := self.turns.get(group)) and not turn.awaited and _has_settled(group):
-            del self.turns[group]
-            self._reset_if_idle()
+        if (turn := self.turns.get(group)) and _has_settled(group):
+            turn.ends = min(turn.ends, turn.began + _LINGER * (now - turn.began))
+            is_over = group.raft.is_quiescent or group.raft.leader is None or now >= turn.ends
+            # A host that has sent nothing during the turn may be the leader that has just failed.
+            if is_over and all(
+                self.unheard.get(host_of(p), inf) <= turn.began for p in turn.awaited
+            ):
+                del self.turns[group]
+                self._reset_if_idle()
         if group.elections.is_waiting and group.name not in self._without_quorum:
             self._queue[group.name] = None
 
@@ -104,6 +119,7 @@ class Pacer:
             return
         turn.awaited.remove(source)
         if not turn.awaited:
+            turn.ends = inf
             self._round_trip = min(self._round_trip, now - turn.began)
             self._resize(group, turn, now - turn.began - self._round_trip)
 
@@ -122,8 +138,7 @@ class Pacer:
         turns, groups = self.turns, self._replicas.groups
         while turns and (turn := turns[group := next(iter(turns))]).deadline <= now:
             del turns[group]
-            if turn.awaited:  # A peer that has sent nothing at all may be down.
-                self._window = min(self._window, max(_WINDOW_FIRST, turn.window / 2))
+            self._on_deadline(group, turn, now)
         while self._queue and len(turns) < self._window:
             name, _ = self._queue.popitem(last=False)
             returned = self._returned.pop(name, {})
@@ -132,6 +147,16 @@ class Pacer:
         if self._without_quorum and self._retry_at <= now:
             self._retry(now)
         self._reset_if_idle()
+
+    def _on_deadline(self, group: Group[Any], turn: _Turn, now: float) -> None:
+        """Extend the turn of a group that still loads its peers."""
+        raft, timeout = group.raft, group.raft.config.election_timeout
+        if turn.awaited:  # The peer may be down, which is no reason to be slower than at first.
+            self._window = min(self._window, max(_WINDOW_FIRST, turn.window / 2))
+        turn.awaited = {peer for peer in turn.awaited if self._is_live(group, peer, now)}
+        is_at_work = raft.leader is not None or raft.role is Role.CANDIDATE
+        if is_at_work and not raft.is_quiescent and now < turn.began + _TURN_MAX * timeout:
+            turn.deadline, self.turns[group] = now + timeout, turn
 
     def _reset_if_idle(self) -> None:
         if not (self.turns or self._queue):
@@ -142,20 +167,20 @@ class Pacer:
         for server in returned:
             if host_of(server) not in self._replicas.down:
                 self._replicas.touch(group).reachable(server, now)
+        if not group.elections.is_waiting and (raft.is_quiescent or not was_quiescent):
+            return  # It has found a leader, or something else has woken it.
         peers = [voter for voter in raft.configuration.all_voters if voter != group.id]
         live = [peer for peer in peers if self._is_live(group, peer, now)]
+        for peer in peers:
+            self.unheard.setdefault(host_of(peer), now)
         if group.elections.is_waiting:
-            for peer in peers:
-                self.unheard.setdefault(host_of(peer), now)
             if 2 * len(live) < len(peers):
                 self._without_quorum[group.name] = None
                 return
             self._campaign(group, now)
             if not peers:
                 return  # A sole voter sends no frames.
-        elif raft.is_quiescent or not was_quiescent:
-            return  # It has found a leader, or something else has woken it.
-        self.turns.pop(group, None)  # `turns` stays in the order of time.
+        self.turns.pop(group, None)  # `turns` stays in the order of the deadlines.
         self.turns[group] = _Turn(now, now + raft.config.election_timeout, self._window, set(live))
 
     def _is_live(self, group: Group[Any], peer: str, now: float) -> bool:
@@ -165,7 +190,7 @@ class Pacer:
 
     def _retry(self, now: float) -> None:
         """Let a few groups without a quorum campaign, because only a response shows a change."""
-        for _ in range(min(_WINDOW_FIRST, len(self._without_quorum))):
+        for _ in range(min(_RETRIES_MAX, len(self._without_quorum))):
             name, _ = self._without_quorum.popitem(last=False)
             group = self._replicas.groups.get(name)
             if group is not None and group.elections.is_waiting:
