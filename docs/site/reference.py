@@ -114,7 +114,7 @@ FIRST = {
 _SERVER_HOOKS = (
     "may_promote update set_digest_interval report_digest note_change abandon propose_internal"
     " is_managed failure command_queue check_quorum add_read_time cork uncork digest_comparison"
-    " pump_state requeue_task"
+    " pump_state requeue_task application_name"
 )
 
 #: Members that only Shoal itself calls. The reference omits them.
@@ -127,6 +127,7 @@ INTERNAL = {
     " snapshot_chunks restore_chunks",
     "raft.Raft": "leader_heard_at group_record may_replay trim_log stop_campaigning pump_state",
     "raft.groups.Groups": "pump_state",
+    "raft.groups.HostMonitor": "problems_by_cause failures health_of on_notice handle_timeout",
     "shoal.drivers.GroupsDriver": "constructed_with",
     "kvstore.Store": "pending_changes delays upgrade records state importer continuation",
     "shoal.drivers.RaftDriver": "constructed_with start_command withdraw_command",

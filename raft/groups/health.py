@@ -26,6 +26,9 @@ _CALM: Final = 20
 #: The causes of a change of role that show a failure. A transfer is none.
 _FAILURES: Final = (Cause.TIMEOUT, Cause.QUORUM_LOST, Cause.DISK_STALLED)
 
+TWO_VOTERS: Final = Problem(
+    "voters", "there are only two voters, so neither may fail: call `add_replica`"
+)
 HELD: Final = Problem(
     "held", "a version is held back: call `hold_versions(False)` when the rollout has ended"
 )
@@ -145,8 +148,7 @@ class ReplicaHealth(OwnContext):
             advice = "check the hosts' load, disks and links, or raise `election_timeout`"
             yield Problem("elections", f"elections repeat: {advice}")
         if self._has_lasted(self._pair_since) and len(raft.configuration.voters) == 2:
-            advice = "call `add_replica`"
-            yield Problem("voters", f"there are only two voters, so neither may fail: {advice}")
+            yield TWO_VOTERS
 
     def why_not_ready(self, now: float) -> str:
         """A replica that has lost entries is ready, so that the other groups need not wait."""

@@ -56,9 +56,11 @@ class Heartbeats:
     def down(self) -> list[str]:
         return [host for host, ticks in self._silence.items() if ticks >= _SILENT_TICKS_MAX]
 
-    def set_hosts(self, hosts: set[str], now: float) -> None:
+    def set_hosts(self, hosts: set[str], abandoned: set[str], now: float) -> None:
+        """Watch `hosts` from now on. `abandoned` shared a group that has ended on this host."""
         for host in self.down:
-            if host not in hosts:  # Its return would go unnoticed, and a drop would wait for it.
+            # Its return would go unnoticed, so the notice of a drop must keep trying it.
+            if host in abandoned and host not in hosts:
                 self._groups.reachable(host, now)
         self._silence = {host: self._silence.get(host, 0) for host in sorted(hosts)}
         self._runs = {host: run for host, run in self._runs.items() if host in hosts}
@@ -93,6 +95,6 @@ class Heartbeats:
                 self._groups.unreachable(host, now)
             self._silence[host], self._runs[host] = 0, run
             self._heard.add(host)
-            self._groups.reachable(host, now)
         elif not is_response:  # A host that has lost its disk knows no peers.
             self._emit(SendFrame(host, self._response))
+        self._groups.reachable(host, now)

@@ -45,6 +45,7 @@ class HostMonitor:
         self._health: dict[str, ReplicaHealth] = {}
         self._found: dict[str, list[Problem]] = {}
         self._has_new_members = True
+        self._abandoned: set[str] = set()  # the hosts of the replicas that have stopped here
 
     @property
     def unreachable(self) -> list[str]:
@@ -133,8 +134,9 @@ class HostMonitor:
                 self._record(replica, down)
         if self._has_new_members:
             servers = {each for it in groups.values() for each in it.raft.configuration.members}
-            self.heartbeats.set_hosts(set(map(host_of, servers)) - {self._replicas.host}, now)
-            self._has_new_members = False
+            hosts = set(map(host_of, servers)) - {self._replicas.host}
+            self.heartbeats.set_hosts(hosts, self._abandoned, now)
+            self._has_new_members, self._abandoned = False, set()
         self.heartbeats.tick(now)
 
     def _sample(self, health: ReplicaHealth, now: float) -> None:
@@ -152,7 +154,8 @@ class HostMonitor:
             if name in groups:
                 self.health_of(groups[name])
             else:
-                del self._health[name]
+                members = self._health.pop(name).replica.raft.configuration.members
+                self._abandoned.update(map(host_of, members))
                 self._found.pop(name, None)
                 self._has_new_members = True
         self.changed.update(dict.fromkeys(self._replicas.unpolled))

@@ -12,6 +12,7 @@ from attrs import define
 
 from raft.config import Config
 from raft.groups import Replica
+from raft.groups.health import TWO_VOTERS
 from raft.membership.configuration import Configuration
 from raft.statemachine import InlineStateMachine, Settings
 from raft.testing.group_cluster import Call, GroupCluster, Ledger
@@ -84,7 +85,8 @@ class GroupChaos:
     after a long time, and old frames that arrive again. Groups are created repeatedly, split,
     dropped and restored. Restores that fail or are withdrawn, and unrelated groups of the same
     name, must lose no acknowledged write. A group that is restored elsewhere, a second restore, and
-    a group that empty hosts create again must stop serving.
+    a group that empty hosts create again must stop serving. The hosts detect failures with
+    their own heartbeats, and must report no false problem once the groups have recovered.
 
     With the default application, every fourth seed also copies large states over slow links, and
     checks the time and the traffic against their size.
@@ -145,6 +147,7 @@ class GroupChaos:
             self._recover()
             for group in self._bootstraps:
                 self._check(group)
+            self._check_monitors()
             if self._is_ledger and self._seed % 4 == 0:
                 TransferChaos(self.cluster).play()
         except Exception as error:
@@ -522,6 +525,20 @@ class GroupChaos:
                 )
             self._check_ledger(group, ledgers[0])
         cluster.check_replicas(group)
+
+    def _check_monitors(self) -> None:
+        if not self.cluster.run_until(lambda: not self._problems(), 30.0, every=1.0):
+            raise InvariantBroken("liveness", f"settled groups have problems: {self._problems()}")
+
+    def _problems(self) -> list[str]:
+        """Return what the hosts report of the wanted groups, which may have two voters."""
+        return [
+            f"{group} on {host}: {problem}"
+            for host, monitor in self.cluster.monitors.items()
+            for group, problems in monitor.group_problems().items()
+            for problem in problems
+            if group in self._bootstraps and problem != TWO_VOTERS.text
+        ]
 
     def _has_settled(self, group: str) -> bool:
         """Return whether exactly the voters of the latest generation run, and no change is left."""
