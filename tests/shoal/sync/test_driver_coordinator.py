@@ -74,6 +74,7 @@ def wait_for_the_stop(store):
     wait_until(lambda: store._original._backend.drain.is_stopping)
 
 
+@pytest.mark.smoke
 def test_call_runs_async_and_plain_functions(server, other):
     other.call(server.submit, PUT)
     assert other.call(server.read, lambda it: it.store.get("k").value, stale=True) == b"v"
