@@ -314,6 +314,7 @@ class GroupChaos:
         cluster.wait(cluster.request(host, "submit", name, self._command(0)))
         cluster.run(2.0)
         cluster.partition([host])
+        cluster.run(0.1)  # A frame in flight would tell an empty host of the first history.
         for spare in _SPARES:
             cluster.lose_disk(spare)
         cluster.wait(cluster.request(first, "create", name, hosts))
