@@ -114,6 +114,13 @@ def test_a_group_that_accepts_no_write_is_found(monkeypatch):
     chaos = GroupChaos(1)
     monkeypatch.setattr("raft.statemachine.requests.commands.Commands.send", lambda *_: None)
 
+    def write_on_a_follower(group):  # The leader does not send its own commands.
+        replicas = chaos.cluster.replicas(group).items()
+        followers = [host for host, each in replicas if each.raft.role is not Role.LEADER]
+        chaos._operate(group, "submit", b"1", *followers[:1])
+
+    chaos._write = write_on_a_follower
+
     with pytest.raises(InvariantBroken, match="accepts no write"):
         chaos.play(0)
 
