@@ -7,7 +7,8 @@ the host until its window has room. Each rule has a test with its name.
 1. Work. The window holds seconds of work. A request counts as its group's recent mean.
 2. Steps. A long step of the applications shrinks the window, by at most half. While requests wait
    and steps are short, it grows, so that slow disks and links do not leave the host idle.
-3. Fairness. The waiting groups get equal time, and one that has had little goes first.
+3. Fairness. The waiting groups get equal time, and one that has had little goes first. If one
+   group fills the window, the others may add half as much.
 4. Stalls. Groups that lack a leader or a timely result have a second window of the same size.
 5. Patience. A request may wait for half of the request timeout, so that a burst completes. Once one
    has waited in vain, the host is overloaded, and refuses requests after a short wait.
@@ -63,6 +64,7 @@ class Share:
     """One replica's use of its host.
 
     Attributes:
+        work: The seconds of its requests in the window.
         overdue: The number of admitted requests that have had no outcome for an election timeout.
         served: The work that the group has been given, on the scale that orders the waiting groups.
     """
@@ -71,7 +73,7 @@ class Share:
         self.raft = raft
         self.commands, self.reads = Cost(), Cost()
         self.overdue = 0
-        self.served = 0.0
+        self.work = self.served = 0.0
 
     @property
     def is_stalled(self) -> bool:
@@ -132,7 +134,7 @@ class HostAdmission:
         """Take a request, and return whether it is admitted. Otherwise `poll` will return it."""
         self.count += 1
         self._counts[share] = self._counts.get(share, 0) + 1
-        if not self._waiting and self._admit(request, share, cost, now):
+        if not self._waiting and self._admit(request, share, cost, self._window, now):
             return True
         self._waiting[request] = share, now
         if share not in self._queues:
@@ -140,16 +142,17 @@ class HostAdmission:
         self._queues[share][request] = cost
         return False
 
-    def _admit(self, request: Hashable, share: Share, cost: Cost, now: float) -> bool:
+    def _admit(self, request: Hashable, share: Share, cost: Cost, limit: float, now: float) -> bool:
         work = cost.seconds if cost.is_measured else max(cost.seconds, self._first_cost.seconds)
         if share.is_stalled:
             if self._stalled_work >= self._window:
                 return False
             self._stalled[request] = share, work, False
             self._stalled_work += work
-        elif self._work < self._window:
+        elif self._work < limit:
             self._active[request] = share, work, now
             self._work += work
+            share.work += work
         else:
             return False
         return True
@@ -167,6 +170,7 @@ class HostAdmission:
         if (active := self._active.pop(request, None)) is not None:
             share = active[0]
             self._work -= active[1]
+            share.work -= active[1]
             self._completed += active[1]
         elif request in self._stalled:
             share, work, is_overdue = self._stalled.pop(request)
@@ -221,7 +225,7 @@ class HostAdmission:
             slack = 1 - self._recent_step(now) / (_STEP_TARGET * self._unit)
             self._window = min(_WINDOW_MAX * self._unit, self._window + _GROWTH * slack * completed)
         refused = self._refuse(now)
-        return self._admit_waiting(now), refused
+        return self._admit_waiting(now) if self._waiting else [], refused
 
     def _mark_overdue(self, now: float) -> None:
         while self._active:
@@ -231,6 +235,7 @@ class HostAdmission:
             del self._active[request]
             self._stalled[request] = share, work, True
             self._work -= work
+            share.work -= work
             self._stalled_work += work
             share.overdue += 1
 
@@ -246,13 +251,17 @@ class HostAdmission:
         return refused
 
     def _admit_waiting(self, now: float) -> list[Hashable]:
-        admitted = []
+        admitted, window = [], self._window
+        busiest = max(self._counts, key=lambda share: share.work)
+        beside_busiest = max(window, busiest.work + window / 2)
         order = [(share.served, number, share) for number, share in enumerate(self._queues)]
         heapify(order)
         while order:
             served, number, share = heappop(order)
             request, cost = next(iter(self._queues[share].items()))
-            if self._admit(request, share, cost, now):
+            if self._admit(
+                request, share, cost, window if share is busiest else beside_busiest, now
+            ):
                 admitted.append(request)
                 self._dequeue(request, share)
                 self._served, share.served = max(self._served, served), served + cost.seconds

@@ -1,0 +1,174 @@
+"""The rules of a host's admission control, without a host."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from raft.groups.admission import Cost, HostAdmission, Share
+
+
+class Host(HostAdmission):
+    """Requests are numbers. The first window holds 0.1 s."""
+
+    def __init__(self, pending_max=512):
+        super().__init__(pending_max, election_timeout=1.0, request_timeout=10.0)
+        self.numbers = iter(range(10**6))
+
+    def offer(self, share, count, now=0.0):
+        """Return the requests that are admitted at once."""
+        requests = [next(self.numbers) for _ in range(count)]
+        return [each for each in requests if self.add(each, share, share.commands, now)]
+
+    def fill(self, share):
+        """Return the number of requests that `pending_max` allows."""
+        before = self.count
+        while self.has_room(share):
+            self.offer(share, 1)
+        return self.count - before
+
+    def complete(self, requests, now=0.0):
+        for request in requests:
+            self.release(request)
+        return self.poll(now)[0]
+
+
+def group(cost=0.03, leader="a"):
+    share = Share(SimpleNamespace(leader=leader))
+    share.commands.record(10_000, 10_000 * cost)
+    return share
+
+
+@pytest.mark.parametrize(("cost", "count"), [(0.03, 4), (0.0003, 334), (5.0, 1)])
+def test_work(cost, count):
+    assert len(Host().offer(group(cost), 500)) == count
+
+
+def test_work_of_a_new_group_is_that_of_earlier_new_groups():
+    def new():
+        return Share(SimpleNamespace(leader="a"))
+
+    cheap, dear = Host(), Host()
+    cheap.record(new().commands, 100, 0.0)
+    dear.record(new().commands, 100, 6.0)
+
+    assert [len(host.offer(new(), 99)) for host in (Host(), cheap, dear)] == [4, 20, 2]
+    assert dear.busy == 6.0
+
+
+def test_work_in_flight_is_kept_by_a_poll():
+    host, share = Host(), group(0.2)
+    host.offer(share, 1)
+    host.poll(0.0)
+
+    assert not host.offer(share, 1)
+
+
+def test_work_forgets_one_slow_command():
+    cost = Cost()
+    cost.record(100, 0.1)
+    cost.record(1, 0.6)
+    assert cost.seconds > 0.005
+    for _ in range(20):
+        cost.record(10, 0.01)
+    assert cost.seconds < 0.0012
+
+
+@pytest.mark.parametrize(
+    ("seconds", "busy", "count"), [(0.2, 0.2, 34), (0.4, 0.2, 21), (9.0, 9.0, 17), (9.0, 0.01, 34)]
+)
+def test_steps_shrink_the_window_if_the_applications_cause_them(seconds, busy, count):
+    host = Host()
+    host.on_step(seconds, busy, 0.0)
+
+    assert len(host.offer(group(0.003), 99)) == count
+
+
+def test_steps_that_are_short_open_the_window_until_the_host_is_idle():
+    host, share = Host(), group(0.003)
+    host.on_step(9.0, 9.0, 0.0)
+    admitted = host.offer(share, 2000)
+    admitted = host.complete(admitted)
+    assert len(admitted) == 17
+
+    for _ in range(9):
+        admitted = host.complete(admitted, 2.0)
+    assert len(admitted) == 334
+    while admitted:
+        admitted = host.complete(admitted, 2.0)
+    assert len(host.offer(share, 99, 2.0)) == 34
+
+
+def test_fairness():
+    host, hot, cheap = Host(), group(0.03), group(0.003)
+    admitted = host.offer(hot, 100)
+    assert not host.offer(cheap, 400)
+    served, _ = host.poll(0.0)
+    assert served == list(range(100, 117))
+    admitted += served
+    for _ in range(3):
+        served += (admitted := host.complete(admitted))
+
+    assert 9 <= sum(each >= 100 for each in served) / sum(each < 100 for each in served) <= 11
+
+
+def test_stalls_leave_the_window_to_the_other_groups():
+    host, leaderless, silent = Host(), group(leader=None), group()
+    assert len(host.offer(leaderless, 4)) == 4
+    stuck = host.offer(silent, 10)
+    assert len(stuck) == 4
+    assert host.poll(1.0) == ([], [])
+    host.offer(group(), 10, 1.0)
+    healthy, _ = host.poll(1.0)
+
+    assert healthy == [14, 15, 16, 17]
+    assert silent.is_stalled
+    host.complete([0, *stuck], 1.0)
+    assert not silent.is_stalled
+
+
+def test_stalls_are_no_overload():
+    host = Host()
+    host.offer(group(leader=None), 5)
+    host.offer(group(leader=None), 1, 4.0)
+
+    assert host.poll(5.0) == ([], [4])
+    assert host.poll(9.0) == ([], [5])
+    assert host.count == 4
+
+
+def test_patience_ends_when_a_request_has_waited_in_vain():
+    host, share = Host(), group(0.2)
+    host.offer(share, 2)
+    host.offer(share, 2, 4.0)
+    assert host.complete([0], 4.9) == [1]
+    host.offer(share, 1, 8.0)
+    host.offer(share, 1, 8.9)
+    host.release(1)
+
+    assert host.poll(9.0) == ([5], [2, 3, 4])
+
+
+@pytest.mark.parametrize(("left_at", "refused"), [(0.4, []), (0.6, [2])])
+def test_patience_follows_the_callers(left_at, refused):
+    host = Host()
+    host.offer(group(0.2), 3)
+    host.cancel(1, left_at)
+    host.cancel(99, left_at)
+
+    assert host.poll(0.7) == ([], refused)
+    assert (host.count, host.waiting) == (2 - len(refused), 1 - len(refused))
+
+
+def test_room():
+    host = Host(pending_max=8)
+    assert [host.fill(group()) for _ in range(3)] == [8, 4, 0]
+
+
+def test_room_remains_beside_two_floods():
+    host = Host()
+    assert [host.fill(group()) for _ in range(4)] == [512, 224, 32, 0]
+
+
+def test_room_is_halved_without_a_leader():
+    host = Host()
+    assert [host.fill(group(leader=each)) for each in (None, None, "a")] == [256, 0, 256]
