@@ -1,6 +1,6 @@
-"""Idle cost, failover, write rate and overload of three `GroupsDriver` processes, on Linux.
+"""Idle cost, failover, restarts, write rate and overload of three `GroupsDriver`s, on Linux.
 
-    python -m tests.benchmarks.bench_groups [idle] [rate] [overload] [--groups 1000] [--rounds 3]
+    python -m tests.benchmarks.bench_groups [PART...] [--groups 1000] [--rounds 3] [--speed 1]
 
 Every host has a replica of every group, default timeouts, a `LogDirectory`, and the TCP transport
 of `examples/service`. The callers run in the hosts' processes, and write 256 bytes to a counter.
@@ -10,16 +10,32 @@ idle: The hosts create the groups in turn, which spreads the leaders, and write 
 killed. Failover lasts until 128 callers on a survivor have written to every group. With
 `--creators 1`, the killed host has created and leads every group.
 
+restart: As for idle, but all hosts are killed. The restart lasts from the start of the processes
+until 128 callers on one host have written to every group.
+
 rate: 512 callers on one host write to 16 groups, each to a random group after its last result. That
 host leads all groups, or a third of them. Each round also runs `bench_service`'s `RaftDriver`.
 
 overload: `apply` blocks for a fixed time, whose inverse is the capacity. Calls for 16 groups arrive
 at random at all hosts, at twice that rate. Callers wait 2 s, and do not retry. Goodput is the rate
 of timely results for the calls of seconds 5 to 12, relative to the capacity.
+
+The other parts run in the virtual time of `tests/support/groups_model.py`, where each host has a
+core of its own, a frame takes 0.5 ms and a write 2 ms.
+
+loads: Each of `LOADS`, as for overload. Only `apply` takes time, so the results are repeatable.
+
+hot: One of 16 groups gets three times the capacity of 50 requests a second. The other groups get
+ten commands of 1 ms a second, at the host a, whose failures and latency are reported.
+
+limit: The seconds until all hosts are ready after all have restarted, and after one has. A host's
+clock advances by its processor time, divided by `--speed`. With `--digest`, the application has a
+`state_digest` and uses the cluster's time.
 """
 
 import argparse
 import asyncio
+import gc
 import json
 import logging
 import os
@@ -36,14 +52,30 @@ from examples.service.transport import Transport
 from shoal.disk import LogDirectory
 from shoal.drivers import GroupsDriver, RequestError
 from tests.benchmarks.bench_service import COMMAND, ROOT, WARM_UP, Total, run_cluster, summary
+from tests.support.groups_model import Model, Timed, goodput
 from tests.support.ports import free_port
 
 HOSTS = ["a", "b", "c"]
 BUSY_GROUPS = [f"g{number}" for number in range(16)]
 CALLERS, SECONDS = 512, 2
 PATIENCE, SETTLING, OVERLOAD = 2, 5, 12  # seconds
-#: The duration of `apply` in seconds, and the driver's options: the guide's limit, or the default.
-OVERLOADS = (0.001, {"pending_max": 150}), (0.02, {"pending_max": 7}), (0.001, {})
+COSTS = 0.001, 0.005, 0.02  # the seconds that `apply` takes
+#: The seconds that a write takes, and a function of the model that returns the calls.
+LOADS = {
+    "twice the capacity, 5 ms": (0.002, lambda model: model.arrivals(400, OVERLOAD, 0.005)),
+    "twice, 20 ms": (0.002, lambda model: model.arrivals(100, OVERLOAD, 0.02)),
+    "twice, 20 ms, writes of 0.1 s": (0.1, lambda model: model.arrivals(100, OVERLOAD, 0.02)),
+    "twice, 2 ms and 50 ms": (
+        0.002,
+        lambda model: model.arrivals(100, OVERLOAD, 0.002) + model.arrivals(36, OVERLOAD, 0.05),
+    ),
+    "70 %, 20 ms": (0.002, lambda model: model.arrivals(35, OVERLOAD, 0.02)),
+    "70 %, 20 ms, writes of 0.1 s": (0.1, lambda model: model.arrivals(35, OVERLOAD, 0.02)),
+    "70 %, 10 ms, one command of 0.6 s": (
+        0.002,
+        lambda model: [*model.arrivals(70, OVERLOAD, 0.01), (2, "a", "g0", 0.6)],
+    ),
+}
 
 
 class SlowTotal(Total):
@@ -53,6 +85,16 @@ class SlowTotal(Total):
     def apply(self, index, command):
         time.sleep(self.cost)  # Three hosts that computed would need three cores.
         return super().apply(index, command)
+
+
+class Digested(Timed):
+    time_from_version = 1
+
+    def apply(self, index, command, version=None, now=None):
+        return super().apply(index, command)
+
+    def state_digest(self):
+        return self.snapshot()
 
 
 async def for_each(groups, function):
@@ -120,16 +162,14 @@ class Jobs:
         return sum(await asyncio.gather(*calls)) / (OVERLOAD - SETTLING)
 
 
-async def serve(name, ports, folder, cost, options):
+async def serve(name, ports, folder, cost):
     def make(group):
         return SlowTotal(cost) if cost else Total()
 
     logging.basicConfig(level=logging.ERROR)
     addresses = {each: ("127.0.0.1", port) for each, port in ports.items()}
     transport = Transport(addresses[name], None, None)
-    host = GroupsDriver(
-        make, name, LogDirectory(f"{folder}/{name}"), send=transport.send, **options
-    )
+    host = GroupsDriver(make, name, LogDirectory(f"{folder}/{name}"), send=transport.send)
     transport.addresses, transport.on_message = addresses, host.receive
     async with transport, host:
         jobs = Jobs(host)
@@ -147,18 +187,31 @@ async def ask_all(processes, *job):
     return await asyncio.gather(*(ask(each, *job) for each in processes))
 
 
+class Processes(list):
+    def __init__(self, folder, cost):
+        self.arguments = {name: free_port() for name in HOSTS}, folder, cost
+
+    async def start(self):
+        for name in HOSTS:
+            arguments = json.dumps([name, *self.arguments])
+            command = sys.executable, "-m", __spec__.name, "serve", arguments
+            self.append(await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE))
+
+    async def kill(self):
+        for process in self:
+            with suppress(ProcessLookupError):
+                process.kill()
+        while self:
+            await self.pop().wait()
+
+
 @asynccontextmanager
-async def cluster(groups, creators, cost=0, **options):
+async def cluster(groups, creators, cost=0):
     """Yield the hosts' processes, of which the first `creators` have created the groups."""
-    ports, processes = {name: free_port() for name in HOSTS}, []
     with tempfile.TemporaryDirectory() as folder:
+        processes = Processes(folder, cost)
         try:
-            for name in HOSTS:
-                arguments = json.dumps([name, ports, folder, cost, options])
-                command = sys.executable, "-m", __spec__.name, "serve", arguments
-                processes.append(
-                    await asyncio.create_subprocess_exec(*command, stdin=PIPE, stdout=PIPE)
-                )
+            await processes.start()
             await ask_all(processes, "led")
             for number, process in enumerate(processes[:creators]):
                 await ask(process, "create", groups[number::creators])
@@ -166,10 +219,7 @@ async def cluster(groups, creators, cost=0, **options):
             await ask_all(processes, "led")
             yield processes
         finally:
-            for process in processes:
-                with suppress(ProcessLookupError):
-                    process.kill()
-                await process.wait()
+            await processes.kill()
 
 
 async def idle(options):
@@ -183,6 +233,22 @@ async def idle(options):
         print(
             f"{len(groups):,} idle groups: {memory:.0f} MiB and {cpu:.2%} of a core; all serve"
             f" {time.monotonic() - start:.1f} s after the death of the leader of {led:,}"
+        )
+
+
+async def restart(options):
+    groups = [f"g{number}" for number in range(options.groups)]
+    async with cluster(groups, options.creators) as hosts:
+        await asyncio.sleep(2)
+        await hosts.kill()
+        start = time.monotonic()
+        await hosts.start()
+        await ask_all(hosts, "write_to_all", [])
+        loaded = time.monotonic() - start
+        await ask(hosts[0], "write_to_all", groups)
+        print(
+            f"{len(groups):,} groups: all serve {time.monotonic() - start:.1f} s after a restart of"
+            f" all hosts, of which the start of the processes takes {loaded:.1f} s"
         )
 
 
@@ -205,24 +271,71 @@ async def rate(options):
 
 
 async def overload(_options):
-    for cost, options in OVERLOADS:
-        async with cluster(BUSY_GROUPS, 3, cost, **options) as hosts:
-            goodput = cost * sum(await ask_all(hosts, "goodput", 2 / cost / len(hosts)))
-            print(f"apply takes {1000 * cost:g} ms, {options or 'defaults'}: goodput {goodput:.0%}")
+    for cost in COSTS:
+        async with cluster(BUSY_GROUPS, 3, cost) as hosts:
+            share = cost * sum(await ask_all(hosts, "goodput", 2 / cost / len(hosts)))
+            print(f"apply takes {1000 * cost:g} ms: goodput {share:.0%}")
+
+
+def loads(_options):
+    for name, (sync, load) in LOADS.items():
+        with Model(BUSY_GROUPS) as model:
+            model.sync, calls = sync, load(model)
+            latencies = model.offer(calls, PATIENCE)
+            print(
+                f"{name}: goodput {goodput(calls, latencies, SETTLING, OVERLOAD):.0%};"
+                f" {latencies.count(None)} of {len(calls)} calls fail; {model.leader_changes}"
+                " replicas lose their leader"
+            )
+
+
+def hot(_options):
+    for host, method in ("a", "submit"), ("b", "submit"), ("a", "query"):
+        with Model(BUSY_GROUPS) as model:
+            cold = model.arrivals(10, OVERLOAD, 0.001, hosts="a", groups=BUSY_GROUPS[1:])
+            flood = model.arrivals(150, OVERLOAD, 0.02, hosts=host, groups=BUSY_GROUPS[:1])
+            latencies = model.offer(cold + [(*call, method) for call in flood], PATIENCE)
+            served = [each for each in latencies[: len(cold)] if each is not None]
+            print(
+                f"a flood of `{method}` at {host}: goodput"
+                f" {goodput(flood, latencies[len(cold) :], SETTLING, OVERLOAD):.0%};"
+                f" {len(cold) - len(served)} of {len(cold)} other commands fail, and the median"
+                f" takes {median(served):.2f} s"
+            )
+
+
+def limit(options):
+    gc.disable()  # A collection would charge one host for the objects of all three.
+    groups = [f"g{number}" for number in range(options.groups)]
+    with Model(groups, Digested if options.digest else Timed) as model:
+        for restarted in HOSTS, HOSTS[:1]:
+            model.restart(restarted, options.speed)
+            print(
+                f"{len(groups):,} groups, {options.speed:g} of a core: ready"
+                f" {model.until_ready(120):.1f} s after a restart of {len(restarted)} of 3 hosts",
+                flush=True,
+            )
+            model.run(2)
 
 
 def main():
-    parts = {part.__name__: part for part in (idle, rate, overload)}
+    parts = {part.__name__: part for part in (idle, restart, rate, overload, loads, hot, limit)}
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("parts", nargs="*", default=list(parts), help=", ".join(parts))
-    parser.add_argument("--groups", type=int, default=1000, help="for idle")
+    parser.add_argument("--groups", type=int, default=1000, help="for idle, restart and limit")
     parser.add_argument("--creators", type=int, choices=(1, 2, 3), default=3, help="for idle")
     parser.add_argument("--rounds", type=int, default=3, help="for rate")
+    parser.add_argument(
+        "--speed", type=float, default=1.0, help="for limit: a host's share of a core"
+    )
+    parser.add_argument("--digest", action="store_true", help="for limit")
     options = parser.parse_args()
     if unknown := set(options.parts) - parts.keys():
         parser.error(f"unknown part: {min(unknown)}")
+    logging.basicConfig(level=logging.ERROR)
     for name in options.parts:
-        asyncio.run(parts[name](options))
+        if asyncio.iscoroutine(run := parts[name](options)):
+            asyncio.run(run)
 
 
 if __name__ == "__main__":

@@ -26,6 +26,13 @@ def spend(seconds):
     asyncio.get_running_loop().now += seconds
 
 
+def goodput(calls, latencies, start, end):
+    """Return the work of the successful calls that arrived in a period, relative to its length."""
+    pairs = zip(calls, latencies, strict=True)
+    costs = [cost for (at, *_, cost), each in pairs if each is not None and start <= at < end]
+    return sum(costs) / (end - start)
+
+
 class Timed:
     """A command or query is the number of seconds that it takes."""
 
@@ -183,13 +190,13 @@ class Model(ExitStack):
         for name in names:
             self.start(name, speed)
 
-    def offer(self, calls, patience=None, method="submit"):
-        """Make each call `(seconds from now, host, group, cost)`, and wait for all of them.
+    def offer(self, calls, patience=None):
+        """Make each call `(seconds from now, host, group, cost[, method])`, and wait for all.
 
         Return each call's latency, or None if it has failed or outlasted `patience`.
         """
 
-        async def call(number, at, name, group, cost):
+        async def call(number, at, name, group, cost, method="submit"):
             try:
                 async with asyncio.timeout_at(patience and at + patience):
                     await getattr(self[name], method)(group, b"%f" % cost)
