@@ -204,6 +204,7 @@ class RemoteClient(NoShallowCopy):
         # The attempts up to this number were overdue at the last timeout. One call is kept.
         self._overdue, self._last_round_trip = 0, 0.0
         self._kept: tuple[int, _Command | None] | None = None
+        self._keep_until = self._abandon_from = -inf
         self._has_abandoned = False  # since the last result
         self._races = Races(retry_timeout)
         self._redirects = 0  # by slow servers, since the last result
@@ -252,6 +253,7 @@ class RemoteClient(NoShallowCopy):
                 self._on_result(attempt)
             if was_awaited and number in command.unresolved:
                 self._on_reply(command, number, decoded)
+        self._postpone_abandoning(is_served=is_served, is_kept=is_kept)
         if is_kept:
             self._kept = None
             if was_awaited and is_served and self._has_abandoned:
@@ -372,8 +374,8 @@ class RemoteClient(NoShallowCopy):
 
     def _race(self, data: bytes, command: _Command) -> None:
         """Send a copy of the last attempt to another server, unless the window limits the load."""
-        if len(self._servers) > 1 and self._is_confirmed and len(self._pending) < self._window:
-            others = [each for each in self._servers if each != self._server]
+        others = [each for each in self._servers if each != self._server]
+        if others and self._is_confirmed and len(self._pending) < self._window:
             rival = self._races.start(self._number, self._number + 1, others, self._now)
             self._emit(rival, redirectable(data), command, is_retry=True, is_copy=True)
 
@@ -556,13 +558,23 @@ class RemoteClient(NoShallowCopy):
 
     def _on_timeout(self) -> None:
         self.timeouts += 1
-        # Where results are slow, these calls will probably get theirs. A cancellation would also
-        # make the server take its callers for impatient ones, and admit fewer commands.
-        if self._last_round_trip < self._retry_timeout / 2:
+        now = self._now
+        # A cancellation closes a connection, whose replacement a busy host may never complete. It
+        # also makes a server admit fewer commands. So it needs signs that the calls are lost.
+        if self._last_round_trip < self._retry_timeout / 2 and now >= self._abandon_from:
             self._overdue = self._number
-            if self._kept is None or not self._is_awaited(self._kept[1]):
+            if self._kept is None or not (
+                self._is_awaited(self._kept[1]) or now < self._keep_until
+            ):
                 self._kept = next(iter(self._in_flight.items()))
+                self._keep_until = now + self._request_timeout / 2
         self._try_another("no reply", None)
+
+    def _postpone_abandoning(self, *, is_served: bool, is_kept: bool) -> None:
+        if is_served:
+            # A result shows that a connection is free, and a late one that calls are only slow.
+            pause = self._request_timeout if is_kept else self._retry_timeout / 4
+            self._abandon_from = max(self._abandon_from, self._now + pause)
 
     def _return_to(self, server: str) -> None:
         """No retry was faster than the kept call, so repeat the abandoned ones at its server."""

@@ -56,14 +56,38 @@ def test_after_a_timeout_all_calls_but_the_oldest_are_abandoned():
     assert abandoned(client, [attempts[0], probe]) == [False, True]
 
 
-def test_the_kept_call_is_abandoned_once_its_command_has_finished():
+def test_the_kept_call_of_a_finished_command_is_abandoned_after_a_while():
     client, (first, _) = started(b"1", b"2")
     now, (probe,) = wait(client)
-    _, retry = answer(client, probe, b"", now)
+    answer(client, probe, b"", now)
+
+    while wait(client)[0] < 6:
+        assert not client.abandon([first])
+
+    assert client.abandon([first])
+
+
+def test_no_call_is_abandoned_while_other_results_arrive():
+    client, attempts = started(b"1", b"2", servers=["a"])
+    answer(client, *submit(client, 0.8), b"", 0.9)
 
     wait(client)
 
-    assert abandoned(client, [first, retry]) == [True, False]
+    assert abandoned(client, attempts) == [False, False]
+
+
+def test_no_call_is_abandoned_for_a_while_after_the_kept_one_has_returned():
+    client, (first,) = started(b"1", servers=["a"])
+    now, (probe,) = wait(client)
+    answer(client, probe, b"", now)
+    answer(client, first, b"", 1.5)
+    answer(client, *submit(client, 2.0), b"", 2.0)
+    attempts = submit(client, 3.0) + submit(client, 3.0)
+
+    while wait(client)[0] < 11.5:
+        assert abandoned(client, attempts) == [False, False]
+
+    assert all(abandoned(client, attempts))
 
 
 def test_the_command_of_an_abandoned_call_stays_indeterminate():

@@ -92,6 +92,18 @@ def test_no_server_redirects_if_the_quorum_is_slow(slow, name):
     assert service.load(name, 6) == []
 
 
+def test_a_server_whose_full_window_adds_no_entry_is_compared_too():
+    service = Loaded(Lagging)
+    service.server("n2").is_stalled = True
+    service.call("n2", "execute", service.command(), forward=True)
+
+    for _ in range(13):
+        service.run(1)
+        problem = service.call("n2", "check_pace")
+
+    assert "its application" in problem
+
+
 def test_a_slow_server_does_not_redirect_without_responses():
     (service := Loaded(Lagging)).crash("n3")
     service.server("n2").is_stalled = True
