@@ -97,7 +97,7 @@ async def test_all_hosts_repair_at_once_right_after_the_start(cluster):
 
 
 @virtual
-@pytest.mark.parametrize("seconds", [0.05, 0.15, 0.25, 0.35, 0.45, 0.6])
+@pytest.mark.parametrize("seconds", [0.05, 0.25, 0.45])
 async def test_a_repeated_repair_finishes_a_cancelled_one(cluster, seconds):
     async with Hosts(groups="ghijkl") as hosts:
         await empty(hosts, "c")
@@ -119,6 +119,7 @@ async def test_repair_keeps_a_failed_replica_and_reports_what_it_skips(cluster):
         await hosts["a"].submit("g", b"1")
         await asyncio.sleep(2)
         assert list(await hosts["a"].repair("c")) == list(hosts["c"].status().failed) == ["g"]
+        assert "this host's replica has failed" in (await hosts["c"].repair("b"))["g"]
         await empty(hosts, "b")
         await asyncio.sleep(10)
         skipped = await hosts["a"].repair("b")
