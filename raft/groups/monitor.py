@@ -42,6 +42,7 @@ class HostMonitor:
         # These dictionaries are ordered sets, so that the same inputs give the same outputs.
         self.changed: dict[str, None] = {}  # since they were judged
         self._unsampled: dict[str, None] = {}
+        self._unready: dict[str, None] = {}  # or not known to be ready
         self._health: dict[str, ReplicaHealth] = {}
         self._found: dict[str, list[Problem]] = {}
         self._has_new_members = True
@@ -70,9 +71,13 @@ class HostMonitor:
         Each voter must know a leader, and its application must have caught up. Failed replicas,
         and groups whose majority is missing, are ignored, so that a fix can be deployed.
         """
-        for name, replica in self._replicas.groups.items():
-            if reason := self.health_of(replica).why_not_ready(self._now):
+        self._note_changes()
+        self._unready.update(self.changed)
+        for name in list(self._unready):
+            replica = self._replicas.groups.get(name)
+            if replica is not None and (reason := self.health_of(replica).why_not_ready(self._now)):
                 return f"group {name!r}: {reason}"
+            del self._unready[name]
         return ""
 
     def stop(self) -> None:
@@ -124,9 +129,8 @@ class HostMonitor:
 
     def handle_timeout(self, now: float) -> None:
         self.due, self._now = now + self._interval, now
-        self._note_changes()
-        names, self._unsampled = self._unsampled | self.changed, {}
-        self.changed.clear()
+        self._take_changes()
+        names, self._unsampled = self._unsampled, {}
         groups, down = self._replicas.groups, self.unreachable
         for name in names:
             if (replica := groups.get(name)) is not None:
@@ -157,17 +161,23 @@ class HostMonitor:
                 members = self._health.pop(name).replica.raft.configuration.members
                 self._abandoned.update(map(host_of, members))
                 self._found.pop(name, None)
+                self._unready.pop(name, None)
                 self._has_new_members = True
         self.changed.update(dict.fromkeys(self._replicas.unpolled))
 
-    def _judge(self) -> None:
+    def _take_changes(self) -> dict[str, None]:
+        """Return the groups that have changed since the last call."""
         self._note_changes()
+        changed, self.changed = self.changed, {}
+        self._unsampled.update(changed)
+        self._unready.update(changed)
+        return changed
+
+    def _judge(self) -> None:
         groups, down = self._replicas.groups, self.unreachable
-        for name in list(self.changed):
+        for name in self._take_changes():
             if name in groups:
                 self._record(groups[name], down)
-        self._unsampled.update(self.changed)
-        self.changed.clear()
 
     def _record(self, replica: Group[Any], down: list[str]) -> None:
         found = list(self.health_of(replica).problems(down))

@@ -25,7 +25,8 @@ def lose(hosts, is_lost):
 def test_idle_groups_have_no_problem_and_are_not_visited(monkeypatch):
     hosts = Hosts()
     hosts.run(5.0)
-    for method in "update", "problems":
+    assert [hosts.monitors[name].why_not_ready() for name in ABC] == ["", "", ""]
+    for method in "update", "problems", "why_not_ready":
         monkeypatch.delattr(ReplicaHealth, method)
 
     assert hosts.is_silent()
