@@ -49,6 +49,12 @@ class Operator:
     def remove_replica(self, host, group, other):
         self._cluster.request(host, "remove_replica", group, other, timeout=self._timeout())
 
+    def repair(self, host, group, other):
+        self._cluster.request(host, "repair", group, other, timeout=self._timeout())
+
+    def cancel(self, host, group, _):
+        self._cluster.give(host, "cancel", (group, -self._rng.randint(1, 6)))
+
     def drop(self, host, group, _):
         options = {"generation": self._rng.randint(1, 3), "timeout": self._timeout()}
         self._cluster.request(host, "drop", group, **options)
@@ -148,7 +154,7 @@ OPERATIONS = [name for name in vars(Operator) if not name.startswith("_")]
 
 def test_no_input_is_omitted():
     # `add` is for hosts without `make`, which the simulator does not run.
-    assert inputs_of(Groups) == {*OPERATIONS, "add", "persisted", "pump", "receive"}
+    assert inputs_of(Groups) == {*OPERATIONS, "add", "monitor", "persisted", "pump", "receive"}
 
 
 @pytest.mark.simulation
