@@ -4,6 +4,7 @@ The test's own task starts the coordinators, so cancelling it stands for Ctrl-C.
 """
 
 import asyncio
+import sys
 import time
 from contextlib import suppress
 
@@ -225,6 +226,35 @@ def test_finished_by_a_timeout_in_the_main_task(form, stops, caplog):
 
     test()
     assert not caplog.records
+
+
+@pytest.mark.parametrize("has_own_task", [False, True])
+@pytest.mark.parametrize("is_around", [False, True])
+def test_finished_by_a_failure_in_a_task_group(is_around, has_own_task):
+    """Before Python 3.13, the group leaves the task that entered it cancelled."""
+
+    async def fail():
+        await asyncio.sleep(1)
+        raise KeyError
+
+    async def group(*calls):
+        with suppress(ExceptionGroup):
+            async with asyncio.TaskGroup() as tasks:
+                for call in fail(), *calls:
+                    tasks.create_task(call)
+
+    @on_followers(grace=25)
+    async def test(one, two):
+        run = asyncio.create_task if has_own_task else lambda call: call
+        if is_around:
+            async with lock(one):
+                await run(group())
+        else:
+            await run(group(inside(lock(one))))
+        is_released = has_own_task or sys.version_info >= (3, 13)
+        assert await handover(lock(two)) == (RELEASED if is_released else DELAYED)
+
+    test()
 
 
 @pytest.mark.parametrize("kind", RECIPES)
