@@ -536,9 +536,13 @@ class Exchanges:
         try:
             message = self._feed(stream, data)
         except DecodeError as error:
+            detail = str(error)
             if stream.purpose is SERVE:
-                self._send(stream, encode_error(str(error)))
-            self._fail(stream, error.reason, str(error))
+                self._send(stream, encode_error(detail))
+            elif error.reason == "decrypt":
+                # A response has no label header, but its encryption authenticates the label.
+                detail += "; check that the peer has the same key and the same label"
+            self._fail(stream, error.reason, detail)
             return
         if message is None:
             stream.heard_at = self._core.now

@@ -359,6 +359,15 @@ def test_a_stream_with_a_removed_key_is_refused() -> None:
     assert [event.reason for event in of(StreamRejected, drain(a))] == ["decrypt"]
 
 
+def test_an_encrypted_join_to_a_seed_with_another_label_names_the_label() -> None:
+    a, (stream,) = joining("b", label=b"dc1", options={"keyring": Keyring([KEY])})
+    refusal = sealed(ErrorReply("label"), label=b"dc2", keyring=Keyring([KEY]))
+
+    a.stream_received(stream, refusal, 0.1)
+
+    assert "the same key and the same label" in of(JoinFinished, drain(a))[0].seeds[0].reason
+
+
 def test_plain_streams_are_refused_only_where_encryption_is_required() -> None:
     reasons = []
     for verify_incoming in (True, False):
