@@ -114,6 +114,17 @@ async def test_the_join_is_repeated_until_a_seed_answers(cluster):
 
 
 @virtual
+async def test_a_cache_that_has_lost_its_name_says_so_and_can_stop(cluster, caplog):
+    async with caches(3, None):
+        twin = load(CACHE)["Cache"](None)
+        await twin.start("n1", (SEED[0], 8000), SECRET)
+        await twin.join([SEED])
+        await until(lambda: twin.agent.is_over, timeout=30)
+        await asyncio.wait_for(twin.stop(), 30)
+    assert "another member has the name n1" in caplog.text
+
+
+@virtual
 async def test_a_read_falls_back_to_the_next_peer_and_then_to_the_database(cluster):
     async def fetch(member, key):
         await asyncio.sleep(10 if member.name in hanging else 0)
