@@ -253,11 +253,10 @@ class RemoteClient(NoShallowCopy):
                 self._on_result(attempt)
             if was_awaited and number in command.unresolved:
                 self._on_reply(command, number, decoded)
-        self._postpone_abandoning(is_served=is_served, is_kept=is_kept)
         if is_kept:
             self._kept = None
-            if was_awaited and is_served and self._has_abandoned:
-                self._return_to(attempt.server)
+            if is_served:
+                self._on_late_result(attempt.server, was_awaited=was_awaited)
         elif number in self._in_flight:
             self._on_answer(attempt, decoded, is_served=is_served)
         self._step()
@@ -570,17 +569,13 @@ class RemoteClient(NoShallowCopy):
                 self._keep_until = now + self._request_timeout / 2
         self._try_another("no reply", None)
 
-    def _postpone_abandoning(self, *, is_served: bool, is_kept: bool) -> None:
-        if is_served:
-            # A result shows that a connection is free, and a late one that calls are only slow.
-            pause = self._request_timeout if is_kept else self._retry_timeout / 4
-            self._abandon_from = max(self._abandon_from, self._now + pause)
-
-    def _return_to(self, server: str) -> None:
-        """No retry was faster than the kept call, so repeat the abandoned ones at its server."""
-        self._forget_in_flight()
-        self._server, self._due = server, self._now
-        self._is_confirmed, self._has_abandoned = True, False
+    def _on_late_result(self, server: str, *, was_awaited: bool) -> None:
+        """The kept call shows that the overdue ones were slow, and not lost."""
+        self._abandon_from = self._now + self._request_timeout
+        if was_awaited and self._has_abandoned:  # No retry was faster, so repeat them there.
+            self._forget_in_flight()
+            self._server, self._due = server, self._now
+            self._is_confirmed, self._has_abandoned = True, False
 
     def _forget_in_flight(self) -> None:
         for command in self._in_flight.values():

@@ -67,15 +67,6 @@ def test_the_kept_call_of_a_finished_command_is_abandoned_after_a_while():
     assert client.abandon([first])
 
 
-def test_no_call_is_abandoned_while_other_results_arrive():
-    client, attempts = started(b"1", b"2", servers=["a"])
-    answer(client, *submit(client, 0.8), b"", 0.9)
-
-    wait(client)
-
-    assert abandoned(client, attempts) == [False, False]
-
-
 def test_no_call_is_abandoned_for_a_while_after_the_kept_one_has_returned():
     client, (first,) = started(b"1", servers=["a"])
     now, (probe,) = wait(client)
