@@ -122,6 +122,32 @@ async def test_a_storages_exception_keeps_its_context(cluster):
         assert not error.__suppress_context__
 
 
+@virtual
+async def test_a_write_that_fails_after_the_stop_sends_nothing(cluster):
+    async with Hosts(names="a", groups=()) as hosts:
+        await hosts["a"].create("g", ["a"])
+        await asyncio.sleep(5)
+        hosts.disks["a"].delay, hosts.disks["a"].error = 40, OSError("full")
+        await failure(hosts["a"].submit("g", b"1"))
+        with pytest.raises(TimeoutError, match="end the process"):
+            await hosts.stop("a")
+        await asyncio.sleep(40)
+
+        assert (hosts.frames, hosts.disks["a"].is_closed) == ([], True)
+
+
+@virtual
+@pytest.mark.parametrize("method", ["Groups.receive", "HostMonitor.group_problems"])
+async def test_a_bug_in_the_host_stops_it(cluster, monkeypatch, method):
+    async with Hosts(names="a", groups=()) as hosts:
+        monkeypatch.setattr(f"raft.groups.{method}", lambda *_: 1 / 0)
+        hosts["a"].receive(b"")
+        await asyncio.sleep(2)
+
+        with pytest.raises(ZeroDivisionError):
+            await hosts.tasks.pop("a")
+
+
 class Compared(Total):
     state_digest = Total.snapshot
 
