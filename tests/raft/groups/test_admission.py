@@ -49,6 +49,7 @@ def test_work_of_a_new_group_is_that_of_earlier_new_groups():
 
     cheap, dear = Host(), Host()
     cheap.record(new().commands, 100, 0.0)
+    cheap.record(group().commands, 100, 6.0)  # not a new group
     dear.record(new().commands, 100, 6.0)
 
     assert [len(host.offer(new(), 99)) for host in (Host(), cheap, dear)] == [4, 20, 2]
