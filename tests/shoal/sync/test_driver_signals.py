@@ -105,7 +105,8 @@ def blocking(service):
             for recipe in recipes(store):
                 stack.enter_context(recipe)
             print("holding", flush=True)
-            time.sleep(TTL)
+            while True:  # A signal that arrives just before a sleep is handled only after it.
+                time.sleep(0.05)
         finally:
             acquired.release()
 
