@@ -64,6 +64,7 @@ def test_the_client_of_the_guide_writes_and_reads_through_a_follower():
                 site = await servers.enter_async_context(endpoint(servers[name]))
                 urls[name] = f"http://127.0.0.1:{site.port}"
             scope = run("def read_visits", run("def count_visit", {"urls": urls, "http": http}))
+            assert await scope["read_visits"]() == b"0"
             async with scope["client"]:
                 assert await scope["count_visit"]() == b"1"
             await servers.stop(followers[0])
