@@ -77,6 +77,7 @@ class Elections:
         self._votes: dict[str, tuple[bool, Refusal]] = {}
         self.peer_commit = 0
         self.is_paced = self.is_waiting = False
+        self._waiting_since: float = core.now
         config = core.config
         # Before its restart, this server may have responded to a leader's heartbeat. The leader's
         # lease relies on this server not voting for one election timeout after that.
