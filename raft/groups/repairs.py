@@ -74,10 +74,9 @@ class Repair(Move):
             if changed == member and self._voters_wanted:
                 return self._refused("no live majority would remain")
             return self._plan_removal(raft, missing.get(member, ""), now)
-        wanted = self._voters_wanted
-        if member or not (
-            len(voters) < wanted if wanted else lacks_voter(configuration, self.host)
-        ):
+        # `_voters_wanted` is too low if it was counted during the repair of another host.
+        is_short = len(voters) < self._voters_wanted or lacks_voter(configuration, self.host)
+        if member or not is_short:
             return self.completed()
         if changed not in ("", self.suspect):
             return self._refused(f"rolled back: {self.host} did not become ready")

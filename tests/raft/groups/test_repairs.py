@@ -36,6 +36,19 @@ def test_hosts_that_repair_at_once_replace_the_voter_once(first_hosts, delay):
     assert hosts.do("c", "query", b"") == [b"first"]
 
 
+def test_two_hosts_of_five_are_repaired_at_once():
+    hosts = emptied("abcde")
+    hosts.lose_disk("d")
+
+    first = hosts.request("b", "repair", "g", "c")
+    hosts.run(0.0)
+    second = hosts.request("e", "repair", "g", "d")
+
+    assert hosts.wait(first).succeeded
+    assert hosts.wait(second).succeeded
+    assert hosts.settles_on("abcde")
+
+
 def test_a_host_that_has_not_seen_a_repair_does_not_remove_the_new_replica():
     hosts = emptied("abcde")
     late = hosts.request("b", "repair", "g", "c")
