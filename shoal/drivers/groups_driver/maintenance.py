@@ -21,6 +21,8 @@ from shoal.drivers.raft_common.errors import RequestError
 #: Groups that are handled at the same time. Each transfer is an election. A repair mostly waits.
 _TRANSFERS_MAX: Final = 16
 _REPAIRS_MAX: Final = 64
+#: Election timeouts after which a host has either responded again or counts as unreachable.
+_VERDICT: Final = 4
 #: The most groups that one log message names.
 _NAMED_MAX: Final = 5
 
@@ -56,8 +58,8 @@ async def repair(runner: Runner, host: str, config: Config, timeout: float) -> d
         await runner.catch_up(name)  # A group without a quorum fails here, within seconds.
         await runner.change(Groups.repair, name, host, timeout=timeout)
 
-    if host in runner.monitor.unreachable:  # It may have started since the last heartbeat.
-        await asyncio.sleep(2 * config.election_timeout)
+    # A host reports only a loss, so one that has just stopped would pass for a healthy one.
+    await asyncio.sleep(_VERDICT * config.election_timeout)
     configurations = {name: each.raft.configuration for name, each in runner.replicas.items()}
     names = [
         name

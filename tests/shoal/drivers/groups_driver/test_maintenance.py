@@ -97,7 +97,24 @@ async def test_all_hosts_repair_at_once_right_after_the_start(cluster):
 
 
 @virtual
-@pytest.mark.parametrize("seconds", [0.05, 0.25, 0.45])
+@pytest.mark.parametrize(("seconds", "skipped"), [(1.5, []), (6, ["g"])])
+async def test_repair_does_not_mistake_a_host_that_has_just_stopped_for_a_healthy_one(
+    cluster, seconds, skipped
+):
+    async with Hosts() as hosts:
+        await asyncio.sleep(3)
+        await hosts.kill("c")
+        del hosts.disks["c"]
+        repairing = asyncio.create_task(hosts["a"].repair("c"))
+        await asyncio.sleep(seconds)
+        await hosts.start("c")
+
+        assert list(await repairing) == skipped
+        assert ("g" in hosts["c"].status().groups) == (not skipped)
+
+
+@virtual
+@pytest.mark.parametrize("seconds", [4.05, 4.25, 4.45])
 async def test_a_repeated_repair_finishes_a_cancelled_one(cluster, seconds):
     async with Hosts(groups="ghijkl") as hosts:
         await empty(hosts, "c")
@@ -131,10 +148,11 @@ async def test_repair_keeps_a_failed_replica_and_reports_what_it_skips(cluster):
 
 
 @virtual
-async def test_a_stop_ends_a_repair(cluster):
+@pytest.mark.parametrize("seconds", [0.1, 4.1])
+async def test_a_stop_ends_a_repair(cluster, seconds):
     async with Hosts() as hosts:
         repairing = asyncio.create_task(failure(hosts["a"].repair("c")))
-        await asyncio.sleep(0.1)
+        await asyncio.sleep(seconds)
         await hosts.stop("a")
 
         assert await repairing == (FailureCode.STOPPED, False)
