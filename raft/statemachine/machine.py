@@ -682,6 +682,7 @@ class ReplicatedStateMachine(NoShallowCopy):
             check_payload(entry, core.config.payload_size_max)
             proposals, is_serving = self._forwarded_requests, True
         pending = Request(proposals, number, request, context, now, self.settings.request_timeout)
+        pending.is_redirectable = is_redirectable
         may_wait = self._has_admission and is_serving
         if not may_wait or self._admission.is_open() or proposals.try_bypass(pending):
             proposals.propose(pending, entry, now)

@@ -153,6 +153,7 @@ class Request:
         entry: The entry's payload while the command is in flight; otherwise empty.
         may_bypass: Whether the application names the command as urgent.
         is_urgent: Whether it does bypass the queue and the window.
+        is_redirectable: Whether a `RemoteClient` has marked the command.
         load: The bytes in flight just after the command was sent.
         before: The number of commands that had completed by then.
         size_before: The bytes that had been applied by then, from all servers.
@@ -167,7 +168,7 @@ class Request:
     load = before = size_before = serial = 0
     session: Any = None
     key: Hashable = None
-    maybe_skipped = may_bypass = is_urgent = False
+    maybe_skipped = may_bypass = is_urgent = is_redirectable = False
 
     def __init__(
         self,

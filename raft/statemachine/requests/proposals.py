@@ -104,7 +104,11 @@ class Proposals:
             self.due = inf
 
     def cancel(self, request: Request, now: float) -> None:
-        self._admission.queue.on_loss(request, now)
+        queue = self._admission.queue
+        # While no results come, such a client cancels calls in order to retry. Its callers still
+        # wait, and a window that suited impatient ones would hold back the retries.
+        if not request.is_redirectable or queue.progress_at > request.since:
+            queue.on_loss(request, now)
         if self._is_waiting(request):
             self._fail(request, CANCELLED)
 

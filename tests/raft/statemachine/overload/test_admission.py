@@ -4,6 +4,7 @@ import pytest
 from attrs import evolve
 
 from raft import Drop, ProposalDropped
+from raft.sessions.requests import encode_command, redirectable
 from raft.statemachine import FailureCode, RequestCompleted
 from raft.statemachine.overload.admission import Admission
 from tests.raft.statemachine.loads import Callers, Cluster
@@ -53,6 +54,23 @@ def test_a_command_in_the_log_ends_as_usual(method):
     cluster.run(1)
 
     assert list(map(type, outcomes)) == [RequestCompleted]
+
+
+@pytest.mark.parametrize(
+    ("mark", "stall", "is_impatient"),
+    [(redirectable, 2, False), (redirectable, 0, True), (bytes, 2, True)],
+)
+def test_calls_that_a_client_abandons_in_a_stall_show_no_impatience(mark, stall, is_impatient):
+    cluster, leader = busy(count=1 if stall else 400)
+    cluster.stalled_until = cluster.now + stall
+    commands = [mark(encode_command(7, serial, 1, b"-1")) for serial in range(1, 21)]
+    requests = [start(leader, "execute", each)[0] for each in commands]
+    cluster.run(0.9)
+
+    for request in requests:
+        leader.call("cancel", request)
+
+    assert leader.machine.command_queue.is_overloaded == is_impatient
 
 
 def test_a_command_that_waits_for_a_leader_is_cancelled():
