@@ -133,6 +133,7 @@ class Elections:
         assert core.role is CANDIDATE
         core.stats.elections_won += 1
         self._change_role(LEADER, Cause.ELECTION_WON)
+        self.is_waiting = False  # The last vote may arrive after the timer has expired.
         core.follow(core.id)
         self._begin_leading()
 
@@ -490,6 +491,7 @@ class Elections:
     def check_invariants(self) -> None:
         """Assert the internal invariants; for tests."""
         core = self._core
+        assert not self.is_waiting or core.leader is None
         assert core.role is not CANDIDATE or core.voted_for == core.id
         assert core.role is not LEADER or (core.leader, core.voted_for) == (core.id, core.id)
         assert core.role not in (CANDIDATE, PRE_CANDIDATE) or core.leader is None

@@ -7,7 +7,7 @@ import pytest
 from raft import Config, Configuration, Raft, Role
 from raft.codec import decode_batch, encode_batch
 from raft.groups import Groups, PersistGroups, SendFrame
-from raft.messages import RequestPreVote, RequestPreVoteResponse
+from raft.messages import RequestPreVote, RequestPreVoteResponse, RequestVoteResponse
 from raft.statemachine import FailureCode
 from raft.testing import GroupCluster
 
@@ -99,6 +99,20 @@ def test_a_replica_that_waits_for_its_turn_yields_to_another_candidate():
 
     assert not host.deny(0.01)
     assert host.groups[name].role is Role.FOLLOWER
+
+
+def test_a_candidate_that_wins_while_it_waits_for_a_turn_campaigns_no_more():
+    host = Host(["bc"])
+    host.pump(2.1)
+    raft = host.groups["g0"]
+    raft.receive(RequestPreVoteResponse("a", "b", 2, granted=True), host.now)
+    host.pump()
+    host.now += 2.1
+    host.groups["g0"].handle_timeout(host.now)
+    host.groups["g0"].receive(RequestVoteResponse("a", "b", 2, granted=True), host.now)
+
+    assert not host.pump() + host.pump(0.2)
+    assert (raft.role, raft.term) == (Role.LEADER, 2)
 
 
 def test_a_group_that_is_removed_loses_its_turn():
