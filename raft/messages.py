@@ -18,8 +18,7 @@ the sender's current term, except in
 - `RequestVoteResponse`, which carries the request's term if that is higher than the voter's term;
 - `Propose`, `ReadIndex` and `TransferLeadership`, which are client requests forwarded by a
   follower. These three messages may carry term 0. They are never rejected for a stale term, and
-  never change the receiver's term;
-- `PaceProbe`, which carries term 0.
+  never change the receiver's term.
 
 Every message also has `cluster_id`: the sender's cluster ID, or "" if the ID is unknown.
 `cluster_id` is not listed in a message class's `fields` attribute, and is ignored by comparisons. A
@@ -388,6 +387,8 @@ class ReadIndex(_Message):
 class ReadIndexResponse(_Message):
     """The response to `ReadIndex`.
 
+    `pace_probe` reuses this message, with values that older releases ignore.
+
     Attributes:
         request: The request ID from the `ReadIndex`.
         index: The read index: the follower may serve the read once it has applied the log up to
@@ -435,19 +436,15 @@ class ProposeResponse(_Message):
     reason: Drop | None = None
 
 
-@attrs.define
-class PaceProbe(_Message):
-    """Asks a peer to respond once its application has applied an entry; also that response.
+def pace_probe(
+    to: str, source: str, term: int, index: int, *, is_response: bool = False
+) -> ReadIndexResponse:
+    """Return a request to respond once the entry `index` is applied, or else that response.
 
-    With it, `raft.statemachine` compares a server's speed with its peers'. `Raft` ignores it.
-
-    Attributes:
-        index: The entry's log index.
-        is_response: Whether the sender has applied the entry.
+    With it, `raft.statemachine` compares a server's speed with its peers'. Its `request` is 0,
+    which no `ReadIndex` has, and `refused` marks the response.
     """
-
-    index: int
-    is_response: bool = False
+    return ReadIndexResponse(to, source, term, 0, index, is_response)
 
 
 def lag_notice(to: str, source: str, term: int, lag: float) -> ProposeResponse:
@@ -501,7 +498,6 @@ Message: TypeAlias = (
     | ReadIndexResponse
     | Propose
     | ProposeResponse
-    | PaceProbe
 )
 
 #: All message classes. The codec encodes a message's kind as its position in this tuple.

@@ -29,7 +29,6 @@ from raft.messages import (
     InstallSnapshot,
     InstallSnapshotResponse,
     Message,
-    PaceProbe,
     Propose,
     ProposeResponse,
     ReadIndex,
@@ -60,8 +59,9 @@ from raft.stored import SnapshotFile, Stored
 
 FOLLOWER: Final = Role.FOLLOWER
 
-#: The messages that are handled regardless of their term, such as forwarded client requests.
-_TERMLESS = frozenset((Propose, ReadIndex, TransferLeadership, PaceProbe))
+#: Client requests that a follower forwards to the leader. These messages are handled regardless of
+#: their term.
+_TERMLESS = frozenset((Propose, ReadIndex, TransferLeadership))
 #: Message types whose sender is always the leader of the message's term.
 _FROM_LEADERS = frozenset((AppendEntries, Heartbeat, InstallSnapshot))
 
@@ -536,5 +536,4 @@ HANDLERS: Final[dict[type, Callable[[Any, Any], None]]] = {
     ReadIndexResponse: lambda server, message: server.reads.on_read_index_response(message),
     Propose: lambda server, message: server.forwarding.on_propose(message),
     ProposeResponse: lambda server, message: server.forwarding.on_propose_response(message),
-    PaceProbe: lambda _server, _message: None,  # for `raft.statemachine`
 }

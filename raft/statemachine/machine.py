@@ -30,9 +30,9 @@ from raft.messages import (
     AppendEntries,
     InstallSnapshot,
     Message,
-    PaceProbe,
     Propose,
     ProposeResponse,
+    ReadIndexResponse,
 )
 from raft.outputs import (
     ConfigurationChanged,
@@ -464,7 +464,7 @@ class ReplicatedStateMachine(NoShallowCopy):
         if type(message) is ProposeResponse:
             self._lag_notices.receive(message, now)
             self._pace.on_response(message)
-        elif type(message) is PaceProbe:
+        elif type(message) is ReadIndexResponse and not message.request:
             self._pace.receive(message, now)
         if self._pace.is_active:
             self._pace.step(now)

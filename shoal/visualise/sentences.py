@@ -213,7 +213,6 @@ _TYPES: Final[dict[str, str | Callable[[Record], str]]] = {
     "ReadIndexResponse": "{node} tells {to} which index its read must wait for (ReadIndex).",
     "Propose": "{node} forwards proposals to the leader {to}.",
     "ProposeResponse": "{node} tells {to} whether its proposals were appended.",
-    "PaceProbe": "{node} and {to} compare how soon they apply an entry.",
     # Their events.
     "RoleChanged": _role,
     "LeaderChanged": _leader,

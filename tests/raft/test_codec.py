@@ -98,7 +98,6 @@ def test_the_numbers_of_kinds_and_reasons_are_fixed() -> None:
         "ReadIndexResponse",
         "Propose",
         "ProposeResponse",
-        "PaceProbe",
     ]
     numbers = {
         refusal.name: elements_of(RequestVoteResponse(*HEAD, granted=False, refusal=refusal))[6]

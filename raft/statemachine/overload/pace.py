@@ -16,7 +16,7 @@ from typing import Final
 from attrs import define, field
 
 from raft.errors import NotLeader
-from raft.messages import PaceProbe, ProposeResponse
+from raft.messages import ProposeResponse, ReadIndexResponse, pace_probe
 from raft.raft import Raft
 from raft.sessions.replies import SLOW_SERVER
 from raft.statemachine.tasks import Tasks
@@ -100,12 +100,13 @@ class Pace:
         if self._unanswered and response.request and response.source == self._unanswered[0]:
             self._unanswered = None
 
-    def receive(self, probe: PaceProbe, now: float) -> None:
+    def receive(self, probe: ReadIndexResponse, now: float) -> None:
+        """Handle a `pace_probe`."""
         core, round_ = self._core, self._round
         is_for_us = (probe.to, probe.cluster_id) == (core.id, core.cluster_id)
         if not is_for_us or probe.source not in core.configuration.members:
             return
-        if not probe.is_response:
+        if not probe.refused:
             self._probes[probe.source], self.is_active = probe.index, True
         elif round_ is not None and probe.index == round_.index and probe.source in round_.silent:
             round_.silent.remove(probe.source)
@@ -123,7 +124,9 @@ class Pace:
     def step(self, now: float) -> None:
         core, applied = self._core, self._tasks.applied
         for peer in [peer for peer, index in self._probes.items() if index <= applied]:
-            core.send(PaceProbe(peer, core.id, 0, self._probes.pop(peer), is_response=True))
+            core.send(
+                pace_probe(peer, core.id, core.term, self._probes.pop(peer), is_response=True)
+            )
         if self._round is not None:
             self._judge(self._round, now)
         elif core.log.last_index > self._start_after:
@@ -134,12 +137,12 @@ class Pace:
         core, members = self._core, self._core.configuration
         self._start_after, index = inf, core.log.last_index
         peers = [each for each in members.voters if each != core.id and members.is_electable(each)]
-        if peers:
+        if peers and core.leader is not None:  # A candidate's term must not depose a leader.
             needed = min(len(members.voters) // 2 + 1, len(peers))
             self._round = _Round(index, appended_at, set(peers), needed)
             self.due = now + _VALID_FOR * core.config.election_timeout
-        for peer in peers:
-            core.send(PaceProbe(peer, core.id, 0, index))
+            for peer in peers:
+                core.send(pace_probe(peer, core.id, core.term, index))
 
     def _judge(self, round_: _Round, now: float) -> None:
         if self._tasks.applied >= round_.index:

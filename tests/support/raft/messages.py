@@ -13,7 +13,6 @@ from raft.messages import (
     InstallSnapshot,
     InstallSnapshotResponse,
     Message,
-    PaceProbe,
     Propose,
     ProposeResponse,
     ReadIndex,
@@ -53,5 +52,4 @@ MESSAGES: list[Message] = [
     ReadIndexResponse(*HEAD, 3, 9, refused=True),
     Propose("n2", "n1", 0, 3, (b"a", b"", b"ccc")),
     *(ProposeResponse(*HEAD, 3, 7, 9, reason) for reason in (None, *Drop)),
-    PaceProbe("n2", "n1", 0, 2**40, is_response=True),
 ]

@@ -5,7 +5,7 @@ from itertools import count
 import pytest
 
 from raft import NotLeader
-from raft.messages import PaceProbe
+from raft.messages import ReadIndexResponse, pace_probe
 from raft.sessions import Register, encode_request
 from raft.sessions.replies import SLOW_SERVER
 from raft.sessions.requests import encode_command, redirectable
@@ -140,15 +140,27 @@ def test_requests_wait_at_a_follower_for_the_next_leader():
 
 def test_the_probes_of_strangers_and_stray_responses_are_ignored():
     server = Loaded().server("n2")
-    cluster_id, origin = server.raft.cluster_id, server._origin
+    cluster_id, origin, term = server.raft.cluster_id, server._origin, server.raft.term
 
     def replies(to, source, index, *, is_response=False):
-        probe = PaceProbe(to, source, 0, index, is_response, cluster_id=cluster_id)
+        probe = pace_probe(to, source, term, index, is_response=is_response)
+        probe.cluster_id = cluster_id
         probe.origin = origin.value if origin else 0
         server.receive(probe, server.now)
         messages = [getattr(output, "message", None) for output in iter(server.poll, None)]
-        return [message for message in messages if type(message) is PaceProbe]
+        return [message for message in messages if type(message) is ReadIndexResponse]
 
-    assert replies("n2", "n3", 1) == [PaceProbe("n3", "n2", 0, 1, is_response=True)]
+    assert replies("n2", "n3", 1) == [pace_probe("n3", "n2", term, 1, is_response=True)]
     assert replies("n2", "x", 1) == replies("n1", "n3", 1) == []
     assert replies("n2", "n3", 1, is_response=True) == replies("n2", "n3", 1000) == []
+
+
+@pytest.mark.parametrize("name", ["n1", "n2"])
+@pytest.mark.parametrize("is_response", [False, True])
+def test_a_server_that_does_not_know_probes_ignores_them(name, is_response):
+    server = Loaded().server(name)
+    probe = pace_probe(name, "n3", server.raft.term, 1, is_response=is_response)
+
+    assert not list(iter(server.poll, None))
+    server.raft.receive(probe, server.now)
+    assert not list(iter(server.poll, None))
