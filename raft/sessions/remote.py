@@ -9,8 +9,8 @@ up, it also keeps the round trip short, and commands that have waited long yield
 
 Three rules keep one slow or silent server from stalling the client:
 
-1. If quick results end in a timeout, the calls are abandoned, because the retries may need their
-   connections. The oldest is kept: if the whole cluster has slowed, its result lengthens the timer.
+1. An overdue call is abandoned, to free its connection, once a later call has had a quick result.
+   A slow cluster gives no such result, so its calls continue, and their results lengthen the timer.
 2. The client moves to a server that wins one of its `races`.
 3. A slow server may redirect a command. The client repeats it under the same name, which may be a
    balancer's. If that finds no other server, the client forbids such redirects for a while.
@@ -154,7 +154,7 @@ class RemoteClient(NoShallowCopy):
     Attributes:
         cluster_changes: How often the client has moved to a cluster that is not a restore of its
             previous one. That usually means that a server's address is wrong.
-        timeouts: How often the client has retried because no reply came.
+        losses: Grows whenever further calls seem to be lost; see `abandon`.
     """
 
     def __init__(
@@ -171,7 +171,7 @@ class RemoteClient(NoShallowCopy):
         for name, value in ("request_timeout", request_timeout), ("retry_timeout", retry_timeout):
             if not 0 < value < inf:
                 raise ValueError(f"{name} must be positive and finite, not {value!r}")
-        self.cluster_changes = self.timeouts = 0
+        self.cluster_changes = self.losses = 0
         self._servers = servers
         self._rng = rng
         self._request_timeout = request_timeout
@@ -201,11 +201,10 @@ class RemoteClient(NoShallowCopy):
         self._last_failure = ""
         # With attempts in flight, when the oldest is lost. Otherwise, when the back-off ends.
         self._due = -inf
-        # The attempts up to this number were overdue at the last timeout. One call is kept.
-        self._overdue, self._last_round_trip = 0, 0.0
-        self._kept: tuple[int, _Command | None] | None = None
+        # The newest attempts that were overdue at a timeout, that had a quick result, and that seem
+        # to be lost. One overdue call is kept, to find out whether such calls are only slow.
+        self._overdue = self._quick = self._lost = self._kept = 0
         self._keep_until = self._abandon_from = -inf
-        self._has_abandoned = False  # since the last result
         self._races = Races(retry_timeout)
         self._redirects = 0  # by slow servers, since the last result
         self._redirectable_from = -inf
@@ -239,25 +238,25 @@ class RemoteClient(NoShallowCopy):
         self._clock(now)
         self._follow_race()
         number, command = attempt._number, attempt._command  # noqa: SLF001
-        is_kept = self._kept is not None and self._kept[0] == number
-        was_awaited = self._is_awaited(command)
         if command is None:
             is_served = decoded.status is Status.REGISTERED
             # A duplicate of an old reply must not restart the serial numbers of its session.
             if is_served and number > self._registration and self._session is None:
                 self._on_registered(decoded)
-                self._adapt_timer(self._now - attempt._sent_at, is_late=is_kept)  # noqa: SLF001
         else:
             is_served = decoded.status in (Status.COMPLETED, Status.EXPIRED, Status.REJECTED)
             if decoded.status is Status.COMPLETED:
                 self._on_result(attempt)
-            if was_awaited and number in command.unresolved:
+            if command.number in self._pending and number in command.unresolved:
                 self._on_reply(command, number, decoded)
-        if is_kept:
-            self._kept = None
+        if number == self._kept:
+            self._keep_until = -inf
             if is_served:
-                self._on_late_result(attempt.server, was_awaited=was_awaited)
-        elif number in self._in_flight:
+                self._abandon_from = self._now + self._request_timeout
+        if is_served and self._now - attempt._sent_at < self._retry_timeout / 2:  # noqa: SLF001
+            self._quick = max(self._quick, number)
+            self._find_losses()
+        if number in self._in_flight:
             self._on_answer(attempt, decoded, is_served=is_served)
         self._step()
 
@@ -277,14 +276,10 @@ class RemoteClient(NoShallowCopy):
     def abandon(self, attempts: Collection[Attempt]) -> bool:
         """Return whether to cancel the call that carries `attempts`, to free its connection.
 
-        Ask for each unfinished call whenever `timeouts` has grown. A cancelled call needs no
+        Ask for each unfinished call whenever `losses` has grown. A cancelled call needs no
         `receive`. It may have been delivered, so its commands stay indeterminate.
         """
-        kept = self._kept[0] if self._kept else 0
-        if not all(kept != each._number <= self._overdue for each in attempts):  # noqa: SLF001
-            return False
-        self._has_abandoned = True
-        return True
+        return all(self._kept != each._number <= self._lost for each in attempts)  # noqa: SLF001
 
     def poll(self) -> Attempt | CommandFinished | None:
         """Remove and return the oldest output; return None if there is none."""
@@ -492,7 +487,6 @@ class RemoteClient(NoShallowCopy):
             self._window += _WINDOW_STEP
 
     def _adapt_timer(self, round_trip: float, *, is_late: bool) -> None:
-        self._last_round_trip = round_trip
         # A result that arrives after its retry shows that the timer is too short.
         limit = self._request_timeout / 2 if is_late else self._reply_timeout
         self._reply_timeout = max(self._retry_timeout, min(3 * round_trip, limit))
@@ -549,43 +543,30 @@ class RemoteClient(NoShallowCopy):
         if not self._in_flight:
             self._due = self._now
         self._is_confirmed, self._failures, self._last_failure = True, 0, ""
-        self._redirects, self._has_abandoned = 0, False
-
-    def _is_awaited(self, command: _Command | None) -> bool:
-        """Return whether a command, or else a `Register`, still lacks its result."""
-        return self._session is None if command is None else command.number in self._pending
+        self._redirects = 0
 
     def _on_timeout(self) -> None:
-        self.timeouts += 1
-        now = self._now
-        # A cancellation closes a connection, whose replacement a busy host may never complete. It
-        # also makes a server admit fewer commands. So it needs signs that the calls are lost.
-        if self._last_round_trip < self._retry_timeout / 2 and now >= self._abandon_from:
-            self._overdue = self._number
-            if self._kept is None or not (
-                self._is_awaited(self._kept[1]) or now < self._keep_until
-            ):
-                self._kept = next(iter(self._in_flight.items()))
-                self._keep_until = now + self._request_timeout / 2
+        self._overdue = self._number
+        if self._now >= self._keep_until:
+            self._kept = next(iter(self._in_flight))
+            self._keep_until = self._now + self._request_timeout
+        self._find_losses()
         self._try_another("no reply", None)
 
-    def _on_late_result(self, server: str, *, was_awaited: bool) -> None:
-        """The kept call shows that the overdue ones were slow, and not lost."""
-        self._abandon_from = self._now + self._request_timeout
-        if was_awaited and self._has_abandoned:  # No retry was faster, so repeat them there.
-            self._forget_in_flight()
-            self._server, self._due = server, self._now
-            self._is_confirmed, self._has_abandoned = True, False
+    def _find_losses(self) -> None:
+        # A cancellation closes a connection. If the kept call has returned, the others may only be
+        # waiting for a busy host's handshakes, which would start again and again.
+        lost = min(self._overdue, self._quick)
+        if lost > self._lost and self._now >= self._abandon_from:
+            self._lost = lost
+            self.losses += 1
 
-    def _forget_in_flight(self) -> None:
+    def _try_another(self, reason: str, leader: str | None) -> None:
         for command in self._in_flight.values():
             if command is not None and command.session is not None:
                 self._retries[command.number] = command
         self._in_flight.clear()
         self._races.cancel()
-
-    def _try_another(self, reason: str, leader: str | None) -> None:
-        self._forget_in_flight()
         self._last_failure = f"{self._server}: {reason}"
         listed = self._listed(leader)
         if leader is not None and listed is None and reason.startswith(Drop.NOT_LEADER.value):

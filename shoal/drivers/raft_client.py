@@ -46,8 +46,8 @@ class RaftClient:
             balancer. It may be a `dict` that you keep up to date.
         call: An async function that carries bytes to the named server's `RaftDriver.execute`, and
             returns the result. It must not retry. It needs no timeout, because the client cancels
-            an overdue call. An exception counts as a lost reply; one caused by
-            `ConnectionRefusedError`, as an undelivered request. Allow at least two connections.
+            a call whose command has timed out. An exception counts as a lost reply; one caused by
+            `ConnectionRefusedError`, as an undelivered request.
         request_timeout: Seconds after which a command fails.
         retry_timeout: Seconds without a reply after which the client tries another server.
         batch: Whether commands that are submitted in one turn of the loop share a call. That raises
@@ -78,7 +78,7 @@ class RaftClient:
         self._timer: asyncio.TimerHandle | None = None
         self._pending: dict[int, asyncio.Future[CommandFinished]] = {}
         self._calls: dict[asyncio.Task[None], Call] = {}
-        self._timeouts = 0
+        self._losses = 0
         self._last_error: Exception | None = None
         self._quiet_until = -inf
         self._is_closed = False
@@ -138,8 +138,8 @@ class RaftClient:
 
     def _pump(self) -> None:
         loop = self._own_loop()
-        if self._timeouts != self._client.timeouts:
-            self._timeouts = self._client.timeouts
+        if self._losses != self._client.losses:
+            self._losses = self._client.losses
             for task, call in self._calls.items():
                 if self._client.abandon(call.attempts):
                     task.cancel()

@@ -4,17 +4,19 @@ Three `RaftDriver`s with default settings run in virtual time. Every link takes 
 a sync 1 ms. One `RaftClient` has 16 connections to each name, and 24 callers. They pause for 0.1 to
 0.3 s after a command, and wake at multiples of 50 ms. The client lists all three servers and has
 last used the faulty one, or it knows only a balancer. That rotates the requests, starts a readiness
-check each second, and excludes a server after two failed checks. It closes no connection.
+check each second, and excludes a server after two failed checks. It closes no connection. A
+cancelled call closes its own. With `--handshake`, new connections are set up one after the other.
 
 A cell has the rates of the fault's first 10 s and of the next 10 s, as shares of the healthy rate,
-and the number of commands that failed, if any did.
+and the number of commands that failed, if any did. With `--handshake`, it also has the number of
+connections that were opened in that time.
 """
 
 import argparse
 import asyncio
 import multiprocessing
 from asyncio import sleep
-from collections import defaultdict
+from collections import Counter, defaultdict
 from functools import partial
 from itertools import count
 
@@ -36,10 +38,11 @@ DELAY, HEALTHY, PERIOD = 0.01, 3, 10
 class Service(Cluster):
     """A cluster with the network and the balancer that its client sees."""
 
-    def __init__(self, connections):
+    def __init__(self, connections, handshake):
         super().__init__(0.0, delay=DELAY)
         self.mute, self.frozen, self.dead, self.distant = set(), set(), set(), set()
         self.pools = defaultdict(partial(asyncio.Semaphore, connections))
+        self.handshake, self.idle, self.opened, self.busy_until = handshake, Counter(), 0, 0.0
         self.failed_checks, self.turns = dict.fromkeys(self.names, 0), count()
 
     def send(self, source, to, data):
@@ -62,12 +65,22 @@ class Service(Cluster):
 
     async def call(self, name, data):
         async with self.pools[name]:
+            await self.connect(name)
             await sleep(DELAY)
             try:
                 return await (self.relay(data) if name == "balancer" else self.serve(name, data))
             finally:
                 if not asyncio.current_task().cancelling():
                     await sleep(DELAY)
+                    self.idle[name] += 1
+
+    async def connect(self, name):
+        if self.idle[name]:
+            self.idle[name] -= 1
+        elif self.handshake:
+            self.opened += 1
+            self.busy_until = max(now(), self.busy_until) + self.handshake
+            await until(self.busy_until)
 
     async def relay(self, data):
         if not (ready := [name for name in self.names if self.failed_checks[name] < 2]):
@@ -124,8 +137,10 @@ def until(time):
     return future
 
 
-async def run(fault, role, route, *, callers=24, connections=16, pause=0.2, **options):
-    """Return the two shares, the number of failed commands, and the number of new terms.
+async def run(
+    fault, role, route, *, callers=24, connections=16, pause=0.2, handshake=0.0, **options
+):
+    """Return the two shares, and the numbers of failed commands, new terms and new connections.
 
     The role "all" gives every server the fault. With the route "only", the client reaches no server
     but the faulty one.
@@ -141,7 +156,7 @@ async def run(fault, role, route, *, callers=24, connections=16, pause=0.2, **op
                 failures.append(error)
 
     results, failures = [], []
-    service = await Service(connections)
+    service = await Service(connections, 0.0)
     victim = (service.leader if role == "leader" else service.follower)[0].name
     names = ["balancer" if route == "balancer" else victim]
     client = RaftClient(names, service.call, **options)
@@ -153,6 +168,7 @@ async def run(fault, role, route, *, callers=24, connections=16, pause=0.2, **op
     ]
     await sleep(1 + HEALTHY)
     start, term = now(), service.all[2].status().term
+    service.handshake = handshake
     for name in service.names if role == "all" else [victim]:
         FAULTS[fault](service, name)
     await sleep(2 * PERIOD)
@@ -164,7 +180,7 @@ async def run(fault, role, route, *, callers=24, connections=16, pause=0.2, **op
 
     healthy = rate(start - HEALTHY, HEALTHY)
     shares = [rate(begin, PERIOD) / healthy for begin in (start, start + PERIOD)]
-    return *shares, len(failures), service.all[2].status().term - term
+    return *shares, len(failures), service.all[2].status().term - term, service.opened
 
 
 def measure(*arguments, seed=1, **options):
@@ -173,8 +189,9 @@ def measure(*arguments, seed=1, **options):
         return pool.apply(simulate, (partial(run, *arguments, **options), seed))
 
 
-def cell(first, second, failed, _):
-    return f"{100 * first:.0f}, {100 * second:.0f} %" + (f"; {failed} failed" if failed else "")
+def cell(first, second, failed, _, opened):
+    counts = [f"{n} {what}" for n, what in ((failed, "failed"), (opened, "opened")) if n]
+    return "; ".join([f"{100 * first:.0f}, {100 * second:.0f} %", *counts])
 
 
 def main():
@@ -185,6 +202,7 @@ def main():
     parser.add_argument("--callers", type=int, default=24)
     parser.add_argument("--connections", type=int, default=16)
     parser.add_argument("--pause", type=float, default=0.2, help="a caller's mean, in seconds")
+    parser.add_argument("--handshake", type=float, default=0.0, help="seconds, during the fault")
     parser.add_argument("--batch", action="store_true", default=argparse.SUPPRESS)
     parser.add_argument("--seed", type=int, default=1)
     options = vars(parser.parse_args())

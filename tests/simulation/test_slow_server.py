@@ -29,7 +29,7 @@ print(json.dumps(measure(*sys.argv[1:])))
 )
 def test_a_client_keeps_its_rate(cell):
     output = subprocess.check_output([sys.executable, "-c", PROGRAM, *cell], cwd=ROOT)
-    first, second, failed, new_terms = json.loads(output)
+    first, second, failed, new_terms, _ = json.loads(output)
 
     assert first >= 0.7
     assert second >= 0.9

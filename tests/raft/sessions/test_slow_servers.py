@@ -1,16 +1,12 @@
 """The rules with which a `RemoteClient` copes with a slow or silent server."""
 
-from random import Random
-
 import pytest
 
 from raft import NotLeader
 from raft.sessions import (
     Attempt,
-    RemoteClient,
     RequestMalformed,
     SessionExpired,
-    SessionRegistered,
     decode_request,
 )
 from raft.sessions.replies import SLOW_SERVER
@@ -45,26 +41,37 @@ def test_a_marked_command_is_the_same_request():
 # --- overdue calls
 
 
-def test_after_a_timeout_all_calls_but_the_oldest_are_abandoned():
+def test_overdue_calls_but_the_oldest_are_abandoned_once_a_retry_is_quick():
     client, attempts = started(b"1", b"2", b"3")
-    assert abandoned(client, attempts) == [False] * 3
-
-    _, (probe,) = wait(client)
-    assert (client.timeouts, abandoned(client, [*attempts, probe])) == (1, [0, 1, 1, 0])
-    assert not client.abandon(attempts[:2])
-    wait(client)
-    assert abandoned(client, [attempts[0], probe]) == [False, True]
-
-
-def test_the_kept_call_of_a_finished_command_is_abandoned_after_a_while():
-    client, (first, _) = started(b"1", b"2")
     now, (probe,) = wait(client)
-    answer(client, probe, b"", now)
+    losses = client.losses
+    assert abandoned(client, attempts) == [0, 0, 0]
 
-    while wait(client)[0] < 6:
-        assert not client.abandon([first])
+    _, *retries = answer(client, probe, b"", now + 0.4)
 
-    assert client.abandon([first])
+    assert client.losses > losses
+    assert abandoned(client, attempts + retries) == [0, 1, 1, 0, 0]
+    assert not client.abandon(attempts[:2])
+
+
+def test_a_timeout_abandons_the_calls_that_a_quick_result_has_overtaken():
+    client, attempts = started(b"1", b"2", b"3", b"4", servers=["balancer"])
+    answer(client, attempts.pop(2), b"", 0.1)
+    assert abandoned(client, attempts) == [0, 0, 0]
+
+    wait(client)
+
+    assert abandoned(client, attempts) == [0, 1, 0]
+
+
+@pytest.mark.parametrize("servers", [["a"], ["a", "b", "c"]])
+def test_no_call_is_abandoned_unless_a_later_one_is_quick(servers):
+    client, attempts = started(b"1", b"2", b"3", servers=servers)
+    now, (probe,) = wait(client)
+    answer(client, probe, b"", now + 0.6)
+
+    while wait(client)[0] < 9:
+        assert abandoned(client, attempts) == [0, 0, 0]
 
 
 def test_no_call_is_abandoned_for_a_while_after_the_kept_one_has_returned():
@@ -74,15 +81,28 @@ def test_no_call_is_abandoned_for_a_while_after_the_kept_one_has_returned():
     answer(client, first, b"", 1.5)
     answer(client, *submit(client, 2.0), b"", 2.0)
     attempts = submit(client, 3.0) + submit(client, 3.0)
+    answer(client, *submit(client, 3.0), b"", 3.0)
 
     while wait(client)[0] < 11.5:
-        assert abandoned(client, attempts) == [False, False]
+        assert abandoned(client, attempts) == [0, 0]
 
-    assert all(abandoned(client, attempts))
+    assert abandoned(client, attempts) == [0, 1]
+
+
+def test_another_call_is_kept_after_the_kept_one_has_failed():
+    client, (first, second) = started(b"1", b"2")
+    now, (probe,) = wait(client)
+    client.receive(first, OSError(), now)
+    now, (retry,) = wait(client)
+
+    answer(client, retry, b"", now)
+
+    assert abandoned(client, [second, probe]) == [1, 0]
 
 
 def test_the_command_of_an_abandoned_call_stays_indeterminate():
-    client, (_, second) = started(b"1", b"2")
+    client, (_, second, third) = started(b"1", b"2", b"3")
+    answer(client, third, b"", 0.1)
     now, _ = wait(client)
     assert client.abandon([second])
 
@@ -91,39 +111,12 @@ def test_the_command_of_an_abandoned_call_stays_indeterminate():
     assert failure(client.poll()) == ("cancelled", True)
 
 
-@pytest.mark.parametrize("abandons", [False, True])
-def test_a_late_result_lengthens_the_timer_and_repeats_only_abandoned_calls(abandons):
-    client, (first, *others) = started(b"1", b"2", b"3")
+def test_a_late_result_lengthens_the_timer():
+    client, (first, _) = started(b"1", b"2")
     wait(client)
-    if abandons:
-        abandoned(client, others)
+    answer(client, first, b"", 1.5)
 
-    _, *retries = answer(client, first, b"", 1.5)
-
-    repeated = [each for each in retries if each.server == first.server]
-    assert [decode_request(each.data).serial for each in repeated] == [2, 3][: 2 * abandons]
-    assert client.next_timeout() == (6.0 if abandons else 2.0)
-
-
-def test_a_late_registration_lengthens_the_timer():
-    client = RemoteClient(["a"], rng=Random(1))
-    (register,) = submit(client, 0.0)
-    _, retries = wait(client)
-    now, _ = wait(client)
-    assert client.abandon(retries)
-
-    (attempt,) = answer(client, register, SessionRegistered(7, ()), now)
-
-    assert (decode_request(attempt.data).payload, client.next_timeout()) == (b"x", now + 5)
-
-
-def test_no_call_is_abandoned_where_results_are_slow():
-    client, (first,) = started(b"1", servers=["a"])
-    answer(client, first, b"", 0.6)
-    attempts = submit(client, 3.0) + submit(client, 3.0)
-
-    assert wait(client)[0] == 4.0
-    assert abandoned(client, attempts) == [False, False]
+    assert (wait(client)[0], client.next_timeout()) == (2.0, 6.5)
 
 
 # --- races

@@ -32,21 +32,43 @@ async def delays(client, seconds, callers=1):
 async def test_calls_to_a_silent_server_leave_their_connections_to_the_retries(cluster, batch):
     async def call(_, data):
         async with pool:
+            is_lost = is_silent
             reply = await servers[leader].execute(data)
-            return await idle() if is_silent else reply
+            return await idle() if is_lost else reply
 
-    pool, is_silent, tasks = asyncio.Semaphore(2), False, []
+    pool, is_silent, tasks = asyncio.Semaphore(4), False, []
     async with Servers() as servers, RaftClient(["balancer"], call, batch=batch) as client:
         leader, *_ = await servers.form()
         await client.submit(b"1")
-        is_silent = True
-        for _ in range(8):
+        for turn in range(8):
+            is_silent = turn in (0, 1, 2, 4)
             tasks.append(asyncio.create_task(client.submit(b"1")))
             await asyncio.sleep(0.05)
-        is_silent = False
 
         await asyncio.wait_for(asyncio.gather(*tasks), 1)
         assert await servers[leader].read(value) == 9
+
+
+@pytest.mark.parametrize("connections", [1, 16])
+@virtual
+async def test_a_client_cancels_no_call_while_every_call_is_slow(cluster, connections):
+    async def call(_, data):
+        async with pool:
+            try:
+                await asyncio.sleep(delay)
+            except asyncio.CancelledError:
+                cancelled.append(data)
+                raise
+            return await servers[leader].execute(data)
+
+    pool, delay, cancelled = asyncio.Semaphore(connections), 0, []
+    async with Servers() as servers, RaftClient(["a"], call) as client:
+        leader, *_ = await servers.form()
+        await client.submit(b"1")
+        delay = 2.5
+
+        await asyncio.gather(*(client.submit(b"1") for _ in range(3)))
+        assert cancelled == []
 
 
 @virtual
