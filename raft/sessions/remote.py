@@ -477,6 +477,8 @@ class RemoteClient(NoShallowCopy):
             self._adapt_timer(round_trip, is_late=number not in self._in_flight)
             if attempt.server == self._server:
                 self._races.measure(round_trip, self._now)
+                if self._in_flight and number <= self._overdue:  # Retries may queue behind it.
+                    self._due = self._now + self._reply_timeout
 
     def _measure(self, round_trip: float) -> None:
         """Adapt the window to the round trip of a result."""

@@ -50,7 +50,8 @@ def test_overdue_calls_but_the_oldest_are_abandoned_once_a_retry_is_quick():
     _, *retries = answer(client, probe, b"", now + 0.4)
 
     assert client.losses > losses
-    assert abandoned(client, attempts + retries) == [0, 1, 1, 0, 0]
+    assert abandoned(client, attempts) == [0, 1, 1]
+    assert set(abandoned(client, retries)) == {False}
     assert not client.abandon(attempts[:2])
 
 
@@ -117,6 +118,14 @@ def test_a_late_result_lengthens_the_timer():
     answer(client, first, b"", 1.5)
 
     assert (wait(client)[0], client.next_timeout()) == (2.0, 6.5)
+
+
+def test_a_late_result_of_the_current_server_restarts_the_timer():
+    client, (first, _) = started(b"1", b"2", servers=["a"])
+    wait(client)
+    answer(client, first, b"", 1.5)
+
+    assert client.next_timeout() == 6.0
 
 
 # --- races
