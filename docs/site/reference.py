@@ -61,6 +61,7 @@ MODULES = {
     "shoal.drivers.asyncio_driver": "Driver",
     "shoal.drivers.selectors_driver": "",
     "shoal.drivers.threads_driver": "",
+    "shoal.drivers.resolver": "Resolver",
     "shoal.drivers.shared": "",
     "shoal.disk": "LogDirectory Directory",
     "shoal.serf.agent": "SerfAgent",

@@ -209,6 +209,7 @@ STATE_MACHINE = (
         TARGETS,
         add_server=[SERVERS, {"address": KEYS, "metadata": DATA}],
         add_read_time=[st.sampled_from([0.0, 0.01, 5.0])],
+        check_pace=[],
         check_quorum=[],
         execute=[DATA],
         hold_versions=[st.booleans()],

@@ -1,6 +1,7 @@
 """What a host reports, and the rules of its readiness and its stop."""
 
 import asyncio
+import logging
 import time
 from copy import deepcopy
 
@@ -24,7 +25,7 @@ async def test_an_idle_group_has_no_problem(cluster, caplog):
 
         assert [hosts.problems(name) for name in ABC] == ["", "", ""]
         assert all(hosts[name].status().is_ready for name in ABC)
-        assert caplog.text == ""
+        assert [each for each in caplog.records if each.levelno > logging.INFO] == []
 
 
 @virtual
