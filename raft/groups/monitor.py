@@ -46,6 +46,7 @@ class HostMonitor:
         self._health: dict[str, ReplicaHealth] = {}
         self._found: dict[str, list[Problem]] = {}
         self._has_new_members = True
+        self._revision = -1  # that of `Replicas`, when `_health` last followed it
         self._abandoned: set[str] = set()  # the hosts of the replicas that have stopped here
 
     @property
@@ -153,6 +154,12 @@ class HostMonitor:
 
     def _note_changes(self) -> None:
         """Follow the replicas that have started or stopped, and those that await their poll."""
+        if self._revision != self._replicas.revision:
+            self._revision = self._replicas.revision
+            self._follow_replicas()
+        self.changed.update(dict.fromkeys(self._replicas.unpolled))
+
+    def _follow_replicas(self) -> None:
         groups = self._replicas.groups
         for name in sorted(self._health.keys() ^ groups.keys()):
             if name in groups:
@@ -163,7 +170,6 @@ class HostMonitor:
                 self._found.pop(name, None)
                 self._unready.pop(name, None)
                 self._has_new_members = True
-        self.changed.update(dict.fromkeys(self._replicas.unpolled))
 
     def _take_changes(self) -> dict[str, None]:
         """Return the groups that have changed since the last call."""

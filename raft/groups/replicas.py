@@ -98,6 +98,7 @@ class Replicas(Generic[M]):
         self.host = ""
         self.is_managed = False
         self.groups: dict[str, Group[M]] = {}
+        self.revision = 0  # It rises when `groups` gains or loses a replica.
         self.stopped: dict[str, Stopped] = {}
         self.unpolled: OrderedDict[str, Group[M]] = OrderedDict()
         self.unarmed: dict[str, Group[M]] = {}
@@ -240,6 +241,7 @@ class Replicas(Generic[M]):
 
     def _run(self, name: str, machine: M, record: Record, now: float) -> Group[M]:
         group = self.groups[name] = Group(name, machine, record, self._batches)
+        self.revision += 1
         if self.is_managed:
             self.identify_disk(now, machine.next_timeout())  # The election timeout is random.
         if record.replica and rank(record.replica)[0] and hasattr(machine, "is_managed"):
@@ -562,6 +564,7 @@ class Replicas(Generic[M]):
             del self.stopped[replica.name]
             return
         del self.groups[replica.name]
+        self.revision += 1
         self.unpolled.pop(replica.name, None)
         self.unarmed.pop(replica.name, None)
         if self._budget is not None:
