@@ -702,6 +702,8 @@ class Groups(NoShallowCopy, Generic[M]):
     def _on_notice(self, notice: Notice, disk: str, now: float) -> None:
         self.reachable(host_of(notice.source), now)
         self._inbox.on_notice(notice, disk, now)
+        if group := self._groups.get(notice.group):  # It may answer for an absent replica.
+            self._pacer.on_message(group, notice.source, now)
         if self._monitor is not None:
             self._monitor.on_notice(notice)
 

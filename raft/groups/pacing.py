@@ -49,6 +49,7 @@ class _Turn:
     Attributes:
         window: The window when the turn began.
         awaited: The peers that have not responded.
+        returned: The peers for which the leader has woken.
         ends: When the turn ends at the latest; infinite until the election has ended.
     """
 
@@ -56,6 +57,7 @@ class _Turn:
     deadline: float
     window: float
     awaited: set[str]
+    returned: list[str]
     ends: float = inf
 
 
@@ -93,14 +95,15 @@ class Pacer:
         if (turn := self.turns.get(group)) and _has_settled(group):
             turn.ends = min(turn.ends, turn.began + _LINGER * (now - turn.began))
             is_over = group.raft.is_quiescent or group.raft.leader is None or now >= turn.ends
-            # A host that has sent nothing during the turn may be the leader that has just failed.
-            if is_over and all(
-                self.unheard.get(host_of(p), inf) <= turn.began for p in turn.awaited
-            ):
+            if is_over and not any(self._must_respond(peer, turn) for peer in turn.awaited):
                 del self.turns[group]
                 self._reset_if_idle()
         if group.elections.is_waiting and group.name not in self._without_quorum:
             self._queue[group.name] = None
+
+    def _must_respond(self, peer: str, turn: _Turn) -> bool:
+        # A host that has sent nothing during the turn may be the leader that has just failed.
+        return peer in turn.returned or self.unheard.get(host_of(peer), inf) > turn.began
 
     def on_reachable(self, group: Group[Any], server: str) -> None:
         """Report to a quiescent leader, in its turn, that `server` is back."""
@@ -153,7 +156,7 @@ class Pacer:
         raft, timeout = group.raft, group.raft.config.election_timeout
         if turn.awaited:  # The peer may be down, which is no reason to be slower than at first.
             self._window = min(self._window, max(_WINDOW_FIRST, turn.window / 2))
-        turn.awaited = {peer for peer in turn.awaited if self._is_live(group, peer, now)}
+        turn.awaited = {p for p in turn.awaited if self._is_live(group, p, turn.returned, now)}
         is_at_work = raft.leader is not None or raft.role is Role.CANDIDATE
         if is_at_work and not raft.is_quiescent and now < turn.began + _TURN_MAX * timeout:
             turn.deadline, self.turns[group] = now + timeout, turn
@@ -170,7 +173,7 @@ class Pacer:
         if not group.elections.is_waiting and (raft.is_quiescent or not was_quiescent):
             return  # It has found a leader, or something else has woken it.
         peers = [voter for voter in raft.configuration.all_voters if voter != group.id]
-        live = [peer for peer in peers if self._is_live(group, peer, now)]
+        live = [peer for peer in peers if self._is_live(group, peer, returned, now)]
         for peer in peers:
             self.unheard.setdefault(host_of(peer), now)
         if group.elections.is_waiting:
@@ -181,11 +184,13 @@ class Pacer:
             if not peers:
                 return  # A sole voter sends no frames.
         self.turns.pop(group, None)  # `turns` stays in the order of the deadlines.
-        self.turns[group] = _Turn(now, now + raft.config.election_timeout, self._window, set(live))
+        deadline = now + raft.config.election_timeout
+        self.turns[group] = _Turn(now, deadline, self._window, set(live), returned)
 
-    def _is_live(self, group: Group[Any], peer: str, now: float) -> bool:
-        host = host_of(peer)
-        is_silent = now >= self.unheard.get(host, inf) + group.raft.config.election_timeout
+    def _is_live(self, group: Group[Any], peer: str, returned: list[str], now: float) -> bool:
+        """A host that has returned and is silent again counts as busy until it is reported down."""
+        host, timeout = host_of(peer), group.raft.config.election_timeout
+        is_silent = peer not in returned and now >= self.unheard.get(host, inf) + timeout
         return not (is_silent or host in self._replicas.down or peer in group.missing)
 
     def _retry(self, now: float) -> None:

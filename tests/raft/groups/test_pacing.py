@@ -7,7 +7,11 @@ import pytest
 from raft import Config, Configuration, Raft, Role
 from raft.codec import decode_batch, encode_batch
 from raft.groups import Groups, PersistGroups, SendFrame
-from raft.messages import RequestPreVote, RequestPreVoteResponse, RequestVoteResponse
+from raft.messages import (
+    RequestPreVote,
+    RequestPreVoteResponse,
+    RequestVoteResponse,
+)
 from raft.statemachine import FailureCode
 from raft.testing import GroupCluster
 
@@ -150,6 +154,32 @@ def test_quiescent_leaders_wake_in_turn_for_a_host_that_has_returned():
     assert awake(cluster, "a") == 3 + 1
     assert cluster.run_until(lambda: awake(cluster, "a") == 12, 1.0, every=0.01)
     assert cluster.run_until(lambda: not awake(cluster, "a"), 3.0)
+
+
+@pytest.mark.slow
+def test_a_turn_lasts_until_the_host_that_has_returned_responds():
+    cluster, _ = cluster_of(12)
+    cluster.crash("c")
+    groups = cluster.machines["a"]
+    groups.unreachable("c", cluster.now)
+    groups.reachable("c", cluster.now)
+    groups.handle_timeout(cluster.now)
+    cluster.pump("a")
+    cluster.run(1.5)
+
+    assert awake(cluster, "a") == 3
+
+
+@pytest.mark.slow
+def test_a_host_that_has_lost_its_disk_ends_the_turns_with_its_notices():
+    cluster, names = cluster_of(12)
+    cluster.crash("c")
+    cluster.run(5.0)
+    cluster.lose_disk("c")
+    groups = cluster.machines["a"]
+
+    assert cluster.run_until(lambda: groups.missing(names[0]), 3.0, every=0.01)
+    assert cluster.run_until(lambda: all(map(groups.missing, names)), 0.9, every=0.01)
 
 
 @pytest.mark.slow
