@@ -674,13 +674,14 @@ class Groups(NoShallowCopy, Generic[M]):
         replicas = self._replicas
         try:
             messages = decode_batch(data)
-            notices = () if messages else decode_notices(data)
+            notices = [] if messages else decode_notices(data)
         except DecodeError as error:
             self._batches.outputs.append(FrameRejected(error.reason))
             return
         inbox, disk = self._inbox, disk_id_of(data)
         if self._pacer.unheard and (messages or notices):
-            self._pacer.on_frame(host_of((messages[0][1] if messages else notices[0]).source))
+            source = messages[0][1].source if messages else notices[0].source
+            self._pacer.on_frame(host_of(source))
         for notice in notices:
             self._on_notice(notice, disk, now)
         unknown: dict[str, UnknownGroup] = {}
