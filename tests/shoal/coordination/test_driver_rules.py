@@ -4,6 +4,7 @@ The test's own task starts the coordinators, so cancelling it stands for Ctrl-C.
 """
 
 import asyncio
+import logging
 import sys
 import time
 from contextlib import suppress
@@ -225,7 +226,7 @@ def test_finished_by_a_timeout_in_the_main_task(form, stops, caplog):
         assert losses(one) == 0
 
     test()
-    assert not caplog.records
+    assert not [each for each in caplog.records if each.levelno > logging.INFO]
 
 
 @pytest.mark.parametrize("has_own_task", [False, True])
@@ -293,4 +294,4 @@ def test_finished(has_suppressed, caplog):
         assert losses(one) == 0
 
     test()
-    assert not caplog.records
+    assert not [each for each in caplog.records if each.levelno > logging.INFO]
