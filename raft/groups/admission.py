@@ -1,17 +1,18 @@
 """Admission control for a host whose applications share one thread.
 
-An entry in the log cannot be taken back, and entries that commit together are applied together. A
+An entry in the log cannot be taken back. A backlog of entries delays every later request, and a
 long step delays the heartbeats of every group, and so causes elections. Requests therefore wait at
 the host until its window has room. Each rule has a test with its name.
 
 1. Work. The window holds seconds of work. A request counts as its group's recent mean.
-2. Steps. A long step of the applications shrinks the window, by at most half. While requests wait
-   and steps are short, it grows, so that slow disks and links do not leave the host idle.
+2. Steps. A long step of the applications shrinks the window, by at most half. A long backlog
+   shrinks it too. While requests wait and both are short, it grows, so that slow disks and links
+   do not leave the host idle.
 3. Fairness. The waiting groups get equal time, and one that has had little goes first. If one
    group fills the window, the others may add half as much.
 4. Stalls. Groups that lack a leader or a timely result have a second window of the same size.
-5. Patience. A request may wait for half of the request timeout, so that a burst completes. Once one
-   has waited in vain, the host is overloaded, and refuses requests after a short wait.
+5. Patience. A request may wait for the request timeout, so that a burst completes. Once one has
+   waited in vain, the host is overloaded, and refuses requests after a short wait.
 6. Room. `pending_max` bounds the busiest group, and the others may add half as many.
 
 Source: Goyal et al., "Start-time Fair Queueing" (1996); Maurer, "Fail at Scale" (2015).
@@ -32,6 +33,10 @@ _COST_OF_HOST: Final = 0.025
 _COST_OF_GROUP: Final = 0.005
 #: The weight that past requests keep after each new one. A cost is thus a mean of about 50.
 _DECAY: Final = 0.98
+#: Requests that take this multiple of the mean are outliers. They count for only that much if
+#: `_RARE` requests have passed since the last one.
+_OUTLIER: Final = 4
+_RARE: Final = 50
 #: A step counts for at most this multiple of the applications' part. The rest has other causes.
 _BLAME: Final = 4
 #: The most that the window grows in one round trip, as a fraction of itself.
@@ -40,8 +45,7 @@ _GROWTH: Final = 0.5
 _FEW: Final = 16
 
 # Durations, in election timeouts.
-_WINDOW_MIN: Final = 0.01
-_WINDOW_FIRST: Final = 0.1
+_WINDOW_MIN: Final = 0.1
 _WINDOW_MAX: Final = 1.0
 _STEP_TARGET: Final = 0.25
 #: The longest wait under overload. A caller that leaves sooner is no sign of overload.
@@ -53,8 +57,13 @@ class Cost:
 
     def __init__(self, seconds: float = _COST_OF_GROUP) -> None:
         self.seconds, self._weight, self.is_measured = seconds, 1.0, False
+        self._usual = _RARE  # the requests since the last outlier
 
     def record(self, count: int, seconds: float) -> None:
+        limit = count * max(_OUTLIER * self.seconds, _COST_OF_HOST)
+        is_rare, self._usual = self._usual >= _RARE, self._usual + count
+        if seconds > limit and self.is_measured:
+            seconds, self._usual = limit if is_rare else seconds, 0
         past = self._weight * _DECAY**count
         self._weight, self.is_measured = past + count, True
         self.seconds = (self.seconds * past + seconds) / self._weight
@@ -93,7 +102,7 @@ class HostAdmission:
 
     def __init__(self, pending_max: int, election_timeout: float, request_timeout: float) -> None:
         self.pending_max = pending_max
-        self._unit, self._wait_max = election_timeout, request_timeout / 2
+        self._unit, self._wait_max = election_timeout, request_timeout
         self.count = 0
         self.busy = 0.0
         self._first_cost = Cost(_COST_OF_HOST)  # of the groups' first requests
@@ -106,7 +115,7 @@ class HostAdmission:
         self._waiting: OrderedDict[Hashable, tuple[Share, float]] = OrderedDict()
         self._queues: dict[Share, OrderedDict[Hashable, Cost]] = {}
         self._served = 0.0
-        self._window = _WINDOW_FIRST * election_timeout
+        self._window = _WINDOW_MIN * election_timeout
         self._completed = 0.0  # the work since the last `poll`
         self._step, self._step_at = 0.0, -inf  # the longest recent step
         self._overloaded_until = -inf
@@ -212,18 +221,22 @@ class HostAdmission:
 
     # --- outputs
 
-    def poll(self, now: float) -> tuple[list[Hashable], list[Hashable]]:
-        """Return the waiting requests that are now admitted, and those that are refused."""
+    def poll(self, now: float, backlog: float = 0.0) -> tuple[list[Hashable], list[Hashable]]:
+        """Return the waiting requests that are now admitted, and those that are refused.
+
+        `backlog` is the seconds that the host's committed entries will take to apply.
+        """
         completed, self._completed = self._completed, 0.0
         self._mark_overdue(now)
         if not self._waiting:
             if not self.count:  # The next burst would pass a large window as one batch.
-                self._window = _WINDOW_FIRST * self._unit
+                self._window = _WINDOW_MIN * self._unit
                 self._work = self._stalled_work = 0.0
             return [], []
-        if self._work + completed >= self._window:
-            slack = 1 - self._recent_step(now) / (_STEP_TARGET * self._unit)
-            self._window = min(_WINDOW_MAX * self._unit, self._window + _GROWTH * slack * completed)
+        slack = 1 - max(self._recent_step(now), backlog) / (_STEP_TARGET * self._unit)
+        if slack < 0 or self._work + completed >= self._window:
+            window = self._window + _GROWTH * max(-1, slack) * completed
+            self._window = max(_WINDOW_MIN * self._unit, min(_WINDOW_MAX * self._unit, window))
         refused = self._refuse(now)
         return self._admit_waiting(now) if self._waiting else [], refused
 

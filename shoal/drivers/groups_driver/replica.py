@@ -3,31 +3,48 @@
 from __future__ import annotations
 
 from asyncio import get_running_loop
+from collections import deque
 from collections.abc import Callable
 from inspect import signature
 from typing import Any, Final
 
 from raft.groups.admission import HostAdmission, Share
+from raft.outputs import SnapshotChunkRequested
 from raft.statemachine import Apply, InlineStateMachine, TakeSnapshot
 from raft.statemachine.replicated.state import ReplicaStatus, is_command
 from shoal.drivers.raft_common.checks import check_application, check_not_coroutine, mark_used
 
 #: Election timeouts after which a snapshot that has raised is tried again.
 _RETRY_AFTER: Final = 10
+#: Commands that take fewer seconds together are applied at once, because a pause would cost more.
+_DEFER_MIN: Final = 0.01
 
 
 class ReplicaMachine(InlineStateMachine[Any]):
-    """Survives an exception from `snapshot`, which would otherwise fail every replica of a group.
+    """Defers slow commands, and survives an exception from `snapshot`.
+
+    Frames leave after a step. If a leader applied slow commands at once, its followers would learn
+    of the commit only afterwards, and a large batch would delay the heartbeats of every group. An
+    exception from `snapshot` would fail every replica of a group.
 
     Attributes:
+        deferred: The tasks that wait for `resume`, and the outcomes that must follow them.
         share: The replica's use of the host, with the measured cost of its commands.
         snapshot_error: The exception from the latest snapshot, or None.
     """
 
     def __init__(
-        self, group: str, held: set[str], host: HostAdmission, *arguments: Any, **options: Any
+        self,
+        group: str,
+        held: set[str],
+        host: HostAdmission,
+        may_defer: Callable[[str, ReplicaMachine], bool],
+        *arguments: Any,
+        **options: Any,
     ) -> None:
-        self._group, self._held = group, held
+        self._group, self._held, self._may_defer = group, held, may_defer
+        self.deferred: deque[Any] = deque()
+        self._resumed = 0  # the tasks that `resume` has put at the front of the outputs
         self.snapshot_error: Exception | None = None
         self._unfinished: TakeSnapshot | None = None
         self.retry_at = 0.0
@@ -43,7 +60,46 @@ class ReplicaMachine(InlineStateMachine[Any]):
         (self._held.add if status.control.is_held else self._held.discard)(self._group)
         super().update(status, now)
 
+    @property
+    def backlog(self) -> float:
+        """The estimated seconds that the committed entries will take to apply."""
+        return (self.raft.applied_index - self.applied_index) * self.share.commands.seconds
+
+    def resume(self, seconds: float, now: float) -> float:
+        """Let `poll` run deferred tasks for about `seconds`, and return the seconds left over."""
+        self._clock(now)
+        cost, outputs = self.share.commands.seconds, []
+        while self.deferred and seconds > 0:
+            output = self.deferred.popleft()
+            if type(output) is Apply:
+                entries = output.entries
+                if (len(entries) - 1) * cost > seconds:
+                    last = entries.first_index + int(seconds / cost)
+                    self.deferred.appendleft(Apply(entries.between(last + 1, entries.last_index)))
+                    output = Apply(entries.between(entries.first_index, last))
+                seconds -= len(output.entries) * cost
+            self._resumed += type(output) in self._INLINE
+            outputs.append(output)
+        self._outputs.extendleft(reversed(outputs))
+        return seconds
+
+    def _must_wait(self, output: Any) -> bool:
+        if self.deferred:
+            return type(output) is not SnapshotChunkRequested
+        return (
+            type(output) is Apply
+            and len(output.entries.payloads) * self.share.commands.seconds > _DEFER_MIN
+            and self.share.commands.is_measured
+            and self.raft.leader is not None  # A host replays its logs before it has started.
+            and self._may_defer(self._group, self)
+        )
+
     def _run_inline(self, output: Any) -> None:
+        if self._resumed:
+            self._resumed -= 1
+        elif self._must_wait(output):
+            self.deferred.append(output)
+            return
         if type(output) is Apply and is_command(output.entries.payloads[-1]):
             began = self._time()
             super()._run_inline(output)

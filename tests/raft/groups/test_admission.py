@@ -26,10 +26,18 @@ class Host(HostAdmission):
             self.offer(share, 1)
         return self.count - before
 
-    def complete(self, requests, now=0.0):
+    def complete(self, requests, now=0.0, backlog=0.0):
         for request in requests:
             self.release(request)
-        return self.poll(now)[0]
+        return self.poll(now, backlog)[0]
+
+    def open_window(self):
+        """Return the 334 requests of the largest window. Others wait behind them."""
+        admitted = self.offer(group(0.003), 3000)
+        for _ in range(7):
+            admitted = self.complete(admitted)
+        assert len(admitted) == 334
+        return admitted
 
 
 def group(cost=0.03, leader="a"):
@@ -64,24 +72,44 @@ def test_work_in_flight_is_kept_by_a_poll():
     assert not host.offer(share, 1)
 
 
-def test_work_forgets_one_slow_command():
+def test_work_counts_slow_commands_only_if_they_recur():
     cost = Cost()
-    cost.record(100, 0.1)
-    cost.record(1, 0.6)
-    assert cost.seconds > 0.005
-    for _ in range(20):
+    for _ in range(2):
+        cost.record(100, 0.1)
+        cost.record(1, 2.5)
+        assert cost.seconds < 0.0013
+    cost.record(10, 0.01)
+    cost.record(1, 2.5)
+    assert cost.seconds > 0.02
+    for _ in range(30):
         cost.record(10, 0.01)
     assert cost.seconds < 0.0012
 
 
 @pytest.mark.parametrize(
-    ("seconds", "busy", "count"), [(0.2, 0.2, 34), (0.4, 0.2, 21), (9.0, 9.0, 17), (9.0, 0.01, 34)]
+    ("seconds", "busy", "count"),
+    [(0.25, 0.25, 334), (0.4, 0.2, 209), (9.0, 9.0, 167), (9.0, 0.0625, 334)],
 )
 def test_steps_shrink_the_window_if_the_applications_cause_them(seconds, busy, count):
     host = Host()
+    admitted = host.open_window()
     host.on_step(seconds, busy, 0.0)
 
-    assert len(host.offer(group(0.003), 99)) == count
+    assert len(host.complete(admitted)) == count
+
+
+def test_steps_leave_the_first_window():
+    host = Host()
+    host.on_step(9.0, 9.0, 0.0)
+
+    assert len(host.offer(group(0.003), 99)) == 34
+
+
+@pytest.mark.parametrize(("backlog", "count"), [(0.25, 334), (0.375, 250), (9.0, 167)])
+def test_steps_with_a_backlog_shrink_the_window(backlog, count):
+    host = Host()
+
+    assert len(host.complete(host.open_window(), backlog=backlog)) == count
 
 
 def test_steps_that_are_short_open_the_window_until_the_host_is_idle():
@@ -89,9 +117,9 @@ def test_steps_that_are_short_open_the_window_until_the_host_is_idle():
     host.on_step(9.0, 9.0, 0.0)
     admitted = host.offer(share, 2000)
     admitted = host.complete(admitted)
-    assert len(admitted) == 17
+    assert len(admitted) == 34
 
-    for _ in range(9):
+    for _ in range(7):
         admitted = host.complete(admitted, 2.0)
     assert len(admitted) == 334
     while admitted:
@@ -132,8 +160,8 @@ def test_stalls_are_no_overload():
     host.offer(group(leader=None), 5)
     host.offer(group(leader=None), 1, 4.0)
 
-    assert host.poll(5.0) == ([], [4])
-    assert host.poll(9.0) == ([], [5])
+    assert host.poll(10.0) == ([], [4])
+    assert host.poll(14.0) == ([], [5])
     assert host.count == 4
 
 
@@ -141,12 +169,12 @@ def test_patience_ends_when_a_request_has_waited_in_vain():
     host, share = Host(), group(0.2)
     host.offer(share, 2)
     host.offer(share, 2, 4.0)
-    assert host.complete([0], 4.9) == [1]
-    host.offer(share, 1, 8.0)
-    host.offer(share, 1, 8.9)
+    assert host.complete([0], 9.9) == [1]
+    host.offer(share, 1, 13.0)
+    host.offer(share, 1, 13.9)
     host.release(1)
 
-    assert host.poll(9.0) == ([5], [2, 3, 4])
+    assert host.poll(14.0) == ([5], [2, 3, 4])
 
 
 @pytest.mark.parametrize(("left_at", "refused"), [(0.4, []), (0.6, [2])])

@@ -7,9 +7,10 @@ import pytest
 
 from raft.statemachine import FailureCode
 from shoal.drivers import RequestError
+from shoal.drivers.groups_driver.runner import Runner
 from tests.support.groups_drivers import Hosts
-from tests.support.groups_model import HOSTS, Model, goodput
-from tests.support.raft_drivers import failure, virtual
+from tests.support.groups_model import HOSTS, Model, goodput, spend
+from tests.support.raft_drivers import failure, value, virtual
 
 pytestmark = pytest.mark.slow
 
@@ -23,18 +24,18 @@ def _quiet(caplog):
     caplog.set_level(logging.ERROR, "shoal.raft")
 
 
-@pytest.mark.parametrize("sync", [0.002, 0.1])
-def test_twice_the_capacity_keeps_the_goodput_and_the_leaders(sync):
-    with model() as hosts:
+@pytest.mark.parametrize(("groups", "sync"), [(6, 0.002), (6, 0.1), (1, 0.002)])
+def test_twice_the_capacity_keeps_the_goodput_and_the_leaders(groups, sync):
+    with model(groups) as hosts:
         hosts.sync, calls = sync, hosts.arrivals(100, 10, 0.02)
 
-        assert goodput(calls, hosts.offer(calls, patience=2), 5, 10) > 0.6
+        assert goodput(calls, hosts.offer(calls, patience=2), 5, 10) > 0.8
         assert hosts.leader_changes == 0
 
 
 def test_a_wave_within_the_capacity_completes():
     with model() as hosts:
-        wave = [(0, HOSTS[number % 3], f"g{number % 5}", 0.02) for number in range(120)]
+        wave = [(0, HOSTS[number % 3], f"g{number % 5}", 0.02) for number in range(350)]
 
         assert None not in hosts.offer(wave)
         assert hosts.leader_changes == 0
@@ -47,6 +48,31 @@ def test_one_slow_step_does_not_lower_the_rate_for_long():
 
         assert None not in latencies
         assert max(each for call, each in zip(calls, latencies) if call[0] > 6) < 0.5  # noqa: B905
+
+
+@pytest.mark.parametrize("cause", ["command", "pause"])
+def test_the_rate_returns_after_a_step_that_outlasts_the_election_timeout(cause):
+    with model(1) as hosts:
+        calls = hosts.arrivals(35, 9, 0.02)
+        if cause == "pause":
+            hosts.cores["a"].call_at(hosts.now + 1, spend, 2.5)
+        slow = [(1, "a", "g0", 2.5)] if cause == "command" else []
+
+        assert None not in hosts.offer(calls + slow, patience=5)
+
+
+@pytest.mark.parametrize("turns", [0, 10])
+def test_a_single_group_uses_the_capacity(monkeypatch, turns):
+    def later(runner, to, data, turns=turns):
+        if turns:
+            asyncio.get_running_loop().call_soon(later, runner, to, data, turns - 1)
+        else:
+            transmit(runner, to, data)
+
+    transmit = Runner._transmit
+    monkeypatch.setattr(Runner, "_transmit", later)
+    with model(1) as hosts:
+        assert None not in hosts.offer(hosts.arrivals(35, 5, 0.02), patience=0.5)
 
 
 @pytest.mark.parametrize(("host", "method"), [("a", "submit"), ("b", "submit"), ("a", "query")])
@@ -68,6 +94,48 @@ def test_slow_hosts_become_ready_after_a_restart(restarted):
         hosts.restart(restarted)
 
         assert hosts.until_ready(20) < 20
+
+
+async def fall_behind(hosts):
+    """Let ten commands complete that b has yet to apply."""
+    hosts.applications["b", "g"].delay = 0.02
+    await hosts["b"].submit("g", b"1")
+    await asyncio.gather(*(hosts["a"].submit("g", b"1") for _ in range(10)))
+    assert await hosts["b"].read("g", value, stale=True) < 11
+
+
+@virtual
+async def test_a_read_follows_the_deferred_commands(cluster):
+    async with Hosts() as hosts:
+        await fall_behind(hosts)
+
+        assert await hosts["b"].read("g", value) == 11
+
+
+@virtual
+async def test_the_last_snapshot_follows_the_deferred_commands(cluster):
+    async with Hosts() as hosts:
+        await fall_behind(hosts)
+        await hosts.stop("b")
+        assert hosts.applications["b", "g"].value == 11
+        hosts.cut = {"b"}
+        status = (await hosts.start("b")).status().groups["g"]
+
+        assert status.snapshot_index == status.applied_index
+        assert await hosts["b"].read("g", value, stale=True) == 11
+
+
+@virtual
+async def test_a_deferred_command_that_raises_fails_its_replica_and_the_reads(cluster):
+    async with Hosts() as hosts:
+        await fall_behind(hosts)
+        read = asyncio.create_task(hosts["b"].read("g", value))
+        await asyncio.sleep(0.1)
+        hosts.applications["b", "g"].is_broken = True
+
+        assert await failure(read) == (FailureCode.STOPPED, False)
+        assert hosts["b"].status().pending == 0
+        assert await hosts.values(names="ac") == [11, 11]
 
 
 async def queue_behind_slow_commands(hosts):
