@@ -179,7 +179,7 @@ def test_a_host_that_has_lost_its_disk_ends_the_turns_with_its_notices():
     groups = cluster.machines["a"]
 
     assert cluster.run_until(lambda: groups.missing(names[0]), 3.0, every=0.01)
-    assert cluster.run_until(lambda: all(map(groups.missing, names)), 0.9, every=0.01)
+    assert cluster.run_until(lambda: not groups._pacer.turns, 0.5, every=0.01)
 
 
 @pytest.mark.slow
