@@ -251,11 +251,8 @@ class RemoteClient(NoShallowCopy):
                 self._on_reply(command, number, decoded)
         if number == self._kept:
             self._keep_until = -inf
-            if is_served:
-                self._abandon_from = self._now + self._request_timeout
-        if is_served and self._now - attempt._sent_at < self._retry_timeout / 2:  # noqa: SLF001
-            self._quick = max(self._quick, number)
-            self._find_losses()
+        if is_served:
+            self._judge_overdue(number, self._now - attempt._sent_at)  # noqa: SLF001
         if number in self._in_flight:
             self._on_answer(attempt, decoded, is_served=is_served)
         self._step()
@@ -555,9 +552,16 @@ class RemoteClient(NoShallowCopy):
         self._find_losses()
         self._try_another("no reply", None)
 
+    def _judge_overdue(self, attempt: int, round_trip: float) -> None:
+        """Take a result as a sign that the overdue calls are lost, or that they are only slow."""
+        if round_trip < self._retry_timeout / 2:
+            self._quick = max(self._quick, attempt)
+            self._find_losses()
+        elif attempt == self._kept or attempt > self._overdue:  # Others may have waited in a pool.
+            # A cancellation closes a connection, and a busy host is slow to set up a new one.
+            self._abandon_from = self._now + self._request_timeout
+
     def _find_losses(self) -> None:
-        # A cancellation closes a connection. If the kept call has returned, the others may only be
-        # waiting for a busy host's handshakes, which would start again and again.
         lost = min(self._overdue, self._quick)
         if lost > self._lost and self._now >= self._abandon_from:
             self._lost = lost

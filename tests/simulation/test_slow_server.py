@@ -13,8 +13,14 @@ pytestmark = pytest.mark.simulation
 PROGRAM = """
 import json, sys
 from tests.benchmarks.bench_slow_server import measure
-print(json.dumps(measure(*sys.argv[1:])))
+cell, options = json.loads(sys.argv[1])
+print(json.dumps(measure(*cell, **options)))
 """
+
+
+def measure(*cell, **options):
+    command = [sys.executable, "-c", PROGRAM, json.dumps([cell, options])]
+    return json.loads(subprocess.check_output(command, cwd=ROOT))
 
 
 @pytest.mark.parametrize(
@@ -28,9 +34,23 @@ print(json.dumps(measure(*sys.argv[1:])))
     ids=", ".join,
 )
 def test_a_client_keeps_its_rate(cell):
-    output = subprocess.check_output([sys.executable, "-c", PROGRAM, *cell], cwd=ROOT)
-    first, second, failed, new_terms, _ = json.loads(output)
+    first, second, failed, new_terms, _ = measure(*cell)
 
     assert first >= 0.7
     assert second >= 0.9
     assert (failed, new_terms) == (0, 0)
+
+
+@pytest.mark.parametrize(("role", "route"), [("follower", "only"), ("all", "listed")])
+def test_no_command_fails_where_no_server_is_quick(role, route):
+    _, _, failed, new_terms, _ = measure("takes 2 s for a sync", role, route)
+
+    assert (failed, new_terms) == (0, 0)
+
+
+def test_a_busy_cluster_costs_no_more_handshakes_than_the_pool_has_connections():
+    load = {"callers": 48, "pause": 2, "handshake": 1.5}
+    _, _, failed, _, opened = measure("takes 0.3 s for a sync", "all", "balancer", **load)
+
+    assert failed == 0
+    assert 0 < opened <= 16

@@ -90,6 +90,16 @@ def test_no_call_is_abandoned_for_a_while_after_the_kept_one_has_returned():
     assert abandoned(client, attempts) == [0, 1]
 
 
+def test_no_call_is_abandoned_for_a_while_after_a_slow_result():
+    client, (first,) = started(b"1", servers=["a"])
+    answer(client, first, b"", 0.6)
+    attempts = submit(client, 3.0) + submit(client, 3.0)
+    answer(client, *submit(client, 3.0), b"", 3.0)
+
+    assert wait(client)[0] == 4.0
+    assert abandoned(client, attempts) == [0, 0]
+
+
 def test_another_call_is_kept_after_the_kept_one_has_failed():
     client, (first, second) = started(b"1", b"2")
     now, (probe,) = wait(client)
