@@ -16,8 +16,9 @@ from shoal.drivers.raft_common.checks import check_application, check_not_corout
 
 #: Election timeouts after which a snapshot that has raised is tried again.
 _RETRY_AFTER: Final = 10
-#: Commands that take fewer seconds together are applied at once, because a pause would cost more.
-_DEFER_MIN: Final = 0.01
+#: The seconds from which a command, or a batch, is slow. Below them, a pause would cost too much.
+_SLOW_COMMAND: Final = 0.002
+_SLOW_BATCH: Final = 0.01
 
 
 class ReplicaMachine(InlineStateMachine[Any]):
@@ -86,10 +87,11 @@ class ReplicaMachine(InlineStateMachine[Any]):
     def _must_wait(self, output: Any) -> bool:
         if self.deferred:
             return type(output) is not SnapshotChunkRequested
+        cost = self.share.commands
         return (
             type(output) is Apply
-            and len(output.entries.payloads) * self.share.commands.seconds > _DEFER_MIN
-            and self.share.commands.is_measured
+            and (cost.seconds > _SLOW_COMMAND or len(output.entries) * cost.seconds > _SLOW_BATCH)
+            and cost.is_measured
             and self.raft.leader is not None  # A host replays its logs before it has started.
             and self._may_defer(self._group, self)
         )

@@ -48,6 +48,7 @@ def test_one_slow_step_does_not_lower_the_rate_for_long():
 
         assert None not in latencies
         assert max(each for call, each in zip(calls, latencies) if call[0] > 6) < 0.5  # noqa: B905
+        assert hosts.leader_changes == 0
 
 
 @pytest.mark.parametrize("cause", ["command", "pause"])
