@@ -17,7 +17,7 @@ from shoal.drivers.raft_common.checks import check_application, check_not_corout
 #: Election timeouts after which a snapshot that has raised is tried again.
 _RETRY_AFTER: Final = 10
 #: The seconds from which a command, or a batch, is slow. Below them, a pause would cost too much.
-_SLOW_COMMAND: Final = 0.002
+_SLOW_COMMAND: Final = 0.005
 _SLOW_BATCH: Final = 0.01
 
 
