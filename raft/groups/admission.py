@@ -45,7 +45,8 @@ _GROWTH: Final = 0.5
 _FEW: Final = 16
 
 # Durations, in election timeouts.
-_WINDOW_MIN: Final = 0.1
+_WINDOW_MIN: Final = 0.01
+_WINDOW_FIRST: Final = 0.1
 _WINDOW_MAX: Final = 1.0
 _STEP_TARGET: Final = 0.25
 #: The longest wait under overload. A caller that leaves sooner is no sign of overload.
@@ -115,7 +116,7 @@ class HostAdmission:
         self._waiting: OrderedDict[Hashable, tuple[Share, float]] = OrderedDict()
         self._queues: dict[Share, OrderedDict[Hashable, Cost]] = {}
         self._served = 0.0
-        self._window = _WINDOW_MIN * election_timeout
+        self._window = _WINDOW_FIRST * election_timeout
         self._completed = 0.0  # the work since the last `poll`
         self._step, self._step_at = 0.0, -inf  # the longest recent step
         self._overloaded_until = -inf
@@ -224,13 +225,13 @@ class HostAdmission:
     def poll(self, now: float, backlog: float = 0.0) -> tuple[list[Hashable], list[Hashable]]:
         """Return the waiting requests that are now admitted, and those that are refused.
 
-        `backlog` is the seconds that the host's committed entries will take to apply.
+        `backlog` is the seconds that the host's committed entries wait to be applied.
         """
         completed, self._completed = self._completed, 0.0
         self._mark_overdue(now)
         if not self._waiting:
             if not self.count:  # The next burst would pass a large window as one batch.
-                self._window = _WINDOW_MIN * self._unit
+                self._window = _WINDOW_FIRST * self._unit
                 self._work = self._stalled_work = 0.0
             return [], []
         slack = 1 - max(self._recent_step(now), backlog) / (_STEP_TARGET * self._unit)

@@ -98,11 +98,12 @@ def test_steps_shrink_the_window_if_the_applications_cause_them(seconds, busy, c
     assert len(host.complete(admitted)) == count
 
 
-def test_steps_leave_the_first_window():
+def test_steps_leave_a_small_window():
     host = Host()
-    host.on_step(9.0, 9.0, 0.0)
+    for _ in range(9):
+        host.on_step(9.0, 9.0, 0.0)
 
-    assert len(host.offer(group(0.003), 99)) == 34
+    assert len(host.offer(group(0.003), 99)) == 4
 
 
 @pytest.mark.parametrize(("backlog", "count"), [(0.25, 334), (0.375, 250), (9.0, 167)])
@@ -117,9 +118,9 @@ def test_steps_that_are_short_open_the_window_until_the_host_is_idle():
     host.on_step(9.0, 9.0, 0.0)
     admitted = host.offer(share, 2000)
     admitted = host.complete(admitted)
-    assert len(admitted) == 34
+    assert len(admitted) == 17
 
-    for _ in range(7):
+    for _ in range(9):
         admitted = host.complete(admitted, 2.0)
     assert len(admitted) == 334
     while admitted:
