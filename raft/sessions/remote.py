@@ -206,6 +206,7 @@ class RemoteClient(NoShallowCopy):
         self._overdue = self._quick = self._lost = self._kept = 0
         self._keep_until = self._abandon_from = -inf
         self._races = Races(retry_timeout)
+        self._moved_after = 0  # the last attempt before a race was won
         self._redirects = 0  # by slow servers, since the last result
         self._redirectable_from = -inf
 
@@ -465,6 +466,7 @@ class RemoteClient(NoShallowCopy):
     def _follow_race(self) -> None:
         if self._races.won_at <= self._now:
             self._server, self._redirectable_from = self._races.take_winner(), -inf
+            self._moved_after = self._number
 
     def _on_result(self, attempt: Attempt) -> None:
         number, round_trip = attempt._number, self._now - attempt._sent_at  # noqa: SLF001
@@ -545,12 +547,13 @@ class RemoteClient(NoShallowCopy):
         self._redirects = 0
 
     def _on_timeout(self) -> None:
-        self._overdue = self._number
+        self._overdue, oldest = self._number, next(iter(self._in_flight))
         if self._now >= self._keep_until:
-            self._kept = next(iter(self._in_flight))
+            self._kept = oldest
             self._keep_until = self._now + self._request_timeout
         self._find_losses()
-        self._try_another("no reply", None)
+        # The silence of the server that lost a race is no reason to leave the winner.
+        self._try_another("no reply", self._server if oldest <= self._moved_after else None)
 
     def _judge_overdue(self, attempt: int, round_trip: float) -> None:
         """Take a result as a sign that the overdue calls are lost, or that they are only slow."""

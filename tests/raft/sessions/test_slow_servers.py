@@ -100,6 +100,16 @@ def test_no_call_is_abandoned_for_a_while_after_a_slow_result():
     assert abandoned(client, attempts) == [0, 0]
 
 
+def test_an_overdue_call_that_waited_for_a_connection_does_not_save_the_others():
+    client, (_, second, third) = started(b"1", b"2", b"3")
+    now, (probe,) = wait(client)
+    answer(client, third, b"", now + 0.1)
+
+    answer(client, probe, b"", now + 0.2)
+
+    assert client.abandon([second])
+
+
 def test_another_call_is_kept_after_the_kept_one_has_failed():
     client, (first, second) = started(b"1", b"2")
     now, (probe,) = wait(client)
@@ -149,6 +159,17 @@ def racing():
     assert (original.server, original.data) == (first.server, copy.data)
     assert copy.server != original.server
     return client, original, copy
+
+
+def test_the_client_stays_at_the_winner_when_calls_to_the_loser_time_out():
+    client, _, copy = racing()
+    submit(client, 0.5)
+    answer(client, copy, b"", 0.51)
+    client.handle_timeout(0.6)
+
+    client.handle_timeout(1.5)
+
+    assert drain(client)[0].server == copy.server
 
 
 @pytest.mark.parametrize(("rival", "current", "moves"), [
