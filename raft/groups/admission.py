@@ -45,7 +45,7 @@ _GROWTH: Final = 0.5
 _FEW: Final = 16
 
 # Durations, in election timeouts.
-_WINDOW_MIN: Final = 0.01
+_WINDOW_MIN: Final = 0.05
 _WINDOW_FIRST: Final = 0.1
 _WINDOW_MAX: Final = 1.0
 _STEP_TARGET: Final = 0.25

@@ -103,7 +103,7 @@ def test_steps_leave_a_small_window():
     for _ in range(9):
         host.on_step(9.0, 9.0, 0.0)
 
-    assert len(host.offer(group(0.003), 99)) == 4
+    assert len(host.offer(group(0.003), 99)) == 17
 
 
 @pytest.mark.parametrize(("backlog", "count"), [(0.25, 334), (0.375, 250), (9.0, 167)])
