@@ -13,7 +13,7 @@ Three rules keep one slow or silent server from stalling the client:
    A slow cluster gives no such result, so its calls continue, and their results lengthen the timer.
 2. The client moves to a server that wins one of its `races`.
 3. A slow server may redirect a command. The client repeats it under the same name, which may be a
-   balancer's. If that finds no other server, the client forbids such redirects for a while.
+   balancer's. If that finds no other server, the client stops following such `redirects`.
 
 Source: Raft dissertation 6.1 to 6.3.
 """
@@ -34,6 +34,7 @@ from raft.errors import Drop, RaftError
 from raft.sessions.client import ClientSession
 from raft.sessions.lineage import Cluster, Lineage, continues, is_among
 from raft.sessions.races import Races
+from raft.sessions.redirects import Redirects
 from raft.sessions.replies import SLOW_SERVER, Reply, Status, decode_reply
 from raft.sessions.requests import Register, encode_request, redirectable
 
@@ -51,8 +52,6 @@ _BACKOFF = (0.0, 0.0, 0.01, 0.02, 0.04, 0.08, 0.16)
 _WINDOW_STEP = 0.5
 #: Many commands may time out together, which must not close the window entirely.
 _WINDOW_AFTER_LOSS = 4
-#: The redirects that one command follows. A balancer rarely picks a slow server so often in a row.
-_REDIRECTS_MAX = 6
 
 
 class CommandFailed(RaftError):
@@ -207,8 +206,7 @@ class RemoteClient(NoShallowCopy):
         self._keep_until = self._abandon_from = -inf
         self._races = Races(retry_timeout)
         self._moved_after = 0  # the last attempt before a race was won
-        self._redirects = 0  # by slow servers, since the last result
-        self._redirectable_from = -inf
+        self._redirects = Redirects(retry_timeout, request_timeout)
 
     def submit(self, command: bytes, now: float, *, context: Any = None) -> int:
         """Start a command, and return its request number. `context` is returned with the result."""
@@ -336,11 +334,7 @@ class RemoteClient(NoShallowCopy):
             command.serial, data = session.command(command.payload)
         if not self._in_flight:
             self._due = self._now + self._reply_timeout
-        is_redirectable = (
-            command is not None
-            and command.redirects < _REDIRECTS_MAX
-            and self._now >= self._redirectable_from
-        )
+        is_redirectable = command is not None and self._redirects.mark(command.redirects, self._now)
         self._emit(server, redirectable(data) if is_redirectable else data, command, is_retry)
         self._in_flight[self._number] = command
         if command is not None and self._races.is_due(self._now):
@@ -465,7 +459,8 @@ class RemoteClient(NoShallowCopy):
 
     def _follow_race(self) -> None:
         if self._races.won_at <= self._now:
-            self._server, self._redirectable_from = self._races.take_winner(), -inf
+            self._server = self._races.take_winner()
+            self._redirects.reset()
             self._moved_after = self._number
 
     def _on_result(self, attempt: Attempt) -> None:
@@ -473,6 +468,7 @@ class RemoteClient(NoShallowCopy):
         self._races.on_result(number, self._now)
         if not attempt._is_copy:  # noqa: SLF001
             self._measure(round_trip)
+            self._redirects.on_result(number, attempt.data, round_trip)
             self._adapt_timer(round_trip, is_late=number not in self._in_flight)
             if attempt.server == self._server:
                 self._races.measure(round_trip, self._now)
@@ -519,12 +515,10 @@ class RemoteClient(NoShallowCopy):
         self._repeat(attempt, f"{self._server}: {reply.reason}")
 
     def _on_slow_server(self, attempt: Attempt, command: _Command, reply: Reply) -> None:
-        self._redirects += 1
+        self._redirects.on_redirect(attempt._number, self._now)  # noqa: SLF001
         command.redirects += 1
         if attempt.server == self._server:
             self._races.measure(inf, self._now)
-        if min(self._redirects, command.redirects) >= _REDIRECTS_MAX:
-            self._redirectable_from = self._now + self._request_timeout / 2
         self._repeat(attempt._number, f"{attempt.server}: {reply.reason}")  # noqa: SLF001
         if not self._in_flight:
             self._due = self._now
@@ -544,7 +538,6 @@ class RemoteClient(NoShallowCopy):
         if not self._in_flight:
             self._due = self._now
         self._is_confirmed, self._failures, self._last_failure = True, 0, ""
-        self._redirects = 0
 
     def _on_timeout(self) -> None:
         self._overdue, oldest = self._number, next(iter(self._in_flight))

@@ -229,25 +229,62 @@ def test_a_redirect_repeats_one_command_at_once_and_keeps_the_window():
     assert all(submit(client, 0.0) for _ in range(10))
 
 
-def test_a_client_that_finds_no_other_server_forbids_redirects_for_a_while():
-    client, (attempt,) = started(b"1", servers=["a"])
-    for _ in range(6):
-        assert is_marked(attempt)
-        (attempt,) = answer(client, attempt, SLOW)
-    assert not is_marked(attempt)
-    answer(client, attempt, b"", 0.5)
+def insisting():
+    """Return a client whose six commands were redirected in turn, and their retries."""
+    client, attempts = started(*[b"x"] * 6, servers=["a"])
+    retries = [answer(client, each, SLOW, 0.1 * n)[0] for n, each in enumerate(attempts)]
+    assert [*map(is_marked, retries)] == [True] * 5 + [False]
+    return client, retries
 
-    assert [is_marked(submit(client, now)[0]) for now in (4.9, 5.0)] == [False, True]
+
+def test_a_client_that_finds_no_other_server_marks_one_new_command_a_second():
+    client, retries = insisting()
+    for retry in retries[:-1]:
+        answer(client, *answer(client, retry, SLOW, 0.6), b"", 0.7)
+    answer(client, retries[-1], b"", 0.7)
+
+    early, probe, other = [submit(client, now)[0] for now in (1.4, 1.5, 1.6)]
+    (retry,) = answer(client, probe, SLOW, 1.7)
+
+    assert [*map(is_marked, (early, probe, other, retry))] == [False, True, False, False]
+
+
+@pytest.mark.parametrize(("round_trip", "expected"), [(2.4, True), (2.6, False)])
+def test_a_probe_needs_time_to_spare(round_trip, expected):
+    client, retries = insisting()
+    for retry in retries[:-1]:
+        answer(client, *answer(client, retry, SLOW, 0.6), b"", 0.7)
+
+    answer(client, retries[-1], b"", 0.5 + round_trip)
+
+    assert is_marked(submit(client, 0.5 + round_trip)[0]) is expected
+
+
+def test_the_client_follows_redirects_again_once_a_marked_command_is_served():
+    client, retries = insisting()
+
+    answer(client, retries[0], b"", 0.6)
+
+    assert is_marked(submit(client, 0.6)[0])
+
+
+def test_a_result_from_before_the_redirects_shows_no_other_server():
+    client, (old, attempt) = started(b"1", b"2", servers=["a"])
+    for count in range(6):
+        (attempt,) = answer(client, attempt, SLOW, 0.1 * count)
+        if count == 3:
+            answer(client, old, b"", 0.3)
+
+    assert not is_marked(submit(client, 0.5)[0])
 
 
 def test_one_unlucky_command_does_not_forbid_the_redirects_of_others():
-    client, (attempt, other) = started(b"1", b"2", servers=["balancer"])
+    client, (attempt,) = started(b"1", servers=["balancer"])
     for count in range(6):
-        (attempt,) = answer(client, attempt, SLOW)
-        if count == 2:
-            answer(client, other, b"")
+        assert is_marked(attempt)
+        (attempt,) = answer(client, attempt, SLOW, 0.02 * count)
 
-    assert (is_marked(attempt), is_marked(submit(client, 0.0)[0])) == (False, True)
+    assert (is_marked(attempt), is_marked(submit(client, 0.1)[0])) == (False, True)
 
 
 def test_a_redirect_starts_a_race_and_other_redirects_do_not_judge_the_winner():
