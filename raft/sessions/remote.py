@@ -9,8 +9,8 @@ up, it also keeps the round trip short, and commands that have waited long yield
 
 Three rules keep one slow or silent server from stalling the client:
 
-1. An overdue call is abandoned, to free its connection, once a later call has had a quick result.
-   A slow cluster gives no such result, so its calls continue, and their results lengthen the timer.
+1. An `overdue` call is abandoned, to free its connection, once later calls overtake it. In a
+   slow cluster they do not, so its calls continue, and their results lengthen the timer.
 2. The client moves to a server that wins one of its `races`.
 3. A slow server may redirect a command. The client repeats it under the same name, which may be a
    balancer's. If that finds no other server, the client stops following such `redirects`.
@@ -33,6 +33,7 @@ from raft.copying import NoShallowCopy
 from raft.errors import Drop, RaftError
 from raft.sessions.client import ClientSession
 from raft.sessions.lineage import Cluster, Lineage, continues, is_among
+from raft.sessions.overdue import OverdueCalls
 from raft.sessions.races import Races
 from raft.sessions.redirects import Redirects
 from raft.sessions.replies import SLOW_SERVER, Reply, Status, decode_reply
@@ -153,7 +154,6 @@ class RemoteClient(NoShallowCopy):
     Attributes:
         cluster_changes: How often the client has moved to a cluster that is not a restore of its
             previous one. That usually means that a server's address is wrong.
-        losses: Grows whenever further calls seem to be lost; see `abandon`.
     """
 
     def __init__(
@@ -170,7 +170,7 @@ class RemoteClient(NoShallowCopy):
         for name, value in ("request_timeout", request_timeout), ("retry_timeout", retry_timeout):
             if not 0 < value < inf:
                 raise ValueError(f"{name} must be positive and finite, not {value!r}")
-        self.cluster_changes = self.losses = 0
+        self.cluster_changes = 0
         self._servers = servers
         self._rng = rng
         self._request_timeout = request_timeout
@@ -200,10 +200,7 @@ class RemoteClient(NoShallowCopy):
         self._last_failure = ""
         # With attempts in flight, when the oldest is lost. Otherwise, when the back-off ends.
         self._due = -inf
-        # The newest attempts that were overdue at a timeout, that had a quick result, and that seem
-        # to be lost. One overdue call is kept, to find out whether such calls are only slow.
-        self._overdue = self._quick = self._lost = self._kept = 0
-        self._keep_until = self._abandon_from = -inf
+        self._overdue = OverdueCalls(retry_timeout, request_timeout)
         self._races = Races(retry_timeout)
         self._moved_after = 0  # the last attempt before a race was won
         self._redirects = Redirects(retry_timeout, request_timeout)
@@ -248,10 +245,10 @@ class RemoteClient(NoShallowCopy):
                 self._on_result(attempt)
             if command.number in self._pending and number in command.unresolved:
                 self._on_reply(command, number, decoded)
-        if number == self._kept:
-            self._keep_until = -inf
         if is_served:
-            self._judge_overdue(number, self._now - attempt._sent_at)  # noqa: SLF001
+            self._overdue.on_result(number, self._now - attempt._sent_at, self._now)  # noqa: SLF001
+        else:
+            self._overdue.on_failure(number)
         if number in self._in_flight:
             self._on_answer(attempt, decoded, is_served=is_served)
         self._step()
@@ -269,13 +266,18 @@ class RemoteClient(NoShallowCopy):
             return Reply(Status.DROPPED)  # The rival may belong to another cluster.
         return decoded
 
+    @property
+    def losses(self) -> int:
+        """A number that rises whenever further calls seem to be lost; see `abandon`."""
+        return self._overdue.losses
+
     def abandon(self, attempts: Collection[Attempt]) -> bool:
         """Return whether to cancel the call that carries `attempts`, to free its connection.
 
         Ask for each unfinished call whenever `losses` has grown. A cancelled call needs no
         `receive`. It may have been delivered, so its commands stay indeterminate.
         """
-        return all(self._kept != each._number <= self._lost for each in attempts)  # noqa: SLF001
+        return all(self._overdue.is_lost(each._number) for each in attempts)  # noqa: SLF001
 
     def poll(self) -> Attempt | CommandFinished | None:
         """Remove and return the oldest output; return None if there is none."""
@@ -472,7 +474,7 @@ class RemoteClient(NoShallowCopy):
             self._adapt_timer(round_trip, is_late=number not in self._in_flight)
             if attempt.server == self._server:
                 self._races.measure(round_trip, self._now)
-                if self._in_flight and number <= self._overdue:  # Retries may queue behind it.
+                if self._in_flight and number <= self._overdue.newest:  # Retries queue behind it.
                     self._due = self._now + self._reply_timeout
 
     def _measure(self, round_trip: float) -> None:
@@ -540,28 +542,10 @@ class RemoteClient(NoShallowCopy):
         self._is_confirmed, self._failures, self._last_failure = True, 0, ""
 
     def _on_timeout(self) -> None:
-        self._overdue, oldest = self._number, next(iter(self._in_flight))
-        if self._now >= self._keep_until:
-            self._kept = oldest
-            self._keep_until = self._now + self._request_timeout
-        self._find_losses()
+        oldest = next(iter(self._in_flight))
+        self._overdue.on_timeout(oldest, self._number, self._now)
         # The silence of the server that lost a race is no reason to leave the winner.
         self._try_another("no reply", self._server if oldest <= self._moved_after else None)
-
-    def _judge_overdue(self, attempt: int, round_trip: float) -> None:
-        """Take a result as a sign that the overdue calls are lost, or that they are only slow."""
-        if round_trip < self._retry_timeout / 2:
-            self._quick = max(self._quick, attempt)
-            self._find_losses()
-        elif attempt == self._kept or attempt > self._overdue:  # Others may have waited in a pool.
-            # A cancellation closes a connection, and a busy host is slow to set up a new one.
-            self._abandon_from = self._now + self._request_timeout
-
-    def _find_losses(self) -> None:
-        lost = min(self._overdue, self._quick)
-        if lost > self._lost and self._now >= self._abandon_from:
-            self._lost = lost
-            self.losses += 1
 
     def _try_another(self, reason: str, leader: str | None) -> None:
         for command in self._in_flight.values():

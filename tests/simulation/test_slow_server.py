@@ -41,6 +41,12 @@ def test_a_client_keeps_its_rate(cell):
     assert (failed, new_terms) == (0, 0)
 
 
+def test_a_frozen_server_does_not_block_a_pool_in_which_calls_queue():
+    _, second, failed, _, _ = measure("is frozen", "follower", "balancer", callers=300)
+
+    assert (second >= 0.9, failed) == (True, 0)
+
+
 @pytest.mark.parametrize(("role", "route"), [("follower", "only"), ("all", "listed")])
 def test_no_command_fails_where_no_server_is_quick(role, route):
     _, _, failed, new_terms, _ = measure("takes 2 s for a sync", role, route)

@@ -66,13 +66,23 @@ def test_a_timeout_abandons_the_calls_that_a_quick_result_has_overtaken():
 
 
 @pytest.mark.parametrize("servers", [["a"], ["a", "b", "c"]])
-def test_no_call_is_abandoned_unless_a_later_one_is_quick(servers):
+def test_no_call_is_abandoned_unless_a_later_one_has_a_result(servers):
     client, attempts = started(b"1", b"2", b"3", servers=servers)
-    now, (probe,) = wait(client)
-    answer(client, probe, b"", now + 0.6)
 
     while wait(client)[0] < 9:
         assert abandoned(client, attempts) == [0, 0, 0]
+
+
+def test_a_slow_result_counts_after_an_equally_long_silence():
+    client, attempts = started(b"1", b"2", b"3", b"4", b"5", b"6", servers=["balancer"])
+    answer(client, attempts[2], b"", 0.8)
+    assert (wait(client)[0], abandoned(client, attempts[:2])) == (1.0, [0, 0])
+    assert (wait(client)[0], abandoned(client, attempts[:2])) == (2.0, [0, 1])
+    assert not client.abandon([attempts[3]])
+
+    answer(client, attempts[4], b"", 2.1)  # It has waited for a connection.
+
+    assert abandoned(client, attempts[3::2]) == [1, 0]
 
 
 def test_no_call_is_abandoned_for_a_while_after_the_kept_one_has_returned():
@@ -90,14 +100,14 @@ def test_no_call_is_abandoned_for_a_while_after_the_kept_one_has_returned():
     assert abandoned(client, attempts) == [0, 1]
 
 
-def test_no_call_is_abandoned_for_a_while_after_a_slow_result():
+def test_a_quick_result_soon_after_a_slow_one_also_needs_a_silence():
     client, (first,) = started(b"1", servers=["a"])
     answer(client, first, b"", 0.6)
     attempts = submit(client, 3.0) + submit(client, 3.0)
-    answer(client, *submit(client, 3.0), b"", 3.0)
+    answer(client, *submit(client, 3.5), b"", 3.5)
 
-    assert wait(client)[0] == 4.0
-    assert abandoned(client, attempts) == [0, 0]
+    assert (wait(client)[0], abandoned(client, attempts)) == (4.0, [0, 0])
+    assert (wait(client)[0], abandoned(client, attempts)) == (5.0, [0, 1])
 
 
 def test_an_overdue_call_that_waited_for_a_connection_does_not_save_the_others():
