@@ -160,7 +160,7 @@ class Driver(Generic[_M]):
             self._in_use.release()
         return result
 
-    def run(self, until: Callable[[], _T], timeout: float) -> _T:
+    def run(self, until: Callable[[], bool], timeout: float) -> bool:
         """Call `step` until `until()` is true or `timeout` seconds have elapsed.
 
         Return the last result of `until()`.
